@@ -144,6 +144,13 @@ impl Executor {
         }))
     }
 
+    /// Puts a task among the ready ones, if it is still there.
+    pub(crate) fn wake(&self, id: TaskId) {
+        if let Some(entry) = self.tasks.borrow().get(&id) {
+            entry.waker.wake_by_ref();
+        }
+    }
+
     /// Takes a task's future out for polling; `None` if the task has gone.
     pub(crate) fn take(&self, id: TaskId) -> Option<(Owner, Waker, TaskFuture)> {
         let mut tasks = self.tasks.borrow_mut();

@@ -118,6 +118,32 @@ impl Simulation {
         self.world.network.reset_all(node.id())
     }
 
+    /// Lets nothing from one node reach another; the way back is not touched. What is sent meanwhile arrives
+    /// once they are joined, as with TCP.
+    pub fn cut(&self, from: &NodeHandle, to: &NodeHandle) {
+        let now = self.world.executor.now();
+        self.world.network.cut(from.id(), to.id(), now);
+    }
+
+    /// Lets everything from one node reach another again.
+    pub fn join_network(&self, from: &NodeHandle, to: &NodeHandle) {
+        let now = self.world.executor.now();
+        self.world.network.join(from.id(), to.id(), now);
+    }
+
+    /// Stops a node's processors, while its disk, its network and all clocks go on.
+    pub fn pause(&self, node: &NodeHandle) {
+        node.host.is_paused.set(true);
+    }
+
+    /// Lets a paused node go on.
+    pub fn resume(&self, node: &NodeHandle) {
+        node.host.is_paused.set(false);
+        for task in node.host.held_back.take() {
+            self.world.executor.wake(task);
+        }
+    }
+
     /// Returns the address from which code of the test dials.
     pub fn client_address(&self) -> IpAddr {
         self.client.address.into()
@@ -199,6 +225,8 @@ impl Simulation {
         // Of a process that has ended, tasks may be left that have not heard of it, and signals that
         // came too late for it.
         stop(&self.world, |owner| owner.host == host.id);
+        host.is_paused.set(false);
+        host.held_back.take();
         host.signals.replace(Host::no_signals());
         let shards = host.shards.get();
         let life = host.lives.get() + 1;
@@ -268,6 +296,12 @@ impl Simulation {
         let Some((owner, waker, mut future)) = executor.take(task) else {
             return;
         };
+        let host = self.world.host(owner.host);
+        if host.is_paused.get() {
+            host.held_back.borrow_mut().push(task);
+            drop(executor.put_back(task, future));
+            return;
+        }
         let _entered = Context::new(&self.world, owner).enter();
         let polled = future.as_mut().poll(&mut TaskContext::from_waker(&waker));
         match polled {

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
 use super::disk::Disk;
-use super::executor::{Executor, HostId};
+use super::executor::{Executor, HostId, TaskId};
 use super::network::Network;
 use crate::contract::{Shortages, Signal};
 use crate::queue::LocalQueue;
@@ -35,6 +35,9 @@ pub(crate) struct Host {
     /// How many shards' mains have not returned.
     pub(crate) running: Cell<u16>,
     pub(crate) shortages: Rc<Shortages>,
+    pub(crate) is_paused: Cell<bool>,
+    /// The tasks that were ready while it was paused.
+    pub(crate) held_back: RefCell<Vec<TaskId>>,
     port_next: Cell<u16>,
 }
 
@@ -53,6 +56,8 @@ impl Host {
             lives: Cell::new(0),
             running: Cell::new(0),
             shortages: Rc::new(Shortages::new()),
+            is_paused: Cell::new(false),
+            held_back: RefCell::default(),
             port_next: Cell::new(EPHEMERAL_PORT_FIRST),
         }
     }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use runtime::sim::{Crash, NetworkPlan, NotReached, Simulation, this_node};
+use runtime::sim::{Crash, NetworkPlan, NodeHandle, NotReached, Simulation, this_node};
 use runtime::{
     AlignedBuffer, Chunk, ConnectionLimits, File, Listener, Mesh, OpenMode, Queue, Signal,
     TaskGroup, connect, next_signal, now, random_u64, sleep, spawn, wall_clock, yield_if_due,
@@ -248,6 +248,77 @@ fn connections_are_reset_when_the_network_is_told_to() {
     let ended = simulation.block_on(reader.frame(ByteCount(9))).unwrap_err();
     assert_eq!(ended.kind(), ErrorKind::ConnectionReset);
     assert!(simulation.block_on(ask(address)).is_ok());
+}
+
+/// An echo, and a node that asks it all the time over one connection: how many answers it has.
+struct Conversation {
+    simulation: Simulation,
+    echo: NodeHandle,
+    asking: NodeHandle,
+    answers: Rc<Cell<u32>>,
+}
+
+impl Conversation {
+    fn begin() -> Self {
+        let simulation = Simulation::new(3);
+        let echo = simulation.spawn_node("echo", 1, echo);
+        simulation.run_for(Duration::from_millis(1));
+        let (address, answers) = (echo.address(PORT), Rc::new(Cell::new(0)));
+        let count = Rc::clone(&answers);
+        let asking = simulation.spawn_node("asking", 1, move |_: Mesh<(), ()>| {
+            let count = Rc::clone(&count);
+            async move {
+                let connection = connect(address, ConnectionLimits::default()).await;
+                let (mut reader, mut writer) = connection.expect("it listens").split();
+                loop {
+                    writer.queue(Chunk::Memory(Bytes::from_static(b"\0\0\0\x02hi")));
+                    writer.flush().await.expect("nothing breaks it");
+                    let answer = reader.frame(ByteCount(2)).await;
+                    assert_eq!(answer.expect("nothing breaks it").unwrap(), &b"hi"[..]);
+                    count.set(count.get() + 1);
+                }
+            }
+        });
+        let conversation = Self {
+            simulation,
+            echo,
+            asking,
+            answers,
+        };
+        assert!(conversation.answers_within_a_second() > 100);
+        conversation
+    }
+
+    fn answers_within_a_second(&self) -> u32 {
+        let before = self.answers.get();
+        self.simulation.run_for(Duration::from_secs(1));
+        self.answers.get() - before
+    }
+}
+
+#[test]
+fn nothing_gets_through_a_cut_and_nothing_is_lost_by_it() {
+    let talk = Conversation::begin();
+    let (echo, asking) = (&talk.echo, &talk.asking);
+    for (from, to) in [(asking, echo), (echo, asking)] {
+        talk.simulation.cut(from, to);
+        // One answer may have arrived already.
+        assert!(talk.answers_within_a_second() <= 1);
+        // Others reach both.
+        let address = echo.address(PORT);
+        assert!(talk.simulation.block_on(ask(address)).is_ok());
+        talk.simulation.join_network(from, to);
+        assert!(talk.answers_within_a_second() > 100);
+    }
+}
+
+#[test]
+fn a_paused_node_does_nothing_until_it_goes_on() {
+    let talk = Conversation::begin();
+    talk.simulation.pause(&talk.echo);
+    assert!(talk.answers_within_a_second() <= 1);
+    talk.simulation.resume(&talk.echo);
+    assert!(talk.answers_within_a_second() > 100);
 }
 
 #[test]

@@ -37,9 +37,20 @@ struct State {
     /// The time up to which things are known to have arrived.
     arrived_until: Duration,
     end: End,
+    /// Since when nothing gets through; what was written meanwhile arrives when something does again.
+    cut_at: Option<Duration>,
     reader_gone: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
+}
+
+impl State {
+    /// Loses what had not arrived when the connection was aborted.
+    fn drop_lost(&mut self) {
+        let arrived_until = self.arrived_until;
+        self.pieces.retain(|(arrives, _)| *arrives <= arrived_until);
+        self.held = self.pieces.iter().map(|(_, piece)| piece.len()).sum();
+    }
 }
 
 /// One direction of a connection, shared by its writer and its reader.
@@ -58,6 +69,7 @@ impl Pipe {
             arrives_last: Duration::ZERO,
             arrived_until: Duration::ZERO,
             end: End::Open,
+            cut_at: None,
             reader_gone: false,
             reader: None,
             writer: None,
@@ -72,7 +84,9 @@ impl Pipe {
         rng: &mut Rng,
     ) -> Poll<io::Result<usize>> {
         let mut state = self.lock();
-        if state.end != End::Open || state.reader_gone {
+        // Through a cut, nobody hears that the other side is gone.
+        let is_over = state.end != End::Open || state.reader_gone;
+        if is_over && state.cut_at.is_none() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let room = state.window - state.held;
@@ -107,6 +121,7 @@ impl Pipe {
         let state = &mut *state;
         let spare = buffer.capacity() - buffer.len();
         assert!(spare > 0, "a read has room for something");
+        let now = state.cut_at.unwrap_or(now);
         let arrived: usize = state
             .pieces
             .iter()
@@ -115,9 +130,11 @@ impl Pipe {
             .sum();
         if arrived == 0 {
             return match state.end {
-                End::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+                End::Reset if state.cut_at.is_none() => {
+                    Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+                }
                 End::Finished(at) if state.pieces.is_empty() && at <= now => Poll::Ready(Ok(0)),
-                End::Open | End::Finished(_) => {
+                End::Open | End::Finished(_) | End::Reset => {
                     state.reader = Some(context.waker().clone());
                     Poll::Pending
                 }
@@ -147,6 +164,9 @@ impl Pipe {
     pub(crate) fn arrive(&self, now: Duration) {
         let reader = {
             let mut state = self.lock();
+            if state.cut_at.is_some() {
+                return;
+            }
             state.arrived_until = state.arrived_until.max(now);
             state.reader.take()
         };
@@ -169,16 +189,38 @@ impl Pipe {
     pub(crate) fn reset(&self) {
         let mut state = self.lock();
         state.end = End::Reset;
-        let arrived_until = state.arrived_until;
-        state
-            .pieces
-            .retain(|(arrives, _)| *arrives <= arrived_until);
-        state.held = state.pieces.iter().map(|(_, piece)| piece.len()).sum();
+        state.drop_lost();
         let wakers = [state.reader.take(), state.writer.take()];
         drop(state);
         for waker in wakers.into_iter().flatten() {
             waker.wake();
         }
+    }
+
+    /// Lets nothing through from now on.
+    pub(crate) fn cut(&self, now: Duration) {
+        self.lock().cut_at.get_or_insert(now);
+    }
+
+    /// Lets everything through again, also what was written meanwhile.
+    pub(crate) fn join(&self, now: Duration) {
+        let writer = {
+            let mut state = self.lock();
+            state.cut_at = None;
+            if state.end == End::Reset {
+                state.drop_lost();
+            }
+            state.writer.take()
+        };
+        if let Some(writer) = writer {
+            writer.wake();
+        }
+        self.arrive(now);
+    }
+
+    /// Returns whether one side at least is there.
+    pub(crate) fn is_used(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// Notes that nobody reads any more: the writer is told at its next write.

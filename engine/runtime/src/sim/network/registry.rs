@@ -1,12 +1,14 @@
 //! Who listens where, and which connections there are.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
 
+use super::pipe::Pipe;
 use super::socket::Socket;
 use crate::queue::LocalQueue;
 use crate::sim::executor::HostId;
@@ -17,11 +19,26 @@ const BACKLOG_MAX: usize = 1024;
 
 pub(crate) type Backlog = LocalQueue<Arc<Socket>>;
 
-/// A connection that can be reset from outside.
+/// A connection that can be reset and cut from outside.
 #[derive(Debug)]
 struct Link {
     ends: [HostId; 2],
-    socket: Weak<Socket>,
+    /// What carries data from the first end, and what carries it back.
+    pipes: [Pipe; 2],
+}
+
+impl Link {
+    /// Returns what carries data from one host to another.
+    fn pipe(&self, from: HostId, to: HostId) -> Option<&Pipe> {
+        let [near, far] = self.ends;
+        if (near, far) == (from, to) {
+            Some(&self.pipes[0])
+        } else if (far, near) == (from, to) {
+            Some(&self.pipes[1])
+        } else {
+            None
+        }
+    }
 }
 
 /// The network of one simulation.
@@ -29,6 +46,8 @@ struct Link {
 pub(crate) struct Network {
     listeners: RefCell<BTreeMap<(HostId, u16), Rc<Backlog>>>,
     links: RefCell<Vec<Link>>,
+    /// From which host nothing reaches which other one.
+    cuts: RefCell<BTreeSet<(HostId, HostId)>>,
     plan: RefCell<NetworkPlan>,
     made: Cell<u64>,
 }
@@ -83,26 +102,52 @@ impl Network {
 
     /// Aborts every connection that has an end at a host; returns how many.
     pub(crate) fn reset_all(&self, host: HostId) -> usize {
-        let sockets: Vec<Arc<Socket>> = {
-            let links = self.links.borrow();
-            let of_host = links.iter().filter(|link| link.ends.contains(&host));
-            of_host.filter_map(|link| link.socket.upgrade()).collect()
-        };
-        for socket in &sockets {
-            socket.reset();
+        let links = self.links.borrow();
+        let of_host = links.iter().filter(|link| link.ends.contains(&host));
+        let used = of_host.filter(|link| link.pipes[0].is_used());
+        let mut count = 0;
+        for link in used {
+            link.pipes.iter().for_each(Pipe::reset);
+            count += 1;
         }
-        sockets.len()
+        count
+    }
+
+    /// Lets nothing from one host reach another; the way back is not touched.
+    pub(crate) fn cut(&self, from: HostId, to: HostId, now: Duration) {
+        self.cuts.borrow_mut().insert((from, to));
+        for link in &*self.links.borrow() {
+            if let Some(pipe) = link.pipe(from, to) {
+                pipe.cut(now);
+            }
+        }
+    }
+
+    /// Lets everything from one host reach another again.
+    pub(crate) fn join(&self, from: HostId, to: HostId, now: Duration) {
+        self.cuts.borrow_mut().remove(&(from, to));
+        for link in &*self.links.borrow() {
+            if let Some(pipe) = link.pipe(from, to) {
+                pipe.join(now);
+            }
+        }
+    }
+
+    /// Returns whether each of two hosts reaches the other.
+    pub(crate) fn are_joined(&self, [near, far]: [HostId; 2]) -> bool {
+        let cuts = self.cuts.borrow();
+        !cuts.contains(&(near, far)) && !cuts.contains(&(far, near))
     }
 
     fn note(&self, ends: [HostId; 2], socket: &Arc<Socket>) {
         let mut links = self.links.borrow_mut();
         self.made.set(self.made.get() + 1);
         if self.made.get().is_multiple_of(64) {
-            links.retain(|link| link.socket.strong_count() > 0);
+            links.retain(|link| link.pipes[0].is_used());
         }
         links.push(Link {
             ends,
-            socket: Arc::downgrade(socket),
+            pipes: [socket.incoming.clone(), socket.outgoing.clone()],
         });
     }
 }

@@ -26,6 +26,9 @@ use crate::sim::world::World;
 /// The most bytes of a file that are sent at a time.
 const FILE_STEP_MAX: u64 = 64 * 1024;
 
+/// How long until a host is dialled again that did not answer.
+const DIAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
 /// A listening port.
 pub(crate) struct Listener {
     world: Rc<World>,
@@ -135,6 +138,13 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     let target = world
         .host_at(address.ip(), host.id)
         .ok_or_else(unreachable)?;
+    let ends = [host.id, target.id];
+    while !world.network.are_joined(ends) {
+        sleep_until(Monotonic::from_start(
+            world.executor.now() + DIAL_AGAIN_AFTER,
+        ))
+        .await;
+    }
     let own_ip = if address.ip().is_loopback() {
         address.ip()
     } else {
@@ -143,7 +153,6 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     let local = SocketAddr::new(own_ip, host.next_port());
     let window = world.network.with_plan(|plan| plan.window.as_usize());
     let (dialling, accepting) = Socket::pair(local, address, window);
-    let ends = [host.id, target.id];
     world.network.offer(ends, address.port(), accepting)?;
     let (read, write) = halves(dialling);
     Ok(Connected {
