@@ -1,19 +1,24 @@
 //! The life of this node's broker: it registers, says that it runs, and leaves in order.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use controller::request::{CreatedTopic, NewTopic, ProducerIdBlock};
 use controller::{Reply, Request};
+use replica::Rivals;
+use runtime::{Queue, TaskGroup, Watch};
 use types::{
-    BrokerEpoch, ErrorCode, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs, TopicPartition,
+    BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
+    TopicPartition,
 };
 use wire::Message as _;
 use wire::cluster::calls::{
     AllocateProducerIds, AlterPartitions, Forward, Heartbeat, LedPartition, LogEnd, PassOn,
-    Proposal, ReadTimestamps, RecordPlace, RegisterBroker, Resign, TakeOffline, TellLogEnds,
+    Proposal, ReadTimestamps, RecordPlace, RegisterBroker, Resign, TakeOffline, TellLeader,
+    TellLogEnds,
 };
 use wire::messages::create_topics;
 
@@ -279,6 +284,52 @@ impl Broker {
         let call = PassOn { request };
         let answered = self.calls.ask(node, &call, PATIENCE).await;
         answered.map(|answered| answered.body)
+    }
+
+    /// Makes sure that this node still leads a partition, by asking the other replicas for its leader; `false` if
+    /// another one may lead.
+    pub async fn still_leads(self: &Rc<Self>, partition: TopicPartition, rivals: &Rivals) -> bool {
+        let loyal = Rc::new(RefCell::new(BTreeSet::new()));
+        let answered = Rc::new(Watch::new(0));
+        let asking = TaskGroup::new();
+        for &node in &rivals.nodes {
+            let (broker, loyal) = (Rc::clone(self), Rc::clone(&loyal));
+            let (answered, epoch) = (Rc::clone(&answered), rivals.leader_epoch);
+            asking.spawn(Queue::Latency, async move {
+                if broker.knows_no_newer(node, partition, epoch).await {
+                    loyal.borrow_mut().insert(node);
+                }
+                answered.update(|count| *count += 1);
+            });
+        }
+        loop {
+            let more = answered.changed();
+            if rivals.are_ruled_out(&loyal.borrow()) {
+                return true;
+            }
+            if answered.get() == rivals.nodes.len() {
+                return false;
+            }
+            more.await;
+        }
+    }
+
+    async fn knows_no_newer(
+        &self,
+        node: NodeId,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        let call = TellLeader {
+            topic_id: partition.topic,
+            partition: partition.partition.get(),
+        };
+        match self.calls.ask(node, &call, PATIENCE).await {
+            Ok(known) => known.leader_epoch <= epoch.get(),
+            // An earlier release does not tell.
+            Err(CallError::Refused { .. }) => true,
+            Err(_) => false,
+        }
     }
 
     /// Asks another node when the first record at or behind each place was stamped; a place where it cannot

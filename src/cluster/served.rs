@@ -246,6 +246,21 @@ impl Served for calls::ReadTimestamps {
     }
 }
 
+impl Served for calls::TellLeader {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::KnownLeader, NotDone> {
+        let worker = service.worker()?;
+        let partition = partition_id(self.topic_id, self.partition);
+        let known = partition.and_then(|partition| worker.leader_epoch(partition));
+        Ok(calls::KnownLeader {
+            leader_epoch: known.map_or(-1, LeaderEpoch::get),
+        })
+    }
+}
+
 fn partition_id(topic: TopicId, index: i32) -> Option<TopicPartition> {
     let partition = PartitionIndex::new(index)?;
     Some(TopicPartition { topic, partition })

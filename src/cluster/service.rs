@@ -8,7 +8,7 @@ use bytes::Bytes;
 use controller::Image;
 use peer::Identity;
 use runtime::Chunk;
-use types::{NodeId, VoterId};
+use types::{LeaderEpoch, NodeId, TopicPartition, VoterId};
 use wire::Malformed;
 use wire::cluster::calls::{self, Forward, Forwarded, NodeCall, NotDone, encode_response, kind_of};
 use wire::cluster::{VERSION_MAX, decode};
@@ -27,6 +27,9 @@ pub trait NodeWork {
 
     /// Reads committed batches for a node whose own are damaged; `None` if they are not here.
     fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches>;
+
+    /// Returns the newest leader epoch of a partition that is known here.
+    fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch>;
 
     /// Reads when records were stamped.
     fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps>;
@@ -134,6 +137,7 @@ impl NodeService {
                 self.served::<calls::ReadTimestamps>(node, version, &body)
                     .await
             }
+            calls::TellLeader::KIND => self.served::<calls::TellLeader>(node, version, &body).await,
             calls::TellLogEnds::KIND => {
                 self.served::<calls::TellLogEnds>(node, version, &body)
                     .await

@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use server::{Answer, Reply, Request, Response, Room, Session};
-use types::{ByteCount, ClientId, Offset, PartitionIndex, TopicPartition};
+use types::{ByteCount, ClientId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
@@ -36,6 +36,12 @@ impl NodeWork for ForOthers {
     fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches> {
         let worker = self.0.upgrade();
         Box::pin(async move { found(&*worker?, &request).await })
+    }
+
+    fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
+        let worker = self.0.upgrade()?;
+        let known = worker.shard.controller.get()?.image();
+        Some(known.partition(partition)?.leader_epoch)
     }
 
     fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps> {

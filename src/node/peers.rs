@@ -10,11 +10,12 @@ use coordinator::GroupError;
 use peer::Admitted;
 use runtime::{LocalQueue, Queue, Responder};
 use server::Arrival;
-use types::TopicPartition;
+use types::{ShardId, TopicPartition};
 
 use crate::cluster::CallError;
 use crate::drivers::ControlError;
 use crate::node::Worker;
+use crate::partition::Role;
 use crate::shard::{
     AppendAnswer, AppendPart, Shard, ShardRequest, ShardResponse, acknowledge_each, any_has_data,
     append_each, inquire_each, read_each, timestamps_of_each,
@@ -163,6 +164,9 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
             ShardResponse::Done
         }
         ShardRequest::Report => ShardResponse::Report(Box::new(node.report())),
+        ShardRequest::StillLead(partition) => {
+            ShardResponse::Leads(still_leads(shard, partition).await)
+        }
         ShardRequest::Committed => ShardResponse::Committed(shard.coordinators.committed().await),
         ShardRequest::Timestamps(places) => {
             ShardResponse::Timestamps(timestamps_of_each(shard, &places).await)
@@ -176,6 +180,7 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
         | ShardRequest::DescribeQuorum
         | ShardRequest::Forward(_)
         | ShardRequest::PassOn(..)
+        | ShardRequest::RuleOut(..)
         | ShardRequest::Propose(_)
         | ShardRequest::TellLogEnds(_)
         | ShardRequest::Resign(_)
@@ -192,6 +197,17 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
             unreachable!("taken by the loop")
         }
     }
+}
+
+/// Makes sure that this shard leads a partition, whatever other nodes have done meanwhile.
+async fn still_leads(shard: &Shard, partition: TopicPartition) -> bool {
+    let Some(rivals) = shard.replicas.rivals(partition) else {
+        let partition = shard.partition(partition);
+        return partition.is_some_and(|it| !it.has_others() && it.role() != Role::Follower);
+    };
+    let rule_out = ShardRequest::RuleOut(partition, rivals);
+    let answered = shard.mesh.call(ShardId(0), rule_out).await.await;
+    matches!(answered, Ok(ShardResponse::Leads(true)))
 }
 
 /// Answers what has to do with the controller; the first shard knows it.
@@ -216,6 +232,12 @@ async fn answer_of_cluster(shard: &Shard, ask: ShardRequest) -> ShardResponse {
             Some(broker) => broker.pass_on(node, *request).await,
             None => Err(CallError::NotController),
         }),
+        ShardRequest::RuleOut(partition, rivals) => {
+            ShardResponse::Leads(match shard.broker.get() {
+                Some(broker) => broker.still_leads(partition, &rivals).await,
+                None => false,
+            })
+        }
         ShardRequest::Propose(proposals) => {
             if let Some(broker) = shard.broker.get() {
                 broker.propose(proposals).await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use controller::Image;
 use coordinator::GroupError;
 use peer::{Admitted, Identity};
+use replica::Rivals;
 use server::Arrival;
 use storage::{KnownLogs, Layout, Replayed, Shutdown};
 use types::{ByteCount, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicPartition};
@@ -85,6 +86,10 @@ pub enum ShardRequest {
     Control(controller::Request),
     /// Have the controller of another node carry out a client's request; the first shard does.
     Forward(Box<Forward>),
+    /// Make sure that no newer leader of a partition has committed anything; the first shard does.
+    RuleOut(TopicPartition, Rivals),
+    /// Make sure that you lead this partition, whatever other nodes have done meanwhile.
+    StillLead(TopicPartition),
     /// Have another node serve a client's request for partitions that it has taken over; the first shard does.
     PassOn(NodeId, Box<Forward>),
     /// Take no more batches for partitions that other nodes can take over. Answered when those that were
@@ -155,6 +160,8 @@ pub enum ShardResponse {
     Forwarded(Option<Bytes>),
     /// To [`ShardRequest::PassOn`]: the answer's body.
     PassedOn(Result<Bytes, CallError>),
+    /// To [`ShardRequest::RuleOut`] and [`ShardRequest::StillLead`].
+    Leads(bool),
     /// To [`ShardRequest::DescribeQuorum`].
     Quorum(quorum::Status),
     /// To [`ShardRequest::Replay`].

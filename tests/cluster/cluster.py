@@ -7,7 +7,7 @@ from pathlib import Path
 
 from machine import NODES, Hosts, Loopback
 
-STOP_SECONDS_MAX = 30
+START_SECONDS, STOP_SECONDS_MAX = 1, 30
 
 
 class Cluster:
@@ -16,6 +16,7 @@ class Cluster:
         self.machine, self.scratch = machine, scratch
         self.binaries = {node: binaries for node in NODES}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.started: dict[int, float] = {}
         # What the nodes did that no node may do.
         self.wrong: list[str] = []
         secret = scratch / "secret"
@@ -51,6 +52,7 @@ class Cluster:
         # A node must not outlive the test.
         words = [*self.machine.inside(node), "setpriv", "--pdeathsig", "KILL"]
         words += [str(self.binaries[node][0]), "serve", "--config", str(self.file(node, "toml"))]
+        self.started[node] = time.monotonic()
         with open(self.file(node, "log"), "ab") as log:
             self.processes[node] = subprocess.Popen(words, stdout=log, stderr=log)
 
@@ -73,7 +75,9 @@ class Cluster:
         self.processes[node].terminate()
         try:
             code = self.processes[node].wait(STOP_SECONDS_MAX)
-            if code:
+            # At first it is not yet the node, but what starts it.
+            is_new = began - self.started[node] < START_SECONDS
+            if code and not (is_new and code == -signal.SIGTERM):
                 self.wrong.append(f"node {node}: exit code {code} after SIGTERM")
         except subprocess.TimeoutExpired:
             self.wrong.append(f"node {node} still runs {STOP_SECONDS_MAX} s after SIGTERM")

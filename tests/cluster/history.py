@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 # Of each kind of violation, so many are described; the others are counted.
 DESCRIBED_MAX = 5
+# What clients say of a group that has committed nothing.
+NO_OFFSET = -1001
 
 
 class Record(NamedTuple):
@@ -114,7 +116,7 @@ def readers(history: History) -> Violations:
 
 def commits(history: History) -> Violations:
     for group, steps in history.commits.items():
-        last, possible = -1, set[int]()
+        last, possible = NO_OFFSET, set[int]()
         for step, offset in steps:
             if step is Commit.ACKNOWLEDGED:
                 last = offset

@@ -5,6 +5,7 @@ import logging
 import threading
 import time
 from collections import defaultdict
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -26,9 +27,10 @@ GROUPS = ("one", "two", "three", "four")
 COMMIT_SECONDS = 0.25
 # One more topic each time; the oldest of so many is deleted.
 TOPIC_SECONDS, TOPICS = 0.5, 4
+# A client notices within seconds that a node is silent, so that an outage is the cluster's, not the client's.
+CLIENT_SECONDS = 3
 CLIENT = {
-    # A client notices within seconds that a node is silent, so that an outage is the cluster's, not the client's.
-    "socket.timeout.ms": 3000,
+    "socket.timeout.ms": CLIENT_SECONDS * 1000,
     "socket.connection.setup.timeout.ms": 1000,
     "reconnect.backoff.ms": 50,
     "reconnect.backoff.max.ms": 500,
@@ -156,26 +158,35 @@ class Traffic:
         consumer.close()
 
     def _commit(self, group: str) -> None:
-        consumer = Consumer(self.common | {"group.id": group, "enable.auto.commit": False})
+        config = self.common | {"group.id": group, "enable.auto.commit": False}
+        # One that only asks may still know a coordinator that was replaced.
+        consumer, witness = Consumer(config), Consumer(config)
         steps = self.history.commits[group]
         for offset in itertools.count(1):
             began = time.monotonic()
             try:
                 consumer.commit(offsets=[TopicPartition(TOPIC, 0, offset)], asynchronous=False)
+                if time.monotonic() - began >= CLIENT_SECONDS:
+                    # The client has sent it again. The first one may still be on its way, and arrive after others.
+                    steps.append((Commit.UNANSWERED, offset))
                 steps.append((Commit.ACKNOWLEDGED, offset))
-                (answer,) = consumer.committed([TopicPartition(TOPIC, 0)], timeout=3)
-                steps.append((Commit.ASKED, answer.offset))
                 self.last_committed[group] = began
             except KafkaException as error:
                 self.logger.info("group %s, commit %s: %s", group, offset, error)
-                if steps[-1:] != [(Commit.ACKNOWLEDGED, offset)]:
-                    steps.append((Commit.UNANSWERED, offset))
+                steps.append((Commit.UNANSWERED, offset))
+            for asking in (consumer, witness):
+                with suppress(KafkaException):
+                    (answer,) = asking.committed([TopicPartition(TOPIC, 0)], timeout=1)
+                    if not answer.error:
+                        steps.append((Commit.ASKED, answer.offset))
             if not self.reading:
                 break
             # Only this writes what the client logs.
             consumer.poll(0)
+            witness.poll(0)
             time.sleep(COMMIT_SECONDS)
         consumer.close()
+        witness.close()
 
     def _administer(self) -> None:
         admin = AdminClient(self.common)

@@ -11,6 +11,7 @@ use crate::mutants::{self, Mutant};
 use crate::partition::{Broker, Partition};
 use crate::proposal::{Pending, Proposal};
 use crate::remote::RemoteReplica;
+use crate::rivals::Rivals;
 
 #[derive(Debug)]
 pub(crate) struct InSyncReplicas {
@@ -98,6 +99,23 @@ impl InSyncReplicas {
 
     pub(crate) fn has_minimum(&self) -> bool {
         self.in_sync_count >= self.min_isr
+    }
+
+    /// Returns who has to be asked whether somebody else leads.
+    pub(crate) fn rivals(&self) -> Rivals {
+        let has_proposal = self.pending.is_some();
+        let all = || self.followers.iter();
+        // Below the minimum, those who have left can be elected too.
+        let electable = self.has_minimum().then(|| {
+            let counting = all().filter(|it| it.counts(has_proposal));
+            counting.map(|it| it.broker.node).collect()
+        });
+        Rivals {
+            leader_epoch: self.leader_epoch,
+            nodes: all().map(|it| it.broker.node).collect(),
+            electable,
+            min_isr: self.min_isr,
+        }
     }
 
     pub(crate) fn followers(&self) -> &[RemoteReplica] {

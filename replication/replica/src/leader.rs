@@ -11,6 +11,7 @@ use crate::log::{EpochEnd, EpochStart, LogMarks};
 use crate::mutants::{self, Mutant};
 use crate::partition::{Broker, Partition};
 use crate::proposal::Proposal;
+use crate::rivals::Rivals;
 
 /// Whether an append is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,6 +269,11 @@ impl Leader {
         } else {
             Acknowledgement::NotEnoughReplicas
         }
+    }
+
+    /// Returns who has to be asked before this leader can be sure that there is no newer one.
+    pub fn rivals(&self) -> Rivals {
+        self.replicas.rivals()
     }
 
     /// Returns the offset below which no replica of a live broker has records: the low watermark that

@@ -44,6 +44,7 @@
 //! |---|---|
 //! | `leader` | what is committed; how a follower's log relates to the leader's |
 //! | `in_sync`, `remote`, `lag` | who is in sync and who should be; what a leader knows of a follower |
+//! | `rivals` | whether somebody else leads by now |
 //! | `follower` | what to fetch, and what becomes of the log |
 //! | `standing` | whether a replica keeps its place when its node starts |
 //! | `partition`, `log`, `fetch`, `proposal` | what goes in and out |
@@ -59,6 +60,7 @@ pub mod mutants;
 mod partition;
 mod proposal;
 mod remote;
+mod rivals;
 mod standing;
 
 pub use error::Error;
@@ -68,5 +70,6 @@ pub use leader::{Acknowledgement, Leader};
 pub use log::{EpochEnd, EpochStart, LogMarks, LogPosition};
 pub use partition::{Broker, Durability, Partition, Replica};
 pub use proposal::Proposal;
+pub use rivals::Rivals;
 pub use standing::{Loss, Recovered, Shutdown, keeps_place};
 pub use types::{BrokerEpoch, PartitionEpoch};

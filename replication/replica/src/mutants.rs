@@ -33,6 +33,8 @@ types::mutants! {
         ShortLogKeepsPlace,
         /// What a power failure may have taken keeps its place.
         PowerFailureIgnored,
+        /// A leader does not ask whether somebody else leads by now.
+        NewerLeaderIgnored,
         /// A loss that could not be reported is forgotten at the next start.
         LossForgotten,
     }

@@ -27,5 +27,5 @@ mod replay;
 mod topic;
 
 pub use coordinators::Coordinators;
-pub use question::{Asked, ask, committed, list};
+pub use question::{Asked, ask, committed, list, still_coordinates};
 pub use topic::{NoTopic, ensure_topic, partition_of};

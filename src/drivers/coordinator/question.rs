@@ -1,8 +1,10 @@
 //! The way to the coordinator of a group from any shard, and to all of them.
 
+use std::collections::BTreeSet;
+
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
 use runtime::Receiver;
-use types::ShardId;
+use types::{ShardId, TopicPartition};
 
 use super::topic::partition_of;
 use crate::metrics::Committed;
@@ -51,6 +53,34 @@ pub async fn ask(shard: &Shard, group: &GroupId, request: Request) -> Asked {
         request: Box::new(request),
     };
     Asked::There(owner, shard.mesh.call(owner, ask).await)
+}
+
+/// Makes sure that this node coordinates groups, as it does if it leads their partitions: one that is cut off from
+/// the others may have been replaced, and does not know what was committed since.
+///
+/// To be called after their answers were found, and before they are given.
+pub async fn still_coordinates(shard: &Shard, groups: impl Iterator<Item = GroupId>) -> bool {
+    let partitions: BTreeSet<TopicPartition> = {
+        let image = shard.image();
+        let has_others = |id: &TopicPartition| {
+            let partition = image.partition(*id);
+            partition.is_none_or(|it| it.replicas.len() > 1)
+        };
+        let partitions = groups.filter_map(|group| partition_of(&image, &group));
+        partitions.filter(has_others).collect()
+    };
+    let mut replies = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let owner = shard.router.owner(partition);
+        let ask = ShardRequest::StillLead(partition);
+        replies.push(shard.mesh.call(owner, ask).await);
+    }
+    for reply in replies {
+        if !matches!(reply.await, Ok(ShardResponse::Leads(true))) {
+            return false;
+        }
+    }
+    true
 }
 
 /// Lists the groups of the whole node.

@@ -14,7 +14,7 @@ use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
     Answer, Broker, EpochEnd, Fetch, Follower, Leader, LeaderMarks, LogMarks, Patience, Proposal,
-    Relation, Step,
+    Relation, Rivals, Step,
 };
 use runtime::{Chunk, Queue, TaskGroup};
 use storage::{CopyError, FirstBatch, Log, ReadLimits};
@@ -410,6 +410,15 @@ impl ReplicaDriver {
             }
         }
         next
+    }
+
+    /// Returns who has to be asked before it is sure that there is no newer leader; `None` if this node does
+    /// not lead.
+    pub(super) fn rivals(&self) -> Option<Rivals> {
+        match &*self.machine.borrow() {
+            Machine::Leader(leader) => Some(leader.rivals()),
+            Machine::Waiting | Machine::Follower(_) => None,
+        }
     }
 
     /// A follower asks.

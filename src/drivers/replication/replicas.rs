@@ -9,7 +9,7 @@ use bytes::Bytes;
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
-use replica::{Answer, Broker, Fetch, Proposal};
+use replica::{Answer, Broker, Fetch, Proposal, Rivals};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
@@ -143,6 +143,12 @@ impl Replicas {
             former.stop();
         }
         self.note_leaderless(id, false);
+    }
+
+    /// Returns who has to be asked before a leader can be sure that there is no newer one; `None` if this node
+    /// does not lead the partition, or has its only replica.
+    pub fn rivals(&self, id: TopicPartition) -> Option<Rivals> {
+        self.drivers.borrow().get(&id)?.rivals()
     }
 
     /// Takes in that brokers have changed.

@@ -18,7 +18,7 @@ use wire::messages::offset_fetch::{
     PartitionResult, Request as Body, Response, TopicResult,
 };
 
-use crate::drivers::coordinator::{Asked, ask};
+use crate::drivers::coordinator::{Asked, ask, still_coordinates};
 use crate::handlers::bounds::{Allowance, drop_repeated, seldom_repeated};
 use crate::handlers::message::{answer_later, decode, outcome};
 use crate::shard::Shard;
@@ -61,9 +61,9 @@ pub(in crate::handlers) async fn offset_fetch(shard: &Rc<Shard>, request: &Reque
     }
     let shard = Rc::clone(shard);
     Reply::later(async move {
-        let mut results = Vec::with_capacity(asked.len());
+        let mut fetched = Vec::with_capacity(asked.len());
         for (group, question) in asked {
-            let fetched = match question {
+            let offsets = match question {
                 Ok(asked) => match asked.answer().await {
                     Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
                     Ok(_) => Err(code(GroupError::NotAvailable)),
@@ -71,8 +71,17 @@ pub(in crate::handlers) async fn offset_fetch(shard: &Rc<Shard>, request: &Reque
                 },
                 Err(code) => Err(code.code()),
             };
-            results.push(result(&shard.image(), group, fetched, version));
+            fetched.push((group, offsets));
         }
+        let found = fetched.iter().filter(|(_, offsets)| offsets.is_ok());
+        let found = found.filter_map(|(group, _)| parse(&group.group_id).ok());
+        if !still_coordinates(&shard, found).await {
+            for (_, offsets) in &mut fetched {
+                *offsets = Err(code(GroupError::NotCoordinator));
+            }
+        }
+        let result = |(group, offsets)| result(&shard.image(), group, offsets, version);
+        let mut results: Vec<GroupResult> = fetched.into_iter().map(result).collect();
         let codes = outcome(results.iter().map(|group| group.error_code));
         let response = if version >= MANY_GROUPS_VERSION {
             Response {

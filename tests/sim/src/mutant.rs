@@ -94,6 +94,10 @@ const ALL: &[(&str, Chosen)] = &[
         "power-failure-ignored",
         Chosen::Replica(Replica::PowerFailureIgnored),
     ),
+    (
+        "newer-leader-ignored",
+        Chosen::Replica(Replica::NewerLeaderIgnored),
+    ),
 ];
 
 /// Returns the name of a rule on the command line.

@@ -140,6 +140,7 @@ node_calls! {
     10 NodeStatus => NodeStatus,
     11 PassOn => PassedOn,
     12 ReadTimestamps => FoundTimestamps,
+    13 TellLeader => KnownLeader,
 }
 
 message! {
@@ -355,6 +356,21 @@ message! {
     /// A node tells how long groups have had records to read, also in partitions that it has no replica of.
     pub struct ReadTimestamps {
         pub places: Vec<RecordPlace> [0+],
+    }
+}
+
+message! {
+    /// A leader asks another replica whether it knows a newer one.
+    pub struct TellLeader {
+        pub topic_id: TopicId [0+] default (TopicId::ZERO),
+        pub partition: i32 [0+],
+    }
+}
+
+message! {
+    pub struct KnownLeader {
+        /// -1 for a partition that the node does not know.
+        pub leader_epoch: i32 [0+] default (-1),
     }
 }
 

@@ -9,6 +9,7 @@
 mod follower;
 mod hostile;
 mod leader;
+mod rivals;
 mod simulation;
 mod standing;
 mod support;

@@ -37,12 +37,12 @@ pub(super) async fn audit(context: Rc<ClientContext>, mut chance: Chance) {
             read_log(&mut admin, &name, log, size_max).await;
         }
     }
-    offsets::see_all(&mut admin).await;
+    offsets::see_all(&context, &mut chance).await;
 }
 
 async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
     let asked = admin.context.mark();
-    if admin.context.is_cluster {
+    if admin.context.is_cluster() {
         until_known(admin, topic, log).await;
     }
     let log_start = end_of(admin, topic, log, list_offsets::EARLIEST).await;
@@ -103,6 +103,12 @@ async fn read_on(
             .unexpected(format!("nothing about {log} in the answer to a fetch"));
         return None;
     };
+    if admin.context.is_cluster() && is_transient(answer.error_code) {
+        // The preferred leader has taken over.
+        admin.hang_up();
+        pause(&mut admin.chance, 10, 20).await;
+        return Some(from);
+    }
     if answer.error_code != 0 {
         let code = error_name(answer.error_code);
         admin

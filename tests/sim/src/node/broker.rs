@@ -97,6 +97,7 @@ impl<'a> Broker<'a> {
                 format!("advertised={}", node.address(PORT)),
                 format!("quorum.voters={voters}"),
                 format!("default.replication.factor={count}"),
+                format!("offsets.topic.replication.factor={count}"),
                 format!("min.insync.replicas={}", count / 2 + 1),
                 "broker.session.timeout.ms=500".to_owned(),
             ];

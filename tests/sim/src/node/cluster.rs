@@ -10,18 +10,22 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Mesh;
 use runtime::sim::{Crash, DiskPlan, NetworkPlan, NodeHandle, Simulation};
+use runtime::{Mesh, Queue, TaskGroup};
+use types::ByteCount;
 
 use super::admin::Admin;
 use super::audit::audit;
 use super::broker::{Broker, PORT, Stuck};
+use super::committer;
 use super::consumer::Consumer;
 use super::context::ClientContext;
+use super::group::Group;
 use super::guide::{self, TOPIC, View};
 use super::producer::Producer;
 use super::script::Trouble;
 use super::topic::Topic;
+use super::witness;
 use crate::chance::Chance;
 use crate::history::{Durability, Event, Fault};
 use crate::life::Telling;
@@ -66,6 +70,20 @@ enum Step {
     Reset { node: usize },
     /// Its disk or the network is in trouble for a while.
     Trouble { node: usize },
+    /// Between a node and some of the others, nothing gets through. Clients reach all of them.
+    Cut { node: usize, ways: Ways },
+    /// It stands still, and goes on as if no time had passed.
+    Pause { node: usize },
+    /// Its wall clock jumps.
+    Jump { node: usize, by_ms: i64 },
+}
+
+/// What does not get through a cut.
+#[derive(Clone, Copy, Debug)]
+enum Ways {
+    Out,
+    In,
+    Both,
 }
 
 struct Life<'a> {
@@ -87,8 +105,8 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let mut chance = Chance::new(seed);
     let count = chance.pick(&[3, 3, 3, 5]);
     let nodes = Broker::cluster(&simulation, count, &mut chance);
-    let first = nodes[0].node.address(PORT);
-    let context = Rc::new(ClientContext::of_cluster(first));
+    let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
+    let context = Rc::new(ClientContext::of_cluster(brokers));
     let is_written_enough = chance.percent(25);
     let mut life = Life {
         simulation: &simulation,
@@ -134,14 +152,11 @@ impl Life<'_> {
     }
 
     fn start_guide(&mut self) {
-        let addresses: Vec<_> = (self.nodes.iter())
-            .map(|it| it.node.address(PORT))
-            .collect();
         let (context, view) = (Rc::clone(&self.context), Rc::clone(&self.view));
         let chance = self.chance.fork();
         let main = move |_: Mesh<(), ()>| {
             let (context, view) = (Rc::clone(&context), Rc::clone(&view));
-            guide::look(context, view, addresses.clone(), chance.clone())
+            guide::look(context, view, chance.clone())
         };
         self.guide = Some(self.simulation.spawn_node("guide", 1, main));
     }
@@ -185,6 +200,7 @@ impl Life<'_> {
             self.simulation
                 .spawn_node(&format!("producer {number}"), 1, main);
         }
+        let topic_of_group = Rc::clone(&topic);
         let (context, chance) = (Rc::clone(&self.context), self.chance.fork());
         context.begin();
         let main = move |_: Mesh<(), ()>| {
@@ -196,7 +212,34 @@ impl Life<'_> {
             }
         };
         self.simulation.spawn_node("consumer", 1, main);
+        self.start_group(&topic_of_group);
         Ok(())
+    }
+
+    /// Starts a group: some clients commit, of which one may wait for a coordinator that is cut off, and another
+    /// looks at what is committed.
+    fn start_group(&mut self, topic: &Rc<Topic>) {
+        let chance = &mut self.chance;
+        let group = (self.context).open_group(|number| Group::new(number, topic, chance));
+        let commits = [(); 3].map(|()| self.chance.fork());
+        let looks = self.chance.fork();
+        let context = Rc::clone(&self.context);
+        context.begin();
+        let main = move |_: Mesh<(), ()>| {
+            let (context, group) = (Rc::clone(&context), Rc::clone(&group));
+            let users = TaskGroup::new();
+            for chance in commits.clone() {
+                let committing = committer::run(Rc::clone(&context), Rc::clone(&group), chance);
+                users.spawn(Queue::Latency, committing);
+            }
+            let looking = witness::run(Rc::clone(&context), group, looks.clone());
+            users.spawn(Queue::Latency, looking);
+            async move {
+                users.join_all().await;
+                context.end();
+            }
+        };
+        self.simulation.spawn_node("group", 1, main);
     }
 
     fn draw(&mut self) -> Step {
@@ -205,7 +248,16 @@ impl Life<'_> {
             Some(leader) if self.chance.percent(50) => leader,
             _ => self.chance.index(self.nodes.len()),
         };
-        match self.chance.between(1, 10) {
+        match self.chance.between(1, 16) {
+            11..=13 => Step::Cut {
+                node,
+                ways: self.chance.pick(&[Ways::Out, Ways::In, Ways::Both]),
+            },
+            14..=15 => Step::Pause { node },
+            16 => Step::Jump {
+                node,
+                by_ms: self.chance.pick(&[-60_000, -1_000, 1_000, 60_000]),
+            },
             4..=6 if self.is_written_enough => Step::Strand { node },
             1..=3 => Step::Crash {
                 node,
@@ -270,20 +322,60 @@ impl Life<'_> {
             Step::Reset { node } => {
                 self.simulation.reset_connections(&self.nodes[node].node);
             }
-            Step::Trouble { node } => {
-                let trouble = if self.chance.percent(50) {
-                    Trouble::SlowDisk
-                } else {
-                    Trouble::Resets
-                };
-                self.simulation.set_network(trouble.network());
-                self.nodes[node].node.set_disk(trouble.disk());
-                self.wait(1_000);
-                self.simulation.set_network(NetworkPlan::default());
-                self.nodes[node].node.set_disk(DiskPlan::default());
+            Step::Trouble { node } => self.trouble(node),
+            Step::Cut { node, ways } => self.cut(node, ways),
+            Step::Pause { node } => {
+                let node = self.nodes[node].node.clone();
+                self.simulation.pause(&node);
+                self.wait(2_000);
+                self.simulation.resume(&node);
             }
+            Step::Jump { node, by_ms } => self.nodes[node].node.step_wall_clock(by_ms),
         }
         Ok(())
+    }
+
+    /// Gives a node a bad disk, or all of them a bad network, for a while.
+    fn trouble(&mut self, node: usize) {
+        let trouble = match self.chance.between(1, 3) {
+            1 => Trouble::SlowDisk,
+            2 => Trouble::Resets,
+            _ => Trouble::FullDisk {
+                capacity: ByteCount::kib(self.chance.between(100, 10_000)),
+            },
+        };
+        self.simulation.set_network(trouble.network());
+        self.nodes[node].node.set_disk(trouble.disk());
+        self.wait(1_000);
+        self.simulation.set_network(NetworkPlan::default());
+        self.nodes[node].node.set_disk(DiskPlan::default());
+    }
+
+    /// Cuts a node off from at least one of the others for a while.
+    fn cut(&mut self, node: usize, ways: Ways) {
+        let others = (0..self.nodes.len()).filter(|&it| it != node);
+        let mut others: Vec<usize> = others.collect();
+        if self.chance.percent(40) {
+            let far = self.chance.index(others.len());
+            others = vec![others[far]];
+        }
+        let node = &self.nodes[node].node;
+        let mut pairs = Vec::new();
+        for other in others.into_iter().map(|other| &self.nodes[other].node) {
+            if !matches!(ways, Ways::In) {
+                pairs.push((node.clone(), other.clone()));
+            }
+            if !matches!(ways, Ways::Out) {
+                pairs.push((other.clone(), node.clone()));
+            }
+        }
+        for (from, to) in &pairs {
+            self.simulation.cut(from, to);
+        }
+        self.wait(3_000);
+        for (from, to) in &pairs {
+            self.simulation.join_network(from, to);
+        }
     }
 
     fn wait(&mut self, most_ms: u64) {

@@ -7,6 +7,7 @@ use client::admin;
 use types::ErrorCode;
 
 use super::context::ClientContext;
+use super::coordinator;
 use super::error_codes::{error_name, is_transient};
 use super::group::Group;
 use super::link::{COMMIT_VERSIONS_MAX, Link, Lost, pause};
@@ -24,7 +25,7 @@ pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, chance: Ch
     };
     while !committer.is_done() {
         let version_max = committer.chance.pick(COMMIT_VERSIONS_MAX);
-        let Ok(mut link) = Link::dial(&committer.context, version_max).await else {
+        let Ok(mut link) = committer.dial(version_max).await else {
             pause(&mut committer.chance, 2, 50).await;
             continue;
         };
@@ -46,11 +47,22 @@ impl Committer {
         self.context.is_finishing() || self.group.is_over()
     }
 
+    async fn dial(&mut self, version_max: i16) -> Result<Link, Lost> {
+        if self.context.is_cluster() {
+            let (context, group) = (&self.context, &self.group);
+            return coordinator::dial(context, group, version_max, &mut self.chance).await;
+        }
+        Link::dial(&self.context, version_max).await
+    }
+
     async fn serve(&mut self, link: &mut Link) -> Result<(), Lost> {
         let mut is_there = false;
         while !self.is_done() {
             if is_there {
                 is_there = self.commit(link).await?;
+                if !is_there && self.context.is_cluster() {
+                    return Err(Lost::Elsewhere);
+                }
             } else {
                 is_there = self.find_coordinator(link).await?;
             }

@@ -23,8 +23,8 @@ pub(super) enum Phase {
 pub(super) struct ClientContext {
     /// Where the broker listens; in a cluster, the one that leads.
     pub(super) address: Cell<SocketAddr>,
-    /// Whether there are several brokers.
-    pub(super) is_cluster: bool,
+    /// Where each broker of a cluster listens; empty if there is but one broker.
+    pub(super) brokers: Vec<SocketAddr>,
     history: RefCell<History>,
     phase: Cell<Phase>,
     streams: Cell<u32>,
@@ -37,7 +37,7 @@ impl ClientContext {
     pub(super) fn new(address: SocketAddr) -> Self {
         Self {
             address: Cell::new(address),
-            is_cluster: false,
+            brokers: Vec::new(),
             history: RefCell::default(),
             phase: Cell::new(Phase::Work),
             streams: Cell::new(0),
@@ -47,11 +47,16 @@ impl ClientContext {
         }
     }
 
-    pub(super) fn of_cluster(address: SocketAddr) -> Self {
+    pub(super) fn of_cluster(brokers: Vec<SocketAddr>) -> Self {
         Self {
-            is_cluster: true,
-            ..Self::new(address)
+            address: Cell::new(brokers[0]),
+            brokers,
+            ..Self::new(([0, 0, 0, 0], 0).into())
         }
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        !self.brokers.is_empty()
     }
 
     /// Puts an event into the history.

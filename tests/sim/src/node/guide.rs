@@ -1,7 +1,6 @@
 //! Who knows which broker of a cluster leads: the other clients ask where it sends them.
 
 use std::cell::Cell;
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use wire::messages::metadata;
@@ -26,12 +25,8 @@ pub(super) struct View {
 }
 
 /// Looks for the leader again and again, for ever.
-pub(super) async fn look(
-    context: Rc<ClientContext>,
-    view: Rc<View>,
-    addresses: Vec<SocketAddr>,
-    mut chance: Chance,
-) {
+pub(super) async fn look(context: Rc<ClientContext>, view: Rc<View>, mut chance: Chance) {
+    let addresses = &context.brokers;
     let mut links: Vec<Option<Link>> = addresses.iter().map(|_| None).collect();
     loop {
         for (index, &address) in addresses.iter().enumerate() {
@@ -44,7 +39,7 @@ pub(super) async fn look(
             };
             let request = client::metadata::request(Some(&[TOPIC]), false);
             match link.call(&context, &request).await {
-                Ok(response) => take(&context, &view, &addresses, &response),
+                Ok(response) => take(&context, &view, &response),
                 Err(_) => links[index] = None,
             }
         }
@@ -52,12 +47,7 @@ pub(super) async fn look(
     }
 }
 
-fn take(
-    context: &ClientContext,
-    view: &View,
-    addresses: &[SocketAddr],
-    response: &metadata::Response,
-) {
+fn take(context: &ClientContext, view: &View, response: &metadata::Response) {
     view.brokers.set(response.brokers.len());
     let topic = response.topics.first();
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
@@ -71,7 +61,7 @@ fn take(
     view.in_sync.set(partition.isr_nodes.len());
     let leader = usize::try_from(partition.leader_id - 1).ok();
     view.leader.set(leader);
-    if let Some(address) = leader.and_then(|leader| addresses.get(leader)) {
+    if let Some(address) = leader.and_then(|leader| context.brokers.get(leader)) {
         context.address.set(*address);
     }
 }

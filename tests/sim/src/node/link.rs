@@ -47,6 +47,7 @@ pub(super) struct Link {
     writer: ChunkWriter,
     /// No request is written in a newer version than this.
     version_max: i16,
+    patience: Duration,
 }
 
 impl Link {
@@ -92,6 +93,7 @@ impl Link {
             reader,
             writer,
             version_max,
+            patience: PATIENCE,
         };
         link.write(greeting).await?;
         loop {
@@ -101,6 +103,11 @@ impl Link {
                 Greeted::Ready => return Ok(link),
             }
         }
+    }
+
+    /// Waits so long for an answer from now on.
+    pub(super) fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
     }
 
     /// Returns the version that no request is newer than.
@@ -206,11 +213,11 @@ impl Link {
         for piece in outgoing.pieces {
             self.writer.queue(Chunk::Memory(piece));
         }
-        Ok(runtime::timeout(PATIENCE, self.writer.flush()).await??)
+        Ok(runtime::timeout(self.patience, self.writer.flush()).await??)
     }
 
     async fn read(&mut self) -> Result<Bytes, Lost> {
-        let frame = runtime::timeout(PATIENCE, self.reader.frame(FRAME_SIZE_MAX)).await??;
+        let frame = runtime::timeout(self.patience, self.reader.frame(FRAME_SIZE_MAX)).await??;
         let ended = || io::Error::from(io::ErrorKind::UnexpectedEof);
         Ok(frame.ok_or_else(ended)?)
     }

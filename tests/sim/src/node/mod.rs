@@ -21,6 +21,7 @@ mod cluster;
 mod committer;
 mod consumer;
 mod context;
+mod coordinator;
 mod directories;
 mod error_codes;
 mod fetched;
@@ -37,6 +38,7 @@ mod script;
 mod stream;
 mod tenant;
 mod topic;
+mod witness;
 
 pub(crate) use cluster::live as live_in_cluster;
 pub(crate) use life::live;

@@ -1,17 +1,18 @@
 //! Offsets that groups commit: each carries the number of its commit as the text beside it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use client::admin::{self, Committed, NAMES_VERSION_MAX};
 use types::Offset;
-use wire::messages::{find_coordinator, offset_commit, offset_fetch};
+use wire::messages::{offset_commit, offset_fetch};
 
-use super::admin::Admin;
+use super::context::ClientContext;
+use super::coordinator;
 use super::error_codes::{error_name, is_transient};
 use super::group::Group;
-use super::link::pause;
+use super::link::{Link, Lost, pause};
 use super::operator::PARTITIONS_MAX;
+use crate::chance::Chance;
 use crate::history::{CommitNumber, FoundOffset, GroupEvent};
 
 /// The last version in which one group is asked for, and the first that knows what is stable.
@@ -54,46 +55,45 @@ pub(super) fn sent(request: &offset_commit::Request) -> Option<(CommitNumber, Gr
 }
 
 /// Reads the offsets of every group, while nobody commits.
-pub(super) async fn see_all(admin: &mut Admin) {
-    for group in admin.context.groups() {
-        if !group.topic.is_doomed() {
-            see(admin, &group).await;
+pub(super) async fn see_all(context: &ClientContext, chance: &mut Chance) {
+    for group in context.groups() {
+        while !group.topic.is_doomed() {
+            let version_max = chance.pick(&[SINGLE_VERSION, NAMES_VERSION_MAX]);
+            let seen = match coordinator::dial(context, &group, version_max, chance).await {
+                Ok(mut link) => see(context, &group, &mut link).await,
+                Err(lost) => Err(lost),
+            };
+            if matches!(seen, Ok(true)) {
+                break;
+            }
+            pause(chance, 5, 20).await;
         }
     }
 }
 
-async fn see(admin: &mut Admin, group: &Rc<Group>) {
-    let version_max = admin.chance.pick(&[SINGLE_VERSION, NAMES_VERSION_MAX]);
+/// Reads the offsets of a group from its coordinator; returns whether it told them.
+pub(super) async fn see(
+    context: &ClientContext,
+    group: &Group,
+    link: &mut Link,
+) -> Result<bool, Lost> {
+    let version_max = link.version_max();
     let mut request = admin::offsets_of_group(&group.name(), version_max);
-    request.require_stable = true;
-    loop {
-        let asked = admin.context.mark();
-        let response = admin.ask_at_most(&request, version_max).await;
-        match found(response) {
-            Ok(found) => {
-                let seen = (0..PARTITIONS_MAX).map(|it| (it, found.get(&it).copied()));
-                let offsets = seen.collect();
-                let seen = GroupEvent::OffsetsSeen { asked, offsets };
-                admin.context.note_group(group, seen);
-                return;
-            }
-            Err(code) if is_transient(code) => {
-                // Nobody may ever have looked for a coordinator: then there is none yet.
-                admin.ask(&find_coordinator_of(group)).await;
-                pause(&mut admin.chance, 5, 20).await;
-            }
-            Err(code) => {
-                let what = format!("OffsetFetch of {}: {}", group.name(), error_name(code));
-                admin.context.unexpected(what);
-                return;
-            }
+    request.require_stable = version_max >= SINGLE_VERSION;
+    let asked = context.mark();
+    let response = link.call(context, &request).await?;
+    match found(response) {
+        Ok(found) => {
+            let seen = (0..PARTITIONS_MAX).map(|it| (it, found.get(&it).copied()));
+            let offsets = seen.collect();
+            context.note_group(group, GroupEvent::OffsetsSeen { asked, offsets });
+            Ok(true)
         }
-    }
-}
-
-fn find_coordinator_of(group: &Group) -> find_coordinator::Request {
-    find_coordinator::Request {
-        coordinator_keys: vec![group.name()],
-        ..find_coordinator::Request::default()
+        Err(code) if is_transient(code) => Ok(false),
+        Err(code) => {
+            let what = format!("OffsetFetch of {}: {}", group.name(), error_name(code));
+            context.unexpected(what);
+            Ok(true)
+        }
     }
 }

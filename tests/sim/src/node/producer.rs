@@ -58,7 +58,7 @@ impl Producer {
             1..=5 => (Delivery::Idempotent, -1),
             6..=7 => (Delivery::AtLeastOnce, -1),
             // What one replica alone has acknowledged can be lost with it.
-            _ if context.is_cluster => (Delivery::Idempotent, -1),
+            _ if context.is_cluster() => (Delivery::Idempotent, -1),
             8..=9 => (Delivery::AtLeastOnce, 1),
             _ => (Delivery::Unanswered, 0),
         };

@@ -5,6 +5,7 @@ use std::panic;
 use replica::mutants::{Mutant, choose};
 
 use crate::follower::a_log_takes_over_the_start_and_the_epoch_of_its_leader;
+use crate::rivals::a_leader_is_sure_when_no_newer_one_can_have_committed_anything;
 use crate::simulation::campaign::{SYNCED, WRITTEN, live};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
@@ -51,6 +52,10 @@ fn witness(mutant: Mutant) -> Witness {
         Mutant::EmptyEpochIgnored => Test(a_log_takes_over_the_start_and_the_epoch_of_its_leader),
         Mutant::ShortLogKeepsPlace => Life(SYNCED, 7),
         Mutant::PowerFailureIgnored => Life(WRITTEN, 5),
+        // A life has no reader that asks a leader which is none any more; the simulated clusters have.
+        Mutant::NewerLeaderIgnored => {
+            Test(a_leader_is_sure_when_no_newer_one_can_have_committed_anything)
+        }
         Mutant::LossForgotten => Life(WRITTEN, 27),
     }
 }
