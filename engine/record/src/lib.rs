@@ -31,6 +31,7 @@
 
 mod builder;
 mod checked;
+mod checksum;
 mod codec;
 mod compression;
 mod error;
@@ -53,6 +54,7 @@ mod walk;
 
 pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use checked::{CheckedBatch, OwnedBatch, PieceCheck, Producer, check_stored};
+pub use checksum::crc_append_batch;
 pub use codec::{Compression, UnknownCodec};
 pub use compression::{DECOMPRESSED_SIZE_MAX, DecompressError, ZSTD_WINDOW_SIZE_MAX, decompress};
 pub use error::{ChecksumMismatch, Damaged, Malformed, RecordFault};

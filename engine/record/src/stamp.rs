@@ -11,11 +11,9 @@
 use types::{LeaderEpoch, Offset, TimestampMs};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::checksum::{COMBINED_SIZE_MIN, combine};
 use crate::header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, CRC_COVER_START, MAGIC};
 use crate::view::{Batch, crc_of};
-
-/// A larger body is not summed again: to combine checksums takes 20 us whatever the size.
-const SUMMED_SIZE_MAX: usize = 1 << 20;
 
 /// What a leader stamps on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,12 +84,12 @@ fn crc_under(header: &BatchHeader, batch: &Batch<'_>) -> u32 {
     let covered =
         |header: &BatchHeader| crc32c::crc32c(header.as_bytes().split_at(CRC_COVER_START).1);
     let (new, body) = (covered(header), batch.body());
-    if body.len() <= SUMMED_SIZE_MAX {
+    if body.len() < COMBINED_SIZE_MIN {
         return crc32c::crc32c_append(new, body);
     }
     // Checksums are linear: what the headers differ by, moved in front of the body, is what the sums do.
     let difference = new ^ covered(batch.header());
-    crc32c::crc32c_combine(difference, batch.header().crc(), body.len())
+    combine(difference, batch.header().crc(), body.len())
 }
 
 fn set_log_append_time(header: &mut BatchHeader, now: TimestampMs) {

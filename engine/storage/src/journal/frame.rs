@@ -339,7 +339,7 @@ impl Frame {
                 .split_at_mut_checked(piece.len())
                 .expect("a chunk has room for its frames");
             place.copy_from_slice(piece);
-            crc = crc32c::crc32c_append(crc, piece);
+            crc = record::crc_append_batch(crc, piece);
             length += piece.len();
             body = rest;
         }

@@ -17,8 +17,7 @@ impl Log {
     ///
     /// *Errors*: [`AppendError`]; nothing was kept then. After `Busy`, await [`Log::room`] and
     /// append again.
-    /// *Cost*: one copy into the tail, unless the batch has brought it along; a checksum over a batch of up
-    /// to 1 MiB where the log stamps append times.
+    /// *Cost*: one copy into the tail, unless the batch has brought it along.
     pub fn append(
         &self,
         batch: &CheckedBatch<'_>,
