@@ -81,6 +81,7 @@ mod positions;
 mod producer_counts;
 mod producers;
 mod ranges;
+mod recent;
 mod recovery;
 mod segment;
 mod shared;

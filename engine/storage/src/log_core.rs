@@ -22,6 +22,7 @@ use crate::mutants::{self, Mutant};
 use crate::positions::{Positions, Progress};
 use crate::producers::Producers;
 use crate::ranges::Ranges;
+use crate::recent::Content;
 use crate::snapshot::Snapshot;
 use crate::tail::{Tail, TailBatch, TailSize};
 
@@ -87,23 +88,24 @@ impl Began {
     }
 }
 
-/// A batch that its segment has, synced, while the log's `written` mark still stands before it.
+/// Batches that their segment has, synced, while the log's `written` mark still stands before them.
 #[derive(Debug)]
-pub(crate) struct DirectBatch {
+pub(crate) struct DirectRun {
     pub(crate) first: Offset,
-    /// The checksum of its bytes.
+    pub(crate) batches: Vec<TailBatch>,
+    /// The checksum of their bytes.
     pub(crate) crc: u32,
-    /// Its bytes in the block that it ends in, and what stands before it there.
+    /// What stands in the block that they end in.
     pub(crate) partial: Vec<u8>,
 }
 
 /// What is under way of batches that go straight to their segment.
 #[derive(Debug, Default)]
 pub(crate) struct Direct {
-    /// The next one is being written, or is about to be.
+    /// The next ones are being written, or are about to be.
     pub(crate) is_writing: bool,
     /// What stands behind `written_at` already.
-    pub(crate) written: Option<DirectBatch>,
+    pub(crate) written: Option<DirectRun>,
     /// One was refused for want of room.
     pub(crate) wants_room: bool,
 }
@@ -484,17 +486,27 @@ impl LogState {
         self.past == Past::Wanted || (self.past == Past::Unread && self.has_producers)
     }
 
-    /// Returns whether the next batch to be placed has to be in its segment first, and is not.
-    pub(crate) fn awaits_direct(&self) -> bool {
-        let next = self.tail.from(self.placed).next();
-        let next = next.filter(|batch| batch.is_direct);
-        let is_there = |first| {
-            self.direct
-                .written
-                .as_ref()
-                .is_some_and(|it| it.first == first)
-        };
-        next.is_some_and(|batch| !is_there(batch.first))
+    /// Walks the batches from `placed` on that one frame can have: those of one segment and epoch.
+    pub(crate) fn unplaced_run(&self) -> impl Iterator<Item = &TailBatch> {
+        // An entry says that the log has come just so far.
+        let needed = self.controls.iter().map(|control| control.entry.needs());
+        let ahead = needed.filter(|&needed| needed > self.placed);
+        let until = ahead.min().unwrap_or(self.end);
+        let mut first = None;
+        self.tail.from(self.placed).take_while(move |batch| {
+            let home = (batch.segment, batch.epoch);
+            first
+                .replace(home)
+                .is_none_or(|first| first == home && batch.next <= until)
+        })
+    }
+
+    pub(crate) fn content(&self) -> Content {
+        Content {
+            incarnation: self.placed_end.incarnation,
+            truncations: self.truncations,
+            edition: self.edition,
+        }
     }
 
     /// Returns the log's row in a head's table.

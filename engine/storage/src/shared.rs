@@ -13,13 +13,14 @@ use crate::config::StoreOptions;
 use crate::error::Offline;
 use crate::files::OpenFiles;
 use crate::index::IndexCache;
-use crate::journal::{Arrivals, Entry};
+use crate::journal::{Arrivals, Entry, WORTH_A_ROUND};
 use crate::layout::Layout;
 use crate::log_core::{Control, LogCore};
 use crate::metrics::Counters;
 use crate::producer_counts::ProducerCounts;
+use crate::recent::{Content, Recent};
 use crate::space::Space;
-use crate::tail::{Blocks, TailSize};
+use crate::tail::{Blocks, TailBatch, TailSize};
 use crate::work_list::WorkList;
 
 /// A log is written out when its tail has so much: one large write costs little more than a small one.
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) writing_since: Cell<Option<Monotonic>>,
     pub(crate) long_work: LongWork,
     pub(crate) blocks: RefCell<Blocks>,
+    pub(crate) recent: RefCell<Recent>,
     producer_counts: RefCell<ProducerCounts>,
     /// A permit for each load of a log with idempotent producers.
     pub(crate) producer_loads: Semaphore,
@@ -57,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) direct_writes: WorkList<Rc<LogCore>>,
     /// How many logs stand in that list, or are being written.
     direct_count: Cell<usize>,
+    /// When any of them got on last.
+    direct_moved_at: Cell<Monotonic>,
     /// Logs with a tail, by the age of its first batch.
     oldest: RefCell<VecDeque<Rc<LogCore>>>,
     logs: RefCell<BTreeMap<Incarnation, Rc<LogCore>>>,
@@ -111,6 +115,7 @@ impl Shared {
             writing_since: Cell::new(None),
             long_work,
             blocks: RefCell::default(),
+            recent: RefCell::default(),
             producer_counts: RefCell::default(),
             producer_loads: Semaphore::new(PRODUCER_LOADS_MAX),
             snapshot_room: Semaphore::new(ByteCount::from(options.producers_max).0),
@@ -119,6 +124,7 @@ impl Shared {
             write_outs: WorkList::new(),
             direct_writes: WorkList::new(),
             direct_count: Cell::new(0),
+            direct_moved_at: Cell::new(Monotonic::ZERO),
             oldest: RefCell::default(),
             logs: RefCell::default(),
             tail_size: Cell::default(),
@@ -297,7 +303,9 @@ impl Shared {
     pub(crate) fn enlist_direct(&self, core: &Rc<LogCore>) {
         let listed = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
         if !listed {
-            self.direct_count.set(self.direct_count.get() + 1);
+            if self.direct_count.replace(self.direct_count.get() + 1) == 0 {
+                self.note_direct_progress();
+            }
             self.direct_writes.push(Rc::clone(core));
         }
     }
@@ -306,7 +314,24 @@ impl Shared {
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.direct_count.set(self.direct_count.get() - 1);
-        self.enlist_pending(core, 0);
+        self.note_direct_progress();
+        self.enlist_pending(core, WORTH_A_ROUND);
+    }
+
+    pub(crate) fn note_direct_progress(&self) {
+        self.direct_moved_at.set(runtime::now());
+    }
+
+    /// Returns since when acknowledgements wait for the disk, without any progress.
+    pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
+        let direct = (self.direct_count.get() > 0).then(|| self.direct_moved_at.get());
+        self.writing_since.get().into_iter().chain(direct).min()
+    }
+
+    /// Keeps batches for readers a little longer than their tail does.
+    pub(crate) fn keep_recent(&self, content: Content, run: Vec<TailBatch>) {
+        let size_max = self.options.tail_size_max.0 / 4;
+        self.recent.borrow_mut().push(content, run, size_max);
     }
 
     /// Returns whether the rounds have come to their end: nothing is taken any more, and nothing is

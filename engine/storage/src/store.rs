@@ -266,9 +266,9 @@ impl ShardStore {
         self.0.shared.space.is_full()
     }
 
-    /// Returns how long the present write to the journal has been under way; nothing without one.
+    /// Returns how long a write that acknowledgements wait for has been under way; nothing without one.
     pub fn writing_for(&self) -> Duration {
-        let since = self.0.shared.writing_since.get();
+        let since = self.0.shared.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
     }
 

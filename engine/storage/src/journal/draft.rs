@@ -7,7 +7,9 @@ use runtime::Sender;
 use types::Offset;
 
 use super::frame::{Entry, Extent, Frame, frame_size};
+use crate::config::Durability;
 use crate::log_core::{LogCore, LogState};
+use crate::tail::TailBatch;
 
 /// A frame to be written, with its payload.
 #[derive(Debug)]
@@ -35,13 +37,15 @@ pub(crate) struct Budget {
     pub(crate) size: usize,
     /// The first frame of a chunk may take so many: a large batch has a chunk of its own.
     pub(crate) first_size: usize,
+    /// A run of so many bytes goes straight to its segment.
+    pub(crate) direct_size_min: u64,
 }
 
 /// What a log has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Left {
     Nothing,
-    /// A batch that its segment has to have first.
+    /// Batches that their segment has to have first.
     Direct,
     /// More than fitted.
     More,
@@ -76,7 +80,12 @@ pub(crate) fn take(
         } else if state.placed == state.end {
             assert!(state.controls.is_empty(), "the log has come to its end");
             break Left::Nothing;
-        } else if state.awaits_direct() {
+        } else if let Some(entry) = direct_entry(state) {
+            if !budget.take(0) {
+                break Left::More;
+            }
+            (entry, Vec::new())
+        } else if goes_direct(state, budget.direct_size_min) {
             break Left::Direct;
         } else {
             match take_run(state, budget) {
@@ -130,13 +139,60 @@ impl Budget {
     }
 }
 
-/// Takes the batches from `placed` on that stand one behind the other and fit; one that its segment
-/// has already is taken by its name.
+/// Returns whether the next batches are written to their segment, and not to the journal.
+fn goes_direct(state: &LogState, size_min: u64) -> bool {
+    if state.direct.is_writing {
+        return true;
+    }
+    if state.tail.size() < size_min {
+        return false;
+    }
+    if state.config.durability == Durability::Os {
+        // Nobody is to wait for a sync that can be avoided.
+        return state.unplaced_run().next().is_some_and(|it| it.is_direct);
+    }
+    let mut size = 0;
+    state.unplaced_run().any(|batch| {
+        size += batch.size();
+        size >= size_min
+    })
+}
+
+/// Names the next batches, if their segment has them already.
+fn direct_entry(state: &LogState) -> Option<Entry> {
+    let run = state.direct.written.as_ref();
+    let run = run.filter(|run| run.first >= state.placed)?;
+    let extent = extent_of(state, run.batches.iter())?;
+    Some(Entry::Direct {
+        extent,
+        crc: run.crc,
+    })
+}
+
+/// Takes the batches from `placed` on that stand one behind the other and fit.
 fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)> {
-    // An entry says that the log has come just so far.
-    let needed = state.controls.iter().map(|control| control.entry.needs());
-    let until = needed.min().unwrap_or(state.end);
-    let mut batches = state.tail.from(state.placed);
+    let (mut payload, mut size) = (Vec::new(), 0);
+    let fitting = state.unplaced_run().take_while(|batch| {
+        let more = batch.bytes.len();
+        let fits = match size {
+            0 => budget.take(more),
+            _ => !batch.is_direct && budget.extend(size, more),
+        };
+        if fits {
+            size += more;
+            payload.push(batch.bytes.clone());
+        }
+        fits
+    });
+    let extent = extent_of(state, fitting)?;
+    Some((Entry::Data(extent), payload))
+}
+
+/// Describes batches from `placed` on; `None` if there is none.
+fn extent_of<'a>(
+    state: &LogState,
+    mut batches: impl Iterator<Item = &'a TailBatch>,
+) -> Option<Extent> {
     let first = batches.next()?;
     let mut extent = Extent {
         segment: first.segment,
@@ -147,38 +203,16 @@ fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)
         epoch: first.epoch,
         has_producers: first.has_producer,
         has_gaps: first.first > state.placed,
-        told_watermark: state.watermark_below(first.next),
+        told_watermark: None,
     };
-    if first.is_direct {
-        let written = state.direct.written.as_ref();
-        let written = written.expect("a direct batch is written before its log is asked for more");
-        assert_eq!(written.first, first.first);
-        let crc = written.crc;
-        return budget
-            .take(0)
-            .then_some((Entry::Direct { extent, crc }, Vec::new()));
-    }
-    if !budget.take(first.bytes.len()) {
-        return None;
-    }
-    let mut payload = vec![first.bytes.clone()];
-    let mut size = first.bytes.len();
     for batch in batches {
-        let fits = (batch.segment, batch.epoch) == (first.segment, first.epoch)
-            && batch.next <= until
-            && !batch.is_direct;
-        if !fits || !budget.extend(size, batch.bytes.len()) {
-            break;
-        }
-        payload.push(batch.bytes.clone());
-        size += batch.bytes.len();
+        extent.size += size_of_extent(batch.bytes.len());
         extent.has_gaps |= batch.first > extent.next;
         extent.has_producers |= batch.has_producer;
         extent.next = batch.next;
     }
-    extent.size = size_of_extent(size);
     extent.told_watermark = state.watermark_below(extent.next);
-    Some((Entry::Data(extent), payload))
+    Some(extent)
 }
 
 fn size_of_extent(size: usize) -> u32 {

@@ -16,7 +16,7 @@
 //! 3. A file is overwritten only after its frames are in synced segments (`checkpoint`) and a synced
 //!    head in another file says that it is not needed (`ring`).
 //! 4. Waiters are told after the sync that covers them (`round`).
-//! 5. A batch that is too large for a chunk is in its segment, synced, before its frame is placed
+//! 5. Batches that are written only once are in their segment, synced, before their frame is placed
 //!    (`segment::direct`).
 
 mod arrivals;
@@ -42,6 +42,7 @@ pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
 pub(crate) use frame::{Entry, Extent, Frame};
 pub(crate) use grow::{file_count_max, make_file, run_growth};
 pub(crate) use head::{HEADERS_SIZE, Head, JOURNAL_VERSION, NoHead, head_size};
+pub(crate) use pace::WORTH_A_ROUND;
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_places, read_chunk_header, read_frames,
     read_head,

@@ -33,7 +33,12 @@ pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
     file_size.0 / 2
 }
 
-/// Returns the bytes that the chunk of the largest such batch takes in its file.
+/// Returns from which size on a second sync costs less than to write batches twice (decision 0031).
+fn direct_size_min(file_size: ByteCount) -> u64 {
+    file_size.0 / 8
+}
+
+/// Returns the bytes that the chunk of the largest batch takes in its file.
 pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
     let overhead = ByteCount::from(CHUNK_HEADER_SIZE + frame_size(0)).0;
     block_ceil(journalled_size_max(file_size) + overhead)
@@ -185,6 +190,7 @@ impl Rounds {
         let mut budget = Budget {
             size: room.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
             first_size: room,
+            direct_size_min: direct_size_min(self.shared.options.journal_file_size),
         };
         let ordinal = self.journal.ordinal();
         let mut chunk = Chunk {

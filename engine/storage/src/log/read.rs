@@ -7,6 +7,7 @@ use super::handle::Log;
 use crate::error::ReadError;
 use crate::health;
 use crate::segment::{FirstBatch, RangeLimits, RangeRead, read_range};
+use crate::tail::TailBatch;
 
 /// How far a read goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +37,34 @@ impl ReadResult {
         self.chunks.push(chunk);
         self.end = Some(end);
     }
+
+    /// Adds batches that are in memory, as far as the limits allow; returns where they end if that is all.
+    fn share<'a>(
+        &mut self,
+        batches: impl Iterator<Item = &'a TailBatch>,
+        limits: ReadLimits,
+    ) -> Option<Offset> {
+        for batch in batches {
+            let size = self.size.0 + batch.size();
+            let is_first = self.chunks.is_empty() && limits.first_batch == FirstBatch::Whole;
+            let fits = size <= limits.size_max.0 || is_first;
+            if batch.first >= limits.until || !fits {
+                return None;
+            }
+            self.push(Chunk::Memory(batch.bytes.clone()), batch.next);
+        }
+        self.end
+    }
 }
 
 impl Log {
     /// Returns whether what a read begins with is in memory; nothing is, too.
     pub fn is_in_memory(&self, from: Offset) -> bool {
+        let content = self.core.state.borrow().content();
+        self.is_in_tail(from) || self.shared.recent.borrow().from(content, from).is_some()
+    }
+
+    fn is_in_tail(&self, from: Offset) -> bool {
         let state = self.core.state.borrow();
         let has_tail = state.tail.start().is_some_and(|start| start <= from);
         has_tail || from >= state.written
@@ -68,9 +92,17 @@ impl Log {
             if next >= limits.until || is_cut {
                 return Ok(result);
             }
-            if self.is_in_memory(next) {
-                self.read_tail(next, limits, &mut result);
+            if self.is_in_tail(next) {
+                result.share(self.core.state.borrow().tail.from(next), limits);
                 return Ok(result);
+            }
+            let content = self.core.state.borrow().content();
+            if let Some(run) = self.shared.recent.borrow().from(content, next) {
+                let Some(end) = result.share(run.iter(), limits) else {
+                    return Ok(result);
+                };
+                next = end;
+                continue;
             }
             let left = limits.size_max.0.saturating_sub(result.size.0);
             if left == 0 && !result.chunks.is_empty() {
@@ -130,19 +162,5 @@ impl Log {
             start: state.durable_start,
             end: state.end,
         })
-    }
-
-    /// Shares batches of the tail, from the one that holds `from` on.
-    fn read_tail(&self, from: Offset, limits: ReadLimits, result: &mut ReadResult) {
-        let state = self.core.state.borrow();
-        for batch in state.tail.from(from) {
-            let size = result.size.0 + batch.size();
-            let is_first = result.chunks.is_empty() && limits.first_batch == FirstBatch::Whole;
-            let fits = size <= limits.size_max.0 || is_first;
-            if batch.first >= limits.until || !fits {
-                return;
-            }
-            result.push(Chunk::Memory(batch.bytes.clone()), batch.next);
-        }
     }
 }

@@ -1,14 +1,15 @@
-//! Batches that are too large for the journal: written straight to their segment.
+//! Large batches, and large runs of small ones: written once, straight to their segment.
 //!
 //! ```text
-//!   segment    ... durable batches | the large batch |        written and synced first,
+//!   segment    ... durable batches |     the run     |        written and synced first,
 //!                          written ^                           `written` stays where it is
 //!   journal    ... a round with a frame that names it          then it counts, and is acknowledged
 //! ```
 //!
-//! Until that frame is synced a crash may leave any part of the batch behind the log's end, where nobody
+//! Until that frame is synced a crash may leave any part of the run behind the log's end, where nobody
 //! looks. Other logs, and their rounds, go on meanwhile.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use runtime::{AlignedBuffer, Queue, Semaphore, TaskGroup};
@@ -18,8 +19,8 @@ use types::{ByteCount, Offset};
 use super::flush;
 use super::write::{PIECE_SIZE_MAX, prepare, write_out};
 use crate::error::Offline;
-use crate::journal::Entry;
-use crate::log_core::{DirectBatch, LogCore, Place};
+use crate::journal::{Entry, journalled_size_max};
+use crate::log_core::{DirectRun, LogCore, Place};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 use crate::tail::TailBatch;
@@ -49,7 +50,7 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
     }
 }
 
-/// Writes the batch at a log's `placed` mark to its segment, and syncs it there.
+/// Writes the batches at a log's `placed` mark to their segment, and syncs them there.
 async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     core.check_online()?;
     let (batch, before) = core.next_to_place();
@@ -59,7 +60,7 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offli
     // One write in flight per log, over all paths.
     let permit = core.io.acquire(1).await;
     core.check_online()?;
-    let written = write_batch(shared, core, &batch).await?;
+    let written = write_run(shared, core, next_run(shared, core)).await?;
     core.state.borrow_mut().direct.written = Some(written);
     drop(permit);
     Ok(())
@@ -89,52 +90,74 @@ async fn begin_segment(
     }
 }
 
-/// Writes one batch in pieces: beside the batch itself there is one piece in memory.
-async fn write_batch(
+/// Returns the next batch, and those that have gathered behind it.
+fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
+    let size_max = journalled_size_max(shared.options.journal_file_size);
+    let (state, mut size) = (core.state.borrow(), 0);
+    let fits = |batch: &&TailBatch| {
+        size += batch.size();
+        size <= size_max.max(batch.size())
+    };
+    state.unplaced_run().take_while(fits).cloned().collect()
+}
+
+/// Writes a run in pieces: beside the batches themselves there is one piece in memory.
+async fn write_run(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
-    batch: &TailBatch,
-) -> Result<DirectBatch, Offline> {
+    batches: Vec<TailBatch>,
+) -> Result<DirectRun, Offline> {
+    let first = batches.first().expect("something is to be placed");
     let place = Place {
-        segment: batch.segment,
-        position: batch.position,
+        segment: first.segment,
+        position: first.position,
     };
-    let (file, before) = prepare(shared, core, place, batch.size()).await?;
-    // Until the batch counts, the log goes on behind what was there.
+    let size = batches.iter().map(TailBatch::size).sum();
+    let (file, before) = prepare(shared, core, place, size).await?;
+    // Until the run counts, the log goes on behind what was there.
     core.state.borrow_mut().partial = Some(before.clone());
-    let mut partial = before;
-    let (mut position, mut rest, mut crc) = (block_floor(batch.position), &batch.bytes[..], 0);
-    while !rest.is_empty() {
+    let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
+    let mut rest: VecDeque<&[u8]> = std::iter::once(&before[..]).chain(bodies()).collect();
+    let (mut position, end) = (block_floor(place.position), place.position + size);
+    let mut partial = Vec::new();
+    while position < end {
         core.check_online()?;
-        let room = ByteCount(PIECE_SIZE_MAX).as_usize() - partial.len();
-        let (piece, behind) = rest.split_at(room.min(rest.len()));
-        let used = partial.len() + piece.len();
-        let size = block_ceil(ByteCount::from(used).0);
-        let buffer = AlignedBuffer::filled(ByteCount(size).as_usize(), |buffer| {
-            let (used_part, _) = buffer.split_at_mut(used);
-            let (head, body) = used_part.split_at_mut(partial.len());
-            head.copy_from_slice(&partial);
-            body.copy_from_slice(piece);
-            used
-        });
-        crc = crc32c::crc32c_append(crc, piece);
-        let kept = ByteCount(block_floor(ByteCount::from(used).0)).as_usize();
-        partial = buffer.get(kept..used).map_or_else(Vec::new, <[u8]>::to_vec);
+        let used = PIECE_SIZE_MAX.min(end - position);
+        let [whole, used, padded] = [block_floor(used), used, block_ceil(used)].map(ByteCount);
+        let buffer = AlignedBuffer::filled(padded.as_usize(), |buffer| fill(buffer, &mut rest));
+        let last_block = buffer.get(whole.as_usize()..used.as_usize());
+        partial = last_block.map_or_else(Vec::new, <[u8]>::to_vec);
         shared.write(core, &file.file, buffer, position).await?;
+        shared.note_direct_progress();
         shared
             .counters
-            .count(|counters| counters.segment_written_bytes += size);
-        position += ByteCount::from(kept).0;
-        rest = behind;
-        runtime::yield_if_due().await;
+            .count(|counters| counters.segment_written_bytes += padded.0);
+        position += used.0;
     }
     if !mutants::is_on(Mutant::DirectFrameBeforeSync) {
         let synced = file.file.sync_data().await;
         synced.map_err(|error| shared.fail("segment sync", &error))?;
     }
-    Ok(DirectBatch {
-        first: batch.first,
-        crc,
+    Ok(DirectRun {
+        first: first.first,
+        crc: bodies().fold(0, record::crc_append_batch),
         partial,
+        batches,
     })
+}
+
+/// Moves as many bytes as fit from the front of `sources` into a buffer; returns how many.
+fn fill(buffer: &mut [u8], sources: &mut VecDeque<&[u8]>) -> usize {
+    let mut used = 0;
+    while let Some(source) = sources.pop_front() {
+        let (_, free) = buffer.split_at_mut(used);
+        let (fitting, left) = source.split_at(source.len().min(free.len()));
+        free.split_at_mut(fitting.len()).0.copy_from_slice(fitting);
+        used += fitting.len();
+        if !left.is_empty() {
+            sources.push_front(left);
+            break;
+        }
+    }
+    used
 }

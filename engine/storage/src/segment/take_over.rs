@@ -2,8 +2,9 @@
 
 use crate::log_core::LogCore;
 use crate::shared::Shared;
+use crate::tail::TailBatch;
 
-/// Moves `written` over a batch that its segment has, once its frame is durable.
+/// Moves `written` over batches that their segment has, once their frame is durable.
 ///
 /// The caller holds the log's `io` permit.
 pub(crate) fn take_over(shared: &Shared, core: &LogCore) {
@@ -16,9 +17,10 @@ pub(crate) fn take_over(shared: &Shared, core: &LogCore) {
         };
         // Nothing else could be written before it counted.
         assert!(state.written <= direct.first);
-        let batch = state.tail.from(direct.first).next();
-        let batch = batch.expect("what is not written is in the tail");
-        let (next, size) = (batch.next, batch.size());
+        let ends = direct.batches.first().zip(direct.batches.last());
+        let (batch, last) = ends.expect("a run has a batch");
+        let size = direct.batches.iter().map(TailBatch::size).sum();
+        let next = last.next;
         let place = state.written_at;
         assert_eq!(
             (place.segment, place.position),
@@ -27,6 +29,7 @@ pub(crate) fn take_over(shared: &Shared, core: &LogCore) {
         state.written_at.position += size;
         state.partial = Some(direct.partial);
         state.note_verified(place, size);
+        shared.keep_recent(state.content(), direct.batches);
         state.release_written(next)
     };
     shared.release_tail(released);

@@ -162,3 +162,35 @@ both_arms!(
         node.store.close().await.unwrap();
     }
 );
+
+both_arms!(
+    batches_that_come_together_are_written_once_and_can_be_cut_apart,
+    |dir| async move {
+        let segments = ByteCount::mib(1024);
+        let node = check(&dir, &[], segments).await;
+        let log = node.log(0);
+        let mut sent: Vec<Bytes> = (0..6).map(|seed| large(10_000, seed)).collect();
+        for batch in &sent {
+            log.append(&checked(batch), context(&log)).unwrap();
+        }
+        log.durable_to(offset(6)).await.unwrap();
+        assert_eq!(node.store.metrics().journal_payload_bytes, 0);
+        // The next run is written when this one has left the tail.
+        append_durably(&log, &large(40_000, 6)).await;
+        assert!(log.positions().written >= offset(6));
+        assert!(log.is_in_memory(offset(2)));
+        assert_eq!(read_all(&log).await.len(), 7);
+
+        log.truncate(offset(3)).await.unwrap();
+        sent.truncate(3);
+        for seed in [7, 8] {
+            sent.push(large(40_000, seed));
+            append_durably(&log, sent.last().unwrap()).await;
+        }
+        let found = read_all(&log).await;
+        assert_eq!(found.len(), 5);
+        assert!(found[3].body == checked(&sent[3]).body());
+        node.kill();
+        check(&dir, &sent, segments).await.close().await;
+    }
+);
