@@ -18,6 +18,7 @@ use wire::cluster::calls::NotDone;
 use super::dialer::Dialer;
 use super::warnings::Warnings;
 use crate::causes::with_causes;
+use crate::config::NodeConfig;
 use crate::drivers::ControlError;
 use crate::drivers::controller::ControllerDriver;
 
@@ -29,11 +30,6 @@ const STALL: Duration = Duration::from_millis(100);
 
 /// How long those that wait take to be heard.
 const HEARING: Duration = Duration::from_millis(50);
-
-/// How often leaders are moved to the preferred replicas.
-///
-/// *Source*: Kafka's `leader.imbalance.check.interval.seconds`.
-const BALANCE_INTERVAL: Duration = Duration::from_mins(5);
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -49,6 +45,8 @@ pub struct Office {
     brokers: RefCell<Option<Brokers>>,
     /// How many connections each node has over which it asks.
     connections: RefCell<BTreeMap<NodeId, usize>>,
+    /// How often leaders are moved to the preferred replicas, if they are.
+    balance_interval: Option<Duration>,
     balanced_at: Cell<Monotonic>,
     /// What the configuration of this node says of `min.insync.replicas`, if it does.
     min_in_sync: Option<String>,
@@ -65,17 +63,19 @@ impl Office {
     pub fn new(
         controller: Rc<ControllerDriver>,
         dialer: Rc<Dialer>,
-        lease: Duration,
-        min_in_sync: Option<String>,
+        config: &NodeConfig,
     ) -> Rc<Self> {
         Rc::new(Self {
             controller,
             dialer,
-            lease,
+            lease: config.session_timeout,
             brokers: RefCell::new(None),
             connections: RefCell::default(),
+            balance_interval: config
+                .balances_leaders
+                .then_some(config.leader_balance_interval),
             balanced_at: Cell::new(runtime::now()),
-            min_in_sync,
+            min_in_sync: config.given(MIN_IN_SYNC).map(str::to_owned),
             has_min_in_sync: Cell::new(false),
             log_ends: RefCell::default(),
             clocks: Warnings::new("the clock of another node is wrong, or this one's is"),
@@ -162,8 +162,8 @@ impl Office {
         }
         self.admit_voters();
         self.commit_min_in_sync().await;
-        let balanced_at = self.balanced_at.get();
-        if runtime::now() >= balanced_at.after(BALANCE_INTERVAL) {
+        let unbalanced = runtime::now().since(self.balanced_at.get());
+        if self.balance_interval.is_some_and(|it| unbalanced >= it) {
             self.balanced_at.set(runtime::now());
             while let Some(Reply::BalanceLeaders { more: true }) =
                 self.do_duty(&Request::BalanceLeaders).await

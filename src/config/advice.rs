@@ -41,12 +41,8 @@ const WITHOUT: &[(&str, &str)] = &[
         "each shard of a follower has a connection to each shard of a leader",
     ),
     (
-        "auto.leader.rebalance.enable",
-        "preferred replicas always become leaders again",
-    ),
-    (
-        "leader.imbalance.",
-        "preferred replicas always become leaders again",
+        "leader.imbalance.per.broker.percentage",
+        "every preferred replica becomes the leader again",
     ),
     (
         "num.recovery.threads.per.data.dir",

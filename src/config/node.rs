@@ -120,6 +120,11 @@ node_keys! {
     /// ones leave earlier.
     replica_lag_max: Duration = "replica.lag.time.max.ms",
         Kind::Integer { min: 1, max: i64::MAX }, Milliseconds, Some("30000");
+    /// Whether preferred replicas become leaders again by themselves, for example after a restart.
+    balances_leaders: bool = "auto.leader.rebalance.enable", Kind::Boolean, None, Some("true");
+    /// How often they do.
+    leader_balance_interval: Duration = "leader.imbalance.check.interval.ms",
+        Kind::Integer { min: 1000, max: COUNT_MAX }, Milliseconds, Some("300000");
     /// The data directories, separated by commas. The first one also stores the metadata. If
     /// another one fails, only its partitions go offline. A new partition goes to the directory
     /// with the fewest. The limits of a shard on memory and open files are divided evenly among the

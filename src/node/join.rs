@@ -113,9 +113,8 @@ pub(super) async fn join(
     };
     let controller = take_part(shard, &ways, id, (log, content))?;
     let lease = shard.config.session_timeout;
-    let min_in_sync = shard.config.given("min.insync.replicas").map(str::to_owned);
     let dialer = Rc::clone(&ways.dialer);
-    let office = Office::new(Rc::clone(&controller), dialer, lease, min_in_sync);
+    let office = Office::new(Rc::clone(&controller), dialer, &shard.config);
     ways.service.open(Rc::clone(&office));
     let calls = Rc::clone(&ways.calls);
     let forgotten = Rc::clone(&controller);
