@@ -343,9 +343,10 @@ impl Replicas {
         let (place, mailbox) = (reads.acquire(1), Rc::clone(mailbox));
         let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
         reading.spawn(Queue::Throughput, async move {
-            if rate.is_some() {
-                throttle.wait().await;
-            }
+            let turn = match rate {
+                Some(_) => Some(throttle.wait().await),
+                None => None,
+            };
             let place = place.await;
             if let Some((message, chunks)) = driver.answer(node).await {
                 let size = chunks.iter().map(|chunk| chunk.size().0).sum();
@@ -354,7 +355,7 @@ impl Replicas {
                     throttle.spend(ByteCount(size), rate);
                 }
             }
-            drop(place);
+            drop((place, turn));
         });
         None
     }
