@@ -25,11 +25,11 @@ impl Rivals {
     /// Returns whether nobody else had committed anything when the first replica of `loyal` was asked, of which
     /// none knows a newer epoch.
     pub fn are_ruled_out(&self, loyal: &BTreeSet<NodeId>) -> bool {
-        let nobody_is_elected = self
-            .electable
-            .as_ref()
-            .is_some_and(|electable| electable.is_subset(loyal));
-        let others = self.nodes.difference(loyal).count();
-        nobody_is_elected || others < self.min_isr || mutants::is_on(Mutant::NewerLeaderIgnored)
+        let are_ruled_out = match &self.electable {
+            // Fewer would not do: one that was elected may have been given other followers.
+            Some(electable) => electable.is_subset(loyal),
+            None => self.nodes.difference(loyal).count() < self.min_isr,
+        };
+        are_ruled_out || mutants::is_on(Mutant::NewerLeaderIgnored)
     }
 }

@@ -19,14 +19,11 @@ fn is_sure(committed: &Committed, loyal: &[i32]) -> bool {
 
 #[test]
 pub(crate) fn a_leader_is_sure_when_no_newer_one_can_have_committed_anything() {
-    // Of three replicas, two must agree: one other that knows no newer leader is enough.
+    // Any in-sync replica may lead by now, and commit with followers that are not known here.
     let all_in_sync = Committed::new(3, 3, 2);
     assert!(!is_sure(&all_in_sync, &[]));
-    assert!(is_sure(&all_in_sync, &[2]));
-    // Where one replica commits alone, any in-sync one may have.
-    let alone_is_enough = Committed::new(3, 3, 1);
-    assert!(!is_sure(&alone_is_enough, &[2]));
-    assert!(is_sure(&alone_is_enough, &[1, 2]));
+    assert!(!is_sure(&all_in_sync, &[2]));
+    assert!(is_sure(&all_in_sync, &[1, 2]));
     // Who is out of sync cannot be elected.
     assert!(is_sure(&Committed::new(3, 2, 1), &[1]));
     assert!(is_sure(&Committed::new(3, 1, 1), &[]));
