@@ -438,8 +438,12 @@ impl<S: State + 'static> QuorumDriver<S> {
         while let Some((from, message)) = inbox.pop().await {
             self.heard_at.set(runtime::now());
             let received = self.member.borrow_mut().receive(from, &message);
-            if let Err(error) = received {
-                tracing::warn!(%from, %error, "a message of the controller quorum was dropped");
+            match received {
+                // For this node's former disk, until the new one has taken its vote.
+                Ok(()) | Err(quorum::MessageError::Misdirected { .. }) => {}
+                Err(error) => {
+                    tracing::warn!(%from, %error, "a message of the controller quorum was dropped");
+                }
             }
             self.go_on();
         }

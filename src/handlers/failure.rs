@@ -75,6 +75,7 @@ pub(super) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
     match trouble {
         PartitionError::Gone => ErrorCode::UnknownTopicOrPartition,
         PartitionError::NotLeader => ErrorCode::NotLeaderOrFollower,
+        PartitionError::TimedOut => ErrorCode::RequestTimedOut,
         PartitionError::NotAvailable => ErrorCode::OffsetNotAvailable,
         PartitionError::BeyondHighWatermark { .. } => ErrorCode::OffsetOutOfRange,
         PartitionError::Read(error) => match error {

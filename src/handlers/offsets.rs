@@ -1,6 +1,7 @@
 //! ListOffsets (2), OffsetForLeaderEpoch (23), DeleteRecords (21): places in logs.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use server::{Reply, Request};
 use types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -233,7 +234,15 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
             planned.push(plan_deletion(shard, &topic.name, asked));
         }
     }
-    let mut findings = inquire(shard, planned).await.into_iter();
+    let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
+    let deadline = request.received.after(timeout);
+    let deleted = inquire(shard, planned.clone()).await;
+    let confirm = |(planned, deleted): (Planned, Result<Finding, ErrorCode>)| match deleted? {
+        Finding::Start(start) => Ok((planned?.0, Inquiry::DeletedByAll { start, deadline })),
+        _ => Err(ErrorCode::UnknownServerError),
+    };
+    let confirming = planned.into_iter().zip(deleted).map(confirm).collect();
+    let mut findings = inquire(shard, confirming).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
         .topics

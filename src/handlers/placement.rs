@@ -4,6 +4,7 @@
 //! On a lone node each partition has one replica, which leads: nothing is elected, nothing moves, and
 //! what is asked for is either so already or cannot be.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use controller::Image;
@@ -16,49 +17,42 @@ use wire::messages::{
 
 use crate::handlers::bounds::Allowance;
 use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::reassignments;
+use crate::handlers::reassignments::{self, Elected};
 use crate::shard::Shard;
+
+/// From this version on the response to ElectLeaders has an error code of its own.
+const WHOLE_CODE_VERSION: i16 = 1;
 
 /// Why something stays as it is.
 type Refusal = (ErrorCode, Option<String>);
 
-/// Answers that every leader is the right one.
+/// Elects leaders, and answers for each partition that was named.
 pub(super) async fn elect_leaders(shard: &Rc<Shard>, request: &Request) -> Reply {
     let body: elect_leaders::Request = match decode(request) {
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
-    if shard.is_clustered() {
-        return reassignments::elect_leaders(shard, request, body).await;
-    }
+    let elected = reassignments::elect_leaders(shard, &body).await;
     let image = shard.image();
-    let kinds = [
-        elect_leaders::ELECTION_PREFERRED,
-        elect_leaders::ELECTION_UNCLEAN,
-    ];
-    let is_known = kinds.contains(&body.election_type);
     let is_about_none = body.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    let topics = match body.topic_partitions {
-        Some(named) => named,
-        None if is_known => every_topic(&image),
-        None => Vec::new(),
+    let topics = match (body.topic_partitions, &elected) {
+        (Some(named), _) => named,
+        (None, Ok(elected)) => every_topic(&image, elected),
+        (None, Err(_)) => Vec::new(),
     };
     let mut texts = Allowance::for_texts();
-    let elected = |topic: &str, partition| {
-        if is_known {
-            not_elected(&image, topic, partition)
-        } else {
-            let reason = format!("Unknown election type {}", body.election_type);
-            (ErrorCode::InvalidRequest, reason)
-        }
+    let result = |topic: &str, index| {
+        let known = elected.as_ref().map_err(Clone::clone)?.get(topic);
+        let known = known.and_then(|partitions| partitions.get(&index)).cloned();
+        known.unwrap_or_else(|| Err(not_elected(&image, topic, index)))
     };
     let results = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|&partition_id| {
-            let (code, reason) = elected(&topic.topic, partition_id);
+            let (code, reason) = result(&topic.topic, partition_id).err().unzip();
             elect_leaders::PartitionResult {
                 partition_id,
-                error_code: code.code(),
-                error_message: texts.take().then_some(reason),
+                error_code: code.unwrap_or(ErrorCode::None).code(),
+                error_message: reason.filter(|_| texts.take()),
             }
         });
         elect_leaders::TopicResult {
@@ -67,10 +61,9 @@ pub(super) async fn elect_leaders(shard: &Rc<Shard>, request: &Request) -> Reply
         }
     });
     let results: Vec<elect_leaders::TopicResult> = results.collect();
-    let whole = if is_known || is_about_none {
-        ErrorCode::None
-    } else {
-        ErrorCode::InvalidRequest
+    let whole = match elected {
+        Err((code, _)) if !is_about_none && request.version >= WHOLE_CODE_VERSION => code,
+        _ => ErrorCode::None,
     };
     let response = elect_leaders::Response {
         error_code: whole.code(),
@@ -83,11 +76,12 @@ pub(super) async fn elect_leaders(shard: &Rc<Shard>, request: &Request) -> Reply
     answer(&response, request.version, codes)
 }
 
-/// Every topic, with no partition to tell of: only those that change are told.
-fn every_topic(image: &Image) -> Vec<elect_leaders::Topic> {
+/// Every topic, with the partitions that needed an election.
+fn every_topic(image: &Image, elected: &Elected) -> Vec<elect_leaders::Topic> {
+    let indexes = |name: &str| elected.get(name).into_iter().flat_map(BTreeMap::keys);
     let topics = image.topics().map(|topic| elect_leaders::Topic {
         topic: topic.name.as_str().to_owned(),
-        partitions: Vec::new(),
+        partitions: indexes(topic.name.as_str()).copied().collect(),
     });
     topics.collect()
 }
@@ -120,7 +114,7 @@ pub(super) async fn alter_partition_reassignments(shard: &Rc<Shard>, request: &R
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
-    if shard.is_clustered() {
+    if shard.is_clustered() && !body.topics.is_empty() {
         return reassignments::alter_partition_reassignments(shard, request, body).await;
     }
     let image = shard.image();

@@ -36,90 +36,50 @@ fn name(topic: &str, index: i32) -> Result<PartitionName, (ErrorCode, String)> {
     Ok(PartitionName { topic, index })
 }
 
-/// Elects leaders.
+/// What became of elections, by topic and partition.
+pub(super) type Elected = BTreeMap<String, BTreeMap<i32, Outcome>>;
+
+/// Elects leaders. Of all partitions, only those that needed an election are in the result.
 pub(super) async fn elect_leaders(
-    shard: &Rc<Shard>,
-    request: &Request,
-    body: elect_leaders::Request,
-) -> Reply {
+    shard: &Shard,
+    body: &elect_leaders::Request,
+) -> Result<Elected, (ErrorCode, String)> {
     let election = match body.election_type {
         elect_leaders::ELECTION_PREFERRED => Election::Preferred,
         // The controller knows how far logs reach.
         elect_leaders::ELECTION_UNCLEAN => Election::Unclean(LogEnds::default()),
         other => {
-            let response = elect_leaders::Response {
-                error_code: ErrorCode::InvalidRequest.code(),
-                ..Default::default()
-            };
-            tracing::debug!(other, "unknown election type");
-            return answer(&response, request.version, outcome([response.error_code]));
+            return Err((
+                ErrorCode::InvalidRequest,
+                format!("Unknown election type {other}"),
+            ));
         }
     };
-    let mut unknown = Vec::new();
-    let partitions = body.topic_partitions.map(|topics| {
-        let mut named = Vec::new();
-        for topic in topics {
-            for index in topic.partitions {
-                match name(&topic.topic, index) {
-                    Ok(name) => named.push(name),
-                    Err(refusal) => unknown.push(((topic.topic.clone(), index), Err(refusal))),
-                }
-            }
-        }
-        named
+    let mut elected = Elected::new();
+    if !shard.is_clustered() {
+        return Ok(elected);
+    }
+    let partitions = body.topic_partitions.as_ref().map(|topics| {
+        let named = topics.iter().flat_map(|topic| {
+            let indexes = topic.partitions.iter();
+            indexes.filter_map(|&index| name(&topic.topic, index).ok())
+        });
+        named.collect()
     });
-    let control_request = Control::ElectLeaders {
+    let request = Control::ElectLeaders {
         election,
         partitions,
     };
-    let (whole, results) = match control(&shard.mesh, control_request).await {
-        Ok(Controlled::ElectLeaders(results)) => {
-            let result = |(name, result): (PartitionName, Result<(), DecideError>)| {
-                let place = (name.topic.as_str().to_owned(), name.index);
-                (place, result.map_err(|error| refused(&error)))
-            };
-            let results: Vec<_> = results.into_iter().map(result).collect();
-            (ErrorCode::None, results)
-        }
-        Ok(_) => (ErrorCode::UnknownServerError, Vec::new()),
-        Err(error) => (failure::control_code(&error), Vec::new()),
+    let results = match control(&shard.mesh, request).await {
+        Ok(Controlled::ElectLeaders(results)) => results,
+        Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
+        Err(error) => return Err((failure::control_code(&error), failure::text(&error))),
     };
-    let mut texts = Allowance::for_texts();
-    let topics = by_topic(unknown.into_iter().chain(results));
-    let topics = topics.into_iter().map(|(topic, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition_id, outcome)| {
-            let (code, text) = outcome.err().unzip();
-            elect_leaders::PartitionResult {
-                partition_id,
-                error_code: code.unwrap_or(ErrorCode::None).code(),
-                error_message: text.filter(|_| texts.take()),
-            }
-        });
-        elect_leaders::TopicResult {
-            topic,
-            partition_result: partitions.collect(),
-        }
-    });
-    let response = elect_leaders::Response {
-        error_code: whole.code(),
-        replica_election_results: topics.collect(),
-        ..Default::default()
-    };
-    let partitions = response.replica_election_results.iter();
-    let partitions = partitions.flat_map(|topic| &topic.partition_result);
-    let codes = partitions.map(|partition| partition.error_code);
-    let codes = outcome(codes.chain([response.error_code]));
-    answer(&response, request.version, codes)
-}
-
-fn by_topic(
-    outcomes: impl Iterator<Item = ((String, i32), Outcome)>,
-) -> BTreeMap<String, Vec<(i32, Outcome)>> {
-    let mut topics: BTreeMap<String, Vec<(i32, Outcome)>> = BTreeMap::new();
-    for ((topic, index), outcome) in outcomes {
-        topics.entry(topic).or_default().push((index, outcome));
+    for (name, result) in results {
+        let of_topic = elected.entry(name.topic.as_str().to_owned()).or_default();
+        of_topic.insert(name.index, result.map_err(|error| refused(&error)));
     }
-    topics
+    Ok(elected)
 }
 
 /// Moves partitions.

@@ -19,13 +19,15 @@ pub(super) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a 
 
 /// Checks that this node leads a partition, in the epoch that a client names beside it.
 ///
-/// *Errors*: 74 or 75 as [`check_epoch`], else 6.
+/// *Errors*: 74 or 75 as [`check_epoch`] from a replica, else 6.
 pub(super) fn check_leader(
     partition: &Partition,
     node: NodeId,
     claimed: i32,
 ) -> Result<(), ErrorCode> {
-    check_epoch(partition.leader_epoch, claimed)?;
+    if partition.replica(node).is_some() {
+        check_epoch(partition.leader_epoch, claimed)?;
+    }
     if partition.leader == Some(node) {
         Ok(())
     } else {

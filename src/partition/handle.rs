@@ -15,7 +15,7 @@ use storage::{
     ActiveProducer, AppendContext, AppendError, Appended, EpochEnd, FirstBatch, FoundBatches, Log,
     Offline, ReadError, ReadLimits, Repeated, TimestampOffset, Watermark,
 };
-use types::{ByteCount, LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition};
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
 use crate::config::TopicConfig;
 use crate::partition::{Intake, Role, Unfit};
@@ -34,8 +34,10 @@ pub struct Partition {
     has_minimum: Cell<bool>,
     /// A new leader knows everything that earlier ones committed once the high watermark is here.
     known_from: Cell<Offset>,
-    /// Called when a batch has its place: followers want it before it is synced here.
-    when_appended: RefCell<Option<Box<dyn Fn()>>>,
+    /// Below it no replica of a running broker has records, as far as a leader knows.
+    low_watermark: Watch<Offset>,
+    /// Called when a batch has its place, or the log another start: followers want to know at once.
+    when_moved: RefCell<Option<Box<dyn Fn()>>>,
     config: RefCell<Rc<TopicConfig>>,
     traffic: Cell<Traffic>,
 }
@@ -78,7 +80,7 @@ pub enum Acks {
 /// Why a batch was not appended, or may not be acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendRefused {
-    /// The partition is not on this shard any more.
+    /// Its topic was deleted.
     #[error("the partition no longer exists")]
     Gone,
     /// Another node takes appends, or none.
@@ -152,6 +154,11 @@ pub enum Inquiry {
     Fault,
     /// Delete everything below this offset; `None` is the high watermark.
     DeleteBelow(Option<Offset>),
+    /// Wait until the followers have done so too.
+    DeletedByAll {
+        start: Offset,
+        deadline: Monotonic,
+    },
     /// Batches for another replica whose own are damaged.
     Batches {
         from: Offset,
@@ -187,7 +194,7 @@ pub enum Finding {
     },
     /// To [`Inquiry::Fault`]: the file and the cause, in one line.
     Fault(Option<String>),
-    /// To [`Inquiry::DeleteBelow`]: the new start.
+    /// To [`Inquiry::DeleteBelow`] and [`Inquiry::DeletedByAll`]: the new start.
     Start(Offset),
     /// To [`Inquiry::Batches`].
     Batches(FoundBatches),
@@ -196,7 +203,7 @@ pub enum Finding {
 /// Why a partition could not be read or asked.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
-    /// The partition is not on this shard any more.
+    /// Its topic was deleted.
     #[error("the partition no longer exists")]
     Gone,
     /// Another node decides on it, or none.
@@ -208,7 +215,8 @@ pub enum PartitionError {
     /// The log failed.
     #[error(transparent)]
     Storage(#[from] storage::Error),
-
+    #[error("the other replicas have not confirmed it in time")]
+    TimedOut,
     /// What is committed is not known here yet.
     #[error("the offset is not available yet")]
     NotAvailable,
@@ -231,7 +239,8 @@ impl Partition {
             is_alone: Cell::new(true),
             has_minimum: Cell::new(true),
             known_from: Cell::new(Offset::ZERO),
-            when_appended: RefCell::new(None),
+            low_watermark: Watch::new(Offset::ZERO),
+            when_moved: RefCell::new(None),
             config: RefCell::new(config),
             traffic: Cell::default(),
         }
@@ -264,16 +273,17 @@ impl Partition {
         if is_alone {
             self.set_enough_in_sync(true);
             self.known_from.set(Offset::ZERO);
-            *self.when_appended.borrow_mut() = None;
+            self.set_low_watermark(self.log.positions().start);
+            *self.when_moved.borrow_mut() = None;
         }
         self.set_role(Role::of(partition, node));
     }
 
     /// Makes it one of several replicas. What its part is, its driver says.
-    pub fn replicate(&self, when_appended: impl Fn() + 'static) {
+    pub fn replicate(&self, when_moved: impl Fn() + 'static) {
         self.is_alone.set(false);
         self.log.set_watermark(Watermark::Told);
-        *self.when_appended.borrow_mut() = Some(Box::new(when_appended));
+        *self.when_moved.borrow_mut() = Some(Box::new(when_moved));
     }
 
     pub fn set_role(&self, role: Role) {
@@ -368,9 +378,7 @@ impl Partition {
             match self.log.append(&batch, context) {
                 Ok(appended) => {
                     self.count(ByteCount::from(records.len()), ByteCount::ZERO);
-                    if let Some(when_appended) = &*self.when_appended.borrow() {
-                        when_appended();
-                    }
+                    self.note_moved();
                     return Ok(self.placed(appended, leader_epoch));
                 }
                 Err(AppendError::Busy) => {
@@ -384,6 +392,36 @@ impl Partition {
                 }
                 Err(error) => return Err(self.refused(error)),
             }
+        }
+    }
+
+    fn note_moved(&self) {
+        if let Some(when_moved) = &*self.when_moved.borrow() {
+            when_moved();
+        }
+    }
+
+    pub fn set_low_watermark(&self, offset: Offset) {
+        if self.low_watermark.get() != offset {
+            self.low_watermark.set(offset);
+        }
+    }
+
+    /// Waits until the other replicas have deleted what lies below `start`: else the next leader would serve it.
+    async fn deleted_by_all(
+        &self,
+        start: Offset,
+        deadline: Monotonic,
+    ) -> Result<(), PartitionError> {
+        if self.is_alone.get() {
+            return Ok(());
+        }
+        let deleted = self.low_watermark.wait_until(|&low| low >= start);
+        let deposed = self.role.wait_until(|&role| role == Role::Follower);
+        match race(deleted, race(deposed, runtime::sleep_until(deadline))).await {
+            Either::Left(_) => Ok(()),
+            Either::Right(Either::Left(_)) => Err(PartitionError::NotLeader),
+            Either::Right(Either::Right(())) => Err(PartitionError::TimedOut),
         }
     }
 
@@ -467,8 +505,12 @@ impl Partition {
     ) -> Result<PartitionData, PartitionError> {
         let nothing = self.nothing()?;
         if self.role() == Role::Follower && from > nothing.high_watermark {
-            // The leader has it: whoever asks is neither to begin anew nor to give up.
-            return Err(PartitionError::NotAvailable);
+            // Only the leader knows whether an offset is out of range, which makes a consumer begin anew.
+            return Err(if from > self.log.positions().end {
+                PartitionError::NotLeader
+            } else {
+                PartitionError::NotAvailable
+            });
         }
         let limits = ReadLimits {
             size_max,
@@ -588,7 +630,13 @@ impl Partition {
                 }
                 // Consumers may read what is about to be synced.
                 self.log.durable_to(offset).await?;
-                Finding::Start(self.log.delete_prefix(offset).await?)
+                let start = self.log.delete_prefix(offset).await?;
+                self.note_moved();
+                Finding::Start(start)
+            }
+            Inquiry::DeletedByAll { start, deadline } => {
+                self.deleted_by_all(start, deadline).await?;
+                Finding::Start(start)
             }
             Inquiry::Batches { from, until } => {
                 Finding::Batches(self.committed_batches(from, until).await?)

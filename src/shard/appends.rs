@@ -17,6 +17,7 @@ pub async fn append_each(
     for part in parts {
         outcomes.push(match shard.partition(part.partition) {
             Some(partition) => partition.append(&part.records, now).await,
+            None if shard.is_elsewhere(part.partition) => Err(AppendRefused::NotLeader),
             None => Err(AppendRefused::Gone),
         });
         runtime::yield_if_due().await;
@@ -35,6 +36,7 @@ pub async fn acknowledge_each(
     for (partition, placed) in partitions.iter().zip(placed) {
         outcomes.push(match (placed, shard.partition(*partition)) {
             (Ok(placed), Some(partition)) => partition.acknowledged(placed, acks).await,
+            (Ok(_), None) if shard.is_elsewhere(*partition) => Err(AppendRefused::NotLeader),
             (Ok(_), None) => Err(AppendRefused::Gone),
             (Err(refused), _) => Err(refused),
         });

@@ -18,6 +18,7 @@ pub async fn inquire_each(
     for &(partition, inquiry) in inquiries {
         findings.push(match shard.partition(partition) {
             Some(partition) => partition.inquire(inquiry).await,
+            None if shard.is_elsewhere(partition) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::Gone),
         });
         runtime::yield_if_due().await;

@@ -43,7 +43,11 @@ pub async fn read_each(
             reads.finish().await;
         }
         let Some(partition) = shard.partition(part.partition) else {
-            reads.portions[slot] = Some(Err(PartitionError::Gone));
+            reads.portions[slot] = Some(Err(if shard.is_elsewhere(part.partition) {
+                PartitionError::NotLeader
+            } else {
+                PartitionError::Gone
+            }));
             continue;
         };
         let size_max = part.size_max.min(reads.left);

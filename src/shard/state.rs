@@ -174,6 +174,11 @@ impl Shard {
         self.partitions.borrow().get(&partition).map(Rc::clone)
     }
 
+    /// Returns whether a partition that is not here is on other nodes; if not, its topic was deleted.
+    pub fn is_elsewhere(&self, partition: TopicPartition) -> bool {
+        self.is_clustered() && self.image().partition(partition).is_some()
+    }
+
     /// Returns the rules of a topic, once this shard is ready.
     pub fn topic_config(&self, topic: TopicId) -> Option<Rc<TopicConfig>> {
         self.topic_configs.borrow().get(&topic).map(Rc::clone)

@@ -33,6 +33,7 @@ mod operating;
 mod process;
 mod produce_fetch;
 mod quotas;
+mod replication;
 mod service;
 mod support;
 mod versions;

@@ -88,7 +88,8 @@ pub struct Follower {
     /// What the leader said last; `None` until the log was found to match in this epoch.
     told: Option<LeaderMarks>,
     fetch_count: u64,
-    reported_end: Offset,
+    /// The start and the promised end that the leader was told last.
+    reported: (Offset, Offset),
     /// How long the next refusal is waited out.
     retry_after: Duration,
     state: State,
@@ -114,7 +115,7 @@ impl Follower {
             high_watermark: high_watermark.min(log.end).max(log.start),
             told: None,
             fetch_count: 0,
-            reported_end: Offset::ZERO,
+            reported: (Offset::ZERO, Offset::ZERO),
             retry_after: patience.refusal,
             state: State::Idle(now),
             patience,
@@ -151,14 +152,14 @@ impl Follower {
         };
         let wants_records = match self.state {
             State::Idle(at) | State::Fetching(at) if at <= now => true,
-            State::Fetching(_) if promised_end != self.reported_end => false,
+            State::Fetching(_) if (self.log.start, promised_end) != self.reported => false,
             _ => return None,
         };
         if wants_records {
             self.fetch_count += 1;
             self.state = State::Fetching(now.after(self.patience.answer));
         }
-        self.reported_end = promised_end;
+        self.reported = (self.log.start, promised_end);
         Some(Fetch {
             number: self.fetch_count,
             leader_epoch: self.epoch,

@@ -351,6 +351,7 @@ impl ReplicaDriver {
                 self.log().advance_high_watermark(leader.high_watermark());
                 self.partition
                     .set_enough_in_sync(leader.has_enough_replicas());
+                self.partition.set_low_watermark(leader.low_watermark());
                 let news = self.ring(leader, now);
                 earliest(leader.deadline(now), news)
             }

@@ -61,7 +61,8 @@ pub(in crate::handlers) async fn join_group(
                 ErrorCode::UnknownServerError.code(),
                 version,
             ),
-            Err(error) => refused_join(body.member_id, code(error), version),
+            // As Kafka, where the group was not reached.
+            Err(error) => refused_join(String::new(), code(error), version),
         };
         answer_later(&response, version, outcome([response.error_code]))
     })

@@ -26,7 +26,7 @@ const SOFTWARE_LENGTH_MAX: usize = 255;
 pub(super) const CLUSTER_OPERATIONS: i32 =
     1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 
-/// DescribeQuorum tells the nodes' addresses from this version on (KIP-853).
+/// DescribeQuorum tells the nodes' addresses and directories from this version on (KIP-853).
 const NODES_VERSION: i16 = 2;
 
 /// Stands for no node.
@@ -200,7 +200,7 @@ pub(crate) async fn describe_quorum(
     if known {
         let asked = shard.mesh.call(ShardId(0), ShardRequest::DescribeQuorum);
         result = match asked.await.await {
-            Ok(ShardResponse::Quorum(status)) => quorum(shard, &status),
+            Ok(ShardResponse::Quorum(status)) => quorum(shard, &status, request.version),
             Ok(_) | Err(_) => describe_quorum::PartitionResult {
                 error_code: ErrorCode::NotController.code(),
                 ..Default::default()
@@ -271,7 +271,7 @@ fn is_about_metadata(body: &describe_quorum::Request) -> bool {
     }
 }
 
-fn quorum(shard: &Shard, status: &Status) -> describe_quorum::PartitionResult {
+fn quorum(shard: &Shard, status: &Status, version: i16) -> describe_quorum::PartitionResult {
     let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
     let now = runtime::wall_clock().0;
     let tick = i64::try_from(TICK.as_millis()).unwrap_or(i64::MAX);
@@ -279,7 +279,7 @@ fn quorum(shard: &Shard, status: &Status) -> describe_quorum::PartitionResult {
     let time = |ago: Option<u64>| ago.map_or(-1, |ago| now - offset(ago).saturating_mul(tick));
     // As Kafka, which names none where the voters are fixed.
     let directory = |replica: &Replica| {
-        if shard.is_clustered() {
+        if shard.is_clustered() && version >= NODES_VERSION {
             voters::directory_of(shard, replica.id)
         } else {
             [0; 16]

@@ -1,0 +1,211 @@
+//! What clients see of replicas: when records count, where they are read, and who leads.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use types::ErrorCode;
+use wire::messages::{
+    alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
+};
+
+use crate::support::Caller;
+use crate::support::nodes::Nodes;
+use crate::support::requests::{fetch_request, produce_request};
+
+/// Starts three nodes, each in a rack of its own, and a topic `t` with these replicas.
+fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
+    let mut nodes = Nodes::reserve(name, 3);
+    (1..=3).for_each(|id| nodes.spawn(id, &[format!("rack=rack-{id}"), setting.to_owned()]));
+    (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    nodes.await_health();
+    let request = create_topics::Request {
+        topics: vec![create_topics::Topic {
+            name: "t".to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![create_topics::Assignment {
+                partition_index: 0,
+                broker_ids: replicas.to_vec(),
+            }],
+            ..create_topics::Topic::default()
+        }],
+        ..create_topics::Request::default()
+    };
+    assert_eq!(caller(&nodes, 1).call(&request, 5).topics[0].error_code, 0);
+    nodes.printed("produce t", b"first\n");
+    nodes
+}
+
+fn caller(nodes: &Nodes, id: usize) -> Caller {
+    Caller::new(nodes.client_port(id).address(), "test")
+}
+
+fn record(acks: i16, timeout_ms: i32) -> produce::Request {
+    produce::Request {
+        acks,
+        timeout_ms,
+        ..produce_request("t", b"value")
+    }
+}
+
+fn code(response: &produce::Response) -> Option<ErrorCode> {
+    let code = response.responses[0].partition_responses[0].error_code;
+    ErrorCode::from_wire(code).filter(|_| code != 0)
+}
+
+fn read(nodes: &Nodes, id: usize, rack: &str) -> fetch::PartitionResponse {
+    let request = fetch::Request {
+        rack_id: rack.to_owned(),
+        min_bytes: 1,
+        max_wait_ms: 30_000,
+        ..fetch_request("t", 1_000)
+    };
+    let mut response = caller(nodes, id).call(&request, 12);
+    response.responses.remove(0).partitions.remove(0)
+}
+
+/// Starts a move, or calls it off.
+fn reassign(nodes: &Nodes, replicas: Option<&[i32]>) {
+    let request = reassign::Request {
+        topics: vec![reassign::Topic {
+            name: "t".to_owned(),
+            partitions: vec![reassign::Partition {
+                partition_index: 0,
+                replicas: replicas.map(<[i32]>::to_vec),
+            }],
+        }],
+        ..reassign::Request::default()
+    };
+    let response = caller(nodes, 1).call(&request, 0);
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
+}
+
+#[test]
+fn a_record_counts_when_every_in_sync_replica_has_it() {
+    let nodes = start("replicas-acks", &[1, 2], "broker.session.timeout.ms=60000");
+    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.signal(2, "-STOP");
+    let mut producer = caller(&nodes, 1);
+    assert_eq!(code(&producer.call(&record(1, 30_000), 9)), None);
+    let unconfirmed = producer.call(&record(-1, 200), 9);
+    assert_eq!(code(&unconfirmed), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(read(&nodes, 1, "").high_watermark, 1);
+    nodes.signal(2, "-CONT");
+    assert_eq!(code(&producer.call(&record(-1, 30_000), 9)), None);
+    assert_eq!(read(&nodes, 1, "").high_watermark, 4);
+}
+
+#[test]
+fn a_producer_is_told_whether_replicas_were_missing_before_or_after_the_append() {
+    let mut nodes = start(
+        "replicas-minimum",
+        &[1, 2],
+        "broker.session.timeout.ms=60000",
+    );
+    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.signal(2, "-STOP");
+    let (mut waiting, mut other) = (caller(&nodes, 1), caller(&nodes, 1));
+    waiting.send(&record(-1, 30_000), 9);
+    // It is in the log once another record has had to skip an offset.
+    let mut next =
+        || other.call(&record(1, 30_000), 9).responses[0].partition_responses[0].base_offset;
+    assert!((1..10_000).any(|offset| next() > offset));
+    nodes.kill(2);
+    let after = waiting.answer::<produce::Request>(9);
+    assert_eq!(code(&after), Some(ErrorCode::NotEnoughReplicasAfterAppend));
+    let before = waiting.call(&record(-1, 30_000), 9);
+    assert_eq!(code(&before), Some(ErrorCode::NotEnoughReplicas));
+}
+
+#[test]
+fn a_consumer_is_sent_to_the_replica_in_its_rack_while_that_is_in_sync() {
+    let mut nodes = start("replicas-racks", &[1, 2], "broker.session.timeout.ms=60000");
+    let at_leader = read(&nodes, 1, "rack-1");
+    assert_eq!(at_leader.preferred_read_replica, -1);
+    assert_eq!(read(&nodes, 1, "rack-3"), at_leader);
+    assert_eq!(read(&nodes, 1, "rack-2").preferred_read_replica, 2);
+    assert_eq!(read(&nodes, 2, "rack-2"), at_leader);
+    nodes.kill(2);
+    // Acknowledged once the leader knows that it is alone.
+    assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 30_000), 9)), None);
+    assert_eq!(read(&nodes, 1, "rack-2").preferred_read_replica, -1);
+}
+
+#[test]
+fn the_preferred_replica_leads_again_after_its_return() {
+    let often = "leader.imbalance.check.interval.ms=1000";
+    let mut nodes = start("replicas-balance", &[1, 2, 3], often);
+    nodes.kill(1);
+    nodes.await_partition("t", |it| it["leader"] == 2);
+    nodes.spawn(1, &[often.to_owned()]);
+    nodes.await_partition("t", |it| it["leader"] == 1);
+}
+
+#[test]
+fn a_throttled_move_takes_its_time_and_can_be_called_off() {
+    let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
+    let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
+    nodes.printed("produce t", lines.as_bytes());
+    nodes.printed(
+        "config set --topic t leader.replication.throttled.replicas=*",
+        b"",
+    );
+    nodes.printed(
+        "config set --brokers leader.replication.throttled.rate=1MB",
+        b"",
+    );
+    reassign(&nodes, Some(&[2]));
+    reassign(&nodes, None);
+    nodes.await_partition("t", |it| it["replicas"] == json!([1]));
+    let began = Instant::now();
+    reassign(&nodes, Some(&[3]));
+    nodes.await_partition("t", |it| it["replicas"] == json!([3]));
+    // Of 8 MB, the first read does not wait, and the end of the log is in memory.
+    assert!(began.elapsed() > Duration::from_secs(4));
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, format!("first\n{lines}"));
+}
+
+#[test]
+fn records_are_deleted_when_no_replica_has_them() {
+    let mut nodes = start(
+        "replicas-deletion",
+        &[1, 2],
+        "broker.session.timeout.ms=60000",
+    );
+    let mut admin = caller(&nodes, 1);
+    let mut delete = |timeout_ms| {
+        let partition = delete_records::Partition {
+            partition_index: 0,
+            offset: 1,
+        };
+        let topic = delete_records::Topic {
+            name: "t".to_owned(),
+            partitions: vec![partition],
+        };
+        let request = delete_records::Request {
+            topics: vec![topic],
+            timeout_ms,
+        };
+        admin.call(&request, 2).topics[0].partitions[0].error_code
+    };
+    nodes.signal(2, "-STOP");
+    assert_eq!(delete(200), ErrorCode::RequestTimedOut.code());
+    nodes.signal(2, "-CONT");
+    assert_eq!(delete(20_000), 0);
+    nodes.kill(1);
+    assert_eq!(
+        read(&nodes, 2, "").error_code,
+        ErrorCode::OffsetOutOfRange.code()
+    );
+}
+
+#[test]
+fn a_follower_leaves_it_to_the_leader_whether_an_offset_is_out_of_range() {
+    let nodes = start("replicas-range", &[1, 2], "min.insync.replicas=1");
+    let mut request = fetch_request("t", 1_000);
+    request.topics[0].partitions[0].fetch_offset = 100;
+    let code = |id| caller(&nodes, id).call(&request, 12).responses[0].partitions[0].error_code;
+    assert_eq!(code(2), ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(code(1), ErrorCode::OffsetOutOfRange.code());
+}
