@@ -174,7 +174,8 @@ node_keys! {
     /// restart replays.
     journal_size_max: ByteCount = "journal.max.bytes",
         Kind::Integer { min: 16 * MIB, max: BYTES_MAX }, Bytes, Some("67108864");
-    /// The memory of one shard for batches that are not yet written to their segments.
+    /// The memory of one shard for batches that are not yet written to their segments. A quarter
+    /// more keeps the latest large writes for consumers.
     tail_memory_max: ByteCount = "tail.memory.max.bytes",
         Kind::Integer { min: 8 * MIB, max: BYTES_MAX }, Bytes, Some("33554432");
     /// The maximum number of segment files that one shard keeps open. It is lowered if the limit on

@@ -522,6 +522,7 @@ impl Shard {
             self.give_role(&made, partition);
             is_lost |= !made.is_in_service();
             if let Some(former) = partitions.insert(id, made) {
+                former.log().mark_removed();
                 self.remove_logs(stores, vec![former.log().id()]);
             }
         }
@@ -540,7 +541,7 @@ impl Shard {
     /// Has a partition take the part that the metadata gives to this node. One that has other replicas takes
     /// it when it can.
     fn give_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
-        if state.replicas.len() > 1 {
+        if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
             self.replicas.follow(partition);
         } else {
             self.replicas.forget(partition.id());
@@ -557,6 +558,7 @@ impl Shard {
             let stays = !is_gone(id);
             if !stays {
                 gone.push(id);
+                partition.log().mark_removed();
                 self.replicas.forget(id.partition);
                 self.coordinators.forget(partition);
             }

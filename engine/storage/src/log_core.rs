@@ -336,7 +336,8 @@ impl LogCore {
             (controls, state.snapshots.waiting.take())
         };
         drop((controls, snapshot));
-        if self.progress.get().offline.is_none() {
+        // The journal is kept for a log that has failed, but not once it is removed.
+        if self.progress.get().offline.is_none() || why == Offline::Removed {
             self.progress
                 .update(|progress| progress.offline = Some(why));
         }

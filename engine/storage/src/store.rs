@@ -232,6 +232,9 @@ impl ShardStore {
         for core in &cores {
             // Its last write-out may still be writing index entries.
             let permit = core.io.acquire(1).await;
+            if core.check_online().is_err() {
+                continue;
+            }
             let written = core.state.borrow().written_at.segment;
             if core.state.borrow().past == crate::log_core::Past::Loaded {
                 segment::flush_index(shared, core, written).await?;

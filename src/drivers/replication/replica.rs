@@ -160,6 +160,10 @@ impl ReplicaDriver {
         &self.partition
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy.get()
+    }
+
     fn id(&self) -> TopicPartition {
         self.partition.id()
     }

@@ -136,6 +136,14 @@ impl Replicas {
         }
     }
 
+    /// Returns whether a partition needs its driver even without other replicas: a truncation that is dropped
+    /// half-way takes the log offline.
+    pub fn is_busy(&self, partition: &Rc<Partition>) -> bool {
+        let drivers = self.drivers.borrow();
+        let driver = drivers.get(&partition.id());
+        driver.is_some_and(|it| Rc::ptr_eq(it.partition(), partition) && it.is_busy())
+    }
+
     /// Forgets a partition that is gone here, or has one replica.
     pub fn forget(&self, id: TopicPartition) {
         let former = self.drivers.borrow_mut().remove(&id);

@@ -274,7 +274,10 @@ impl Conversation {
                     writer.queue(Chunk::Memory(Bytes::from_static(b"\0\0\0\x02hi")));
                     writer.flush().await.expect("nothing breaks it");
                     let answer = reader.frame(ByteCount(2)).await;
-                    assert_eq!(answer.expect("nothing breaks it").unwrap(), &b"hi"[..]);
+                    assert_eq!(
+                        answer.expect("nothing breaks it").expect("it is there"),
+                        &b"hi"[..]
+                    );
                     count.set(count.get() + 1);
                 }
             }

@@ -214,6 +214,12 @@ impl Log {
         Ok(state.epochs.of_last_record(state.end))
     }
 
+    /// Takes the log out of service ahead of [`crate::ShardStore::remove_log`], and under the same condition:
+    /// whatever is under way for it may be dropped.
+    pub fn mark_removed(&self) {
+        self.core.take_offline(Offline::Removed);
+    }
+
     /// Returns the offset below which compaction may have removed tombstones.
     ///
     /// A follower that ends below its leader's, and was not told of it ([`Log::note_tombstones_removed`]),

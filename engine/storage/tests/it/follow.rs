@@ -488,3 +488,27 @@ both_arms!(
         node.close().await;
     }
 );
+
+both_arms!(
+    a_log_that_is_removed_during_a_truncation_does_not_hold_up_the_journal,
+    |dir| async move {
+        let mut was_half_way = false;
+        for waits in 1..6 {
+            let node = Node::open(&dir.join(waits.to_string()), 2).await;
+            let (removed, other) = (node.log(0), node.log(1));
+            append_durably(&removed, &batch(1, 100, 1)).await;
+            let _dropped = run_for(Box::pin(removed.truncate(offset(0))).as_mut(), waits).await;
+            was_half_way |= removed.check_online().is_err();
+            node.store
+                .remove_log(removed.id().incarnation)
+                .await
+                .unwrap();
+            // Twice around the ring.
+            for seed in 0..100 {
+                append_durably(&other, &batch(1, 20_000, seed)).await;
+            }
+            node.close().await;
+        }
+        assert!(was_half_way);
+    }
+);
