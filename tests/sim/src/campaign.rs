@@ -88,11 +88,16 @@ pub(crate) fn share_out(lot: &Lot, jobs: usize) -> io::Result<Sum> {
     for index in 0..jobs {
         workers.push(worker(lot, &["--share", &format!("{index}/{jobs}")])?);
     }
-    let mut sum = Sum::default();
-    for worker in workers {
-        sum.take(&worker_output(worker)?);
-    }
-    Ok(sum)
+    // All are read at the same time: one whose pipe is full would stand still.
+    std::thread::scope(|scope| {
+        let read = |worker| scope.spawn(|| worker_output(worker));
+        let readers: Vec<_> = workers.into_iter().map(read).collect();
+        let mut sum = Sum::default();
+        for reader in readers {
+            sum.take(&reader.join().expect("reading does not panic")?);
+        }
+        Ok(sum)
+    })
 }
 
 /// Has every rule broken by a process of its own, `jobs` at a time; returns what each came to.

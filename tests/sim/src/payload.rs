@@ -52,10 +52,13 @@ pub(crate) fn fingerprint(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: i
             continue;
         };
         hash = mix(hash ^ u64::try_from(bytes.len()).expect("memory is addressed with 64 bits"));
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            hash = mix(hash ^ u64::from_be_bytes(word));
+        let (words, rest) = bytes.as_chunks();
+        let words = words.iter().map(|&word| u64::from_le_bytes(word));
+        for word in words.chain(rest.iter().map(|&byte| byte.into())) {
+            // Each step can be undone, so a change of one word always shows.
+            hash = (hash ^ word)
+                .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+                .rotate_left(29);
         }
     }
     Fingerprint(hash)

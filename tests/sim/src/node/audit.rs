@@ -103,8 +103,8 @@ async fn read_on(
             .unexpected(format!("nothing about {log} in the answer to a fetch"));
         return None;
     };
-    if admin.context.is_cluster() && is_transient(answer.error_code) {
-        // The preferred leader has taken over.
+    if admin.context.is_cluster() && admin.context.may_read_later(answer.error_code) {
+        // The preferred leader has taken over, or records are being repaired.
         admin.hang_up();
         pause(&mut admin.chance, 10, 20).await;
         return Some(from);

@@ -130,12 +130,15 @@ impl<'a> Broker<'a> {
         self.simulation.crash(&self.node, crash);
     }
 
+    pub(super) fn is_ready(&self) -> bool {
+        self.run.ready.load(Ordering::Relaxed)
+    }
+
     /// Waits until it serves its partitions.
     pub(super) fn wait_ready(&self) -> Result<(), Stuck> {
-        let run = &self.run;
-        let reached = self.simulation.run_until(START_MAX, || {
-            run.ready.load(Ordering::Relaxed) || !self.node.is_running()
-        });
+        let reached = self
+            .simulation
+            .run_until(START_MAX, || self.is_ready() || !self.node.is_running());
         match (reached, self.failure()) {
             (_, Some(failure)) => Err(Stuck::DoesNotStart(failure)),
             (Err(reason), None) => Err(Stuck::DoesNotStart(reason.to_string())),

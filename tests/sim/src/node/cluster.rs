@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use runtime::sim::{Crash, DiskPlan, NetworkPlan, NodeHandle, Simulation};
 use runtime::{Mesh, Queue, TaskGroup};
-use types::ByteCount;
+use types::{ByteCount, TopicId};
 
 use super::admin::Admin;
 use super::audit::audit;
@@ -22,9 +22,11 @@ use super::consumer::Consumer;
 use super::context::ClientContext;
 use super::group::Group;
 use super::guide::{self, TOPIC, View};
+use super::mover;
 use super::producer::Producer;
 use super::script::Trouble;
 use super::topic::Topic;
+use super::vandal::{self, Harm};
 use super::witness;
 use crate::chance::Chance;
 use crate::history::{Durability, Event, Fault};
@@ -53,6 +55,8 @@ enum Cut {
     AuditDoesNotFinish,
     #[error("the topic cannot be created")]
     NoTopic,
+    #[error("the partition cannot be moved in a healthy cluster")]
+    NoMove,
 }
 
 /// What happens next.
@@ -64,6 +68,8 @@ enum Step {
     Blackout,
     /// The power of one node fails, and all others are killed before it has caught up.
     Strand { node: usize },
+    /// A process ends, and the next one finds its disk harmed.
+    Harm { node: usize, harm: Harm },
     /// A node stops in order.
     Stop { node: usize },
     /// The connections of a node break.
@@ -97,6 +103,11 @@ struct Life<'a> {
     is_written_enough: bool,
     /// The host of the one who looks for the leader.
     guide: Option<NodeHandle>,
+    /// That of the one who moves the partition, in some lives.
+    mover: Option<NodeHandle>,
+    topic: TopicId,
+    /// Whether a disk may still lose what was synced: two replicas have every record.
+    may_harm: bool,
 }
 
 /// Lives one life.
@@ -116,6 +127,9 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
         chance,
         is_written_enough,
         guide: None,
+        mover: None,
+        topic: TopicId::ZERO,
+        may_harm: !is_written_enough,
     };
     if let Err(cut) = life.run() {
         context.unexpected(cut.to_string());
@@ -141,6 +155,9 @@ impl Life<'_> {
         let reached = self.simulation.run_until(START_MAX, are_there);
         reached.map_err(|_| self.unhealthy())?;
         self.start_clients()?;
+        if !self.is_written_enough && self.chance.percent(35) {
+            self.start_mover();
+        }
         for _ in 0..self.chance.between(2, 8) {
             let calm_us = self.chance.between(1_000, 800_000);
             self.simulation.run_for(Duration::from_micros(calm_us));
@@ -161,9 +178,36 @@ impl Life<'_> {
         self.guide = Some(self.simulation.spawn_node("guide", 1, main));
     }
 
+    fn start_mover(&mut self) {
+        self.may_harm = self.chance.percent(50);
+        let fewest = if self.may_harm { 2 } else { 1 };
+        let (context, chance) = (Rc::clone(&self.context), self.chance.fork());
+        let main = move |_: Mesh<(), ()>| mover::run(Rc::clone(&context), fewest, chance.clone());
+        self.mover = Some(self.simulation.spawn_node("mover", 1, main));
+    }
+
+    /// Ends the moves, and has every broker get a replica.
+    fn end_moves(&mut self) -> Result<(), Cut> {
+        let Some(mover) = self.mover.take() else {
+            return Ok(());
+        };
+        self.simulation.crash(&mover, Crash::Process);
+        // What it has asked for last may still be on its way.
+        self.simulation.run_for(Duration::from_secs(2));
+        let restore = mover::restore(Admin::new(&self.context, self.chance.fork()));
+        let restored = runtime::timeout(HEALING_MAX, Box::pin(restore));
+        self.simulation.block_on(restored).map_err(|_| Cut::NoMove)
+    }
+
     /// Ends everybody: what still ran would keep the whole machine in memory.
     fn end(&self) {
-        for node in self.nodes.iter().map(|it| &it.node).chain(&self.guide) {
+        for node in self
+            .nodes
+            .iter()
+            .map(|it| &it.node)
+            .chain(&self.guide)
+            .chain(&self.mover)
+        {
             self.simulation.crash(node, Crash::Process);
         }
     }
@@ -178,6 +222,7 @@ impl Life<'_> {
         let configs = [("segment.bytes", "1048576"), ("durability", durability)];
         let created = admin.create_topic(TOPIC, 1, &configs);
         let id = self.simulation.block_on(created).ok_or(Cut::NoTopic)?;
+        self.topic = id;
         let durability = Durability::Group;
         self.context.note(Event::TopicCreated {
             topic: id,
@@ -248,7 +293,11 @@ impl Life<'_> {
             Some(leader) if self.chance.percent(50) => leader,
             _ => self.chance.index(self.nodes.len()),
         };
-        match self.chance.between(1, 16) {
+        match self.chance.between(1, 19) {
+            17..=19 if std::mem::take(&mut self.may_harm) => Step::Harm {
+                node,
+                harm: self.chance.pick(&[Harm::Replaced, Harm::Damaged]),
+            },
             11..=13 => Step::Cut {
                 node,
                 ways: self.chance.pick(&[Ways::Out, Ways::In, Ways::Both]),
@@ -312,6 +361,7 @@ impl Life<'_> {
                 }
                 self.heal()?;
             }
+            Step::Harm { node, harm } => self.harm(node, harm)?,
             Step::Stop { node } => {
                 self.nodes[node].ask_to_stop();
                 let stopped = self.nodes[node].wait_stopped();
@@ -335,6 +385,27 @@ impl Life<'_> {
         Ok(())
     }
 
+    fn harm(&mut self, node: usize, harm: Harm) -> Result<(), Cut> {
+        // Until its first node is ready, a new cluster has one voter.
+        let ready = self.nodes[node].wait_ready();
+        ready.map_err(|stuck| Cut::Stuck(node, stuck))?;
+        self.context.note(Event::Failed(Fault::Kill));
+        self.context.has_damage.set(harm == Harm::Damaged);
+        self.nodes[node].crash(Crash::Process);
+        let (topic, chance) = (self.topic, self.chance.fork());
+        let main = move |_: Mesh<(), ()>| {
+            let harmed = vandal::harm(harm, topic, chance.clone());
+            async { harmed.await.expect("the disk works") }
+        };
+        let host = &self.nodes[node].node;
+        host.set_shards(1);
+        self.simulation.restart(host, main);
+        self.simulation.join(host);
+        self.wait(500);
+        self.start(node);
+        Ok(())
+    }
+
     /// Gives a node a bad disk, or all of them a bad network, for a while.
     fn trouble(&mut self, node: usize) {
         let trouble = match self.chance.between(1, 3) {
@@ -349,6 +420,12 @@ impl Life<'_> {
         self.wait(1_000);
         self.simulation.set_network(NetworkPlan::default());
         self.nodes[node].node.set_disk(DiskPlan::default());
+        if matches!(trouble, Trouble::FullDisk { .. }) && !self.nodes[node].is_ready() {
+            // A start gives up if its recovery finds no room, and the operator tries again.
+            self.context.note(Event::Failed(Fault::Kill));
+            self.nodes[node].crash(Crash::Process);
+            self.start(node);
+        }
     }
 
     /// Cuts a node off from at least one of the others for a while.
@@ -401,13 +478,20 @@ impl Life<'_> {
     fn heal(&self) -> Result<(), Cut> {
         let view = &self.view;
         let count = self.nodes.len();
-        let is_healthy = || view.brokers.get() == count && view.in_sync.get() == count;
+        let is_healthy = || {
+            if !self.nodes.iter().all(Broker::is_ready) {
+                // What was seen before the last start says nothing.
+                view.in_sync.set(0);
+            }
+            view.brokers.get() == count && view.in_sync.get() == count
+        };
         let healed = self.simulation.run_until(HEALING_MAX, is_healthy);
         healed.map_err(|_| self.unhealthy())
     }
 
     /// Lets everybody finish in a healthy cluster, and audits what each of two leaders has.
     fn conclude(&mut self) -> Result<(), Cut> {
+        self.end_moves()?;
         self.heal()?;
         self.context.finish();
         let is_idle = || self.context.is_idle();
@@ -415,6 +499,10 @@ impl Life<'_> {
         finished.map_err(|_| Cut::ClientsDoNotFinish)?;
         self.heal()?;
         self.audit()?;
+        if !self.may_harm {
+            // A new disk gets its vote when the controller looks next.
+            self.simulation.run_for(Duration::from_millis(600));
+        }
         if let Some(leader) = self.view.leader.get() {
             self.context.note(Event::Failed(Fault::Kill));
             self.nodes[leader].crash(Crash::Process);

@@ -181,7 +181,7 @@ impl Consumer {
             next < self.topic.deleted_below(partition) || self.topic.durability == Durability::Os;
         if out_of_range && may_be_gone {
             self.places[index].is_lost = true;
-        } else if !is_transient(code) && !self.topic.is_doomed() {
+        } else if !self.context.may_read_later(code) && !self.topic.is_doomed() {
             self.unexpected(
                 &format!("a fetch of partition {partition} from {next}"),
                 code,

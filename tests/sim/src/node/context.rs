@@ -4,6 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use types::ErrorCode;
+
+use super::error_codes::is_transient;
 use super::group::Group;
 use crate::history::{
     CommitNumber, Delivery, Event, GroupEvent, GroupNumber, History, LogName, Mark, StreamId,
@@ -25,6 +28,8 @@ pub(super) struct ClientContext {
     pub(super) address: Cell<SocketAddr>,
     /// Where each broker of a cluster listens; empty if there is but one broker.
     pub(super) brokers: Vec<SocketAddr>,
+    /// Whether a replica has damaged records: reads of them fail until it has repaired them.
+    pub(super) has_damage: Cell<bool>,
     history: RefCell<History>,
     phase: Cell<Phase>,
     streams: Cell<u32>,
@@ -38,6 +43,7 @@ impl ClientContext {
         Self {
             address: Cell::new(address),
             brokers: Vec::new(),
+            has_damage: Cell::new(false),
             history: RefCell::default(),
             phase: Cell::new(Phase::Work),
             streams: Cell::new(0),
@@ -57,6 +63,11 @@ impl ClientContext {
 
     pub(super) fn is_cluster(&self) -> bool {
         !self.brokers.is_empty()
+    }
+
+    /// Returns whether a fetch that has failed with this code may succeed later.
+    pub(super) fn may_read_later(&self, code: i16) -> bool {
+        is_transient(code) || (self.has_damage.get() && code == ErrorCode::CorruptMessage.code())
     }
 
     /// Puts an event into the history.

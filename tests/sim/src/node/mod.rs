@@ -31,6 +31,7 @@ mod guide;
 mod life;
 mod link;
 mod member;
+mod mover;
 mod offsets;
 mod operator;
 mod producer;
@@ -38,6 +39,7 @@ mod script;
 mod stream;
 mod tenant;
 mod topic;
+mod vandal;
 mod witness;
 
 pub(crate) use cluster::live as live_in_cluster;

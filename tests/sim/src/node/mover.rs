@@ -1,0 +1,61 @@
+//! An administrator who moves the partition of a cluster between its brokers, whatever else happens to them.
+
+use std::rc::Rc;
+
+use wire::messages::{alter_partition_reassignments as reassign, elect_leaders};
+
+use super::admin::Admin;
+use super::context::ClientContext;
+use super::guide::TOPIC;
+use super::link::pause;
+use crate::chance::Chance;
+
+/// Takes replicas away down to `fewest`, gives them back, calls moves off and elects preferred leaders, until it
+/// is ended.
+pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut chance: Chance) {
+    let mut admin = Admin::new(&context, chance.fork());
+    loop {
+        pause(&mut chance, 1, 800).await;
+        let mut replicas = all(&context);
+        let first = chance.index(replicas.len());
+        replicas.rotate_left(first);
+        replicas.truncate(fewest + chance.index(replicas.len() + 1 - fewest));
+        move_to(&mut admin, Some(replicas)).await;
+        if chance.percent(20) {
+            move_to(&mut admin, None).await;
+        }
+        if chance.percent(50) {
+            admin.ask(&elect_leaders::Request::default()).await;
+        }
+    }
+}
+
+/// Gives every broker a replica again.
+pub(super) async fn restore(mut admin: Admin) {
+    let replicas = all(&admin.context);
+    while !move_to(&mut admin, Some(replicas.clone())).await {
+        pause(&mut admin.chance, 10, 50).await;
+    }
+}
+
+fn all(context: &ClientContext) -> Vec<i32> {
+    (1..).take(context.brokers.len()).collect()
+}
+
+/// Returns whether the cluster has accepted it.
+async fn move_to(admin: &mut Admin, replicas: Option<Vec<i32>>) -> bool {
+    let partition = reassign::Partition {
+        partition_index: 0,
+        replicas,
+    };
+    let request = reassign::Request {
+        topics: vec![reassign::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![partition],
+        }],
+        ..reassign::Request::default()
+    };
+    let response = admin.ask(&request).await;
+    let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+    results.next().is_some_and(|it| it.error_code == 0)
+}

@@ -1,0 +1,59 @@
+//! What happens to the disk of a node while its process does not run.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use runtime::{AlignedBuffer, File, OpenMode};
+use types::size::block_floor;
+use types::{BLOCK_SIZE, ByteCount, TopicId};
+
+use super::script::FIRST_DIRECTORY;
+use crate::chance::Chance;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Harm {
+    /// An empty disk takes its place.
+    Replaced,
+    /// A byte changes in a segment of the topic.
+    Damaged,
+}
+
+pub(super) async fn harm(harm: Harm, topic: TopicId, mut chance: Chance) -> io::Result<()> {
+    let data = Path::new(FIRST_DIRECTORY);
+    if harm == Harm::Replaced {
+        runtime::remove_dir_all(data).await?;
+        return runtime::sync_dir(Path::new("/")).await;
+    }
+    let segments = segments(&data.join("logs"), topic).await?;
+    if segments.is_empty() {
+        return Ok(());
+    }
+    let file = File::open(&segments[chance.index(segments.len())], OpenMode::Existing).await?;
+    let size = file.size().await?;
+    if size > 0 {
+        let position = chance.between(0, size - 1);
+        let (start, length) = (block_floor(position), ByteCount(BLOCK_SIZE).as_usize());
+        let before = file.read_at(start, length).await?;
+        let mut block = AlignedBuffer::zeroed(length);
+        block[..before.len()].copy_from_slice(&before);
+        block[ByteCount(position - start).as_usize()] ^= 0x5A;
+        file.write_at(block, start).await?;
+        file.set_len(size).await?;
+        file.sync_data().await?;
+    }
+    file.close().await
+}
+
+async fn segments(logs: &Path, topic: TopicId) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for log in runtime::list_dir(logs).await? {
+        let id = storage::LogId::from_directory_name(&log.name);
+        if id.is_some_and(|id| id.partition.topic == topic) {
+            let directory = logs.join(&log.name);
+            let files = runtime::list_dir(&directory).await?;
+            let paths = files.iter().map(|file| directory.join(&file.name));
+            found.extend(paths.filter(|path| path.extension().is_some_and(|it| it == "log")));
+        }
+    }
+    Ok(found)
+}
