@@ -151,6 +151,31 @@ def reassign_partitions(kafka):
     kafka("kafka-reassign-partitions", *elsewhere, "--execute").says(rf"Unknown broker id {broker + 77}", code=1)
 
 
+def move_and_elect(kafka):
+    """Needs the brokers 1, 2 and 3."""
+    topic = kafka.filled()
+
+    def move(*replicas):
+        plan = kafka.file({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]})
+        reassign = ("kafka-reassign-partitions", "--reassignment-json-file", plan)
+        kafka(*reassign, "--execute").says(r"^Successfully started")
+        if not any("is completed" in kafka(*reassign, "--verify").out for _ in range(30)):
+            kafka(*reassign, "--verify").says("is completed")
+
+    describe = ("kafka-topics", "--describe", "--topic", topic)
+    move(3)
+    move(2, 3)
+    kafka(*describe).says(r"\tLeader: 3\tReplicas: 2,3\tIsr: (2,3|3,2)\t")
+    kafka("kafka-leader-election", "--election-type", "preferred", "--topic", topic, "--partition", 0).says(
+        rf"^Successfully completed leader election \(PREFERRED\) for partitions {topic}-0$"
+    )
+    kafka(*describe).says(r"\tLeader: 2\t")
+    kafka("kafka-get-offsets", "--topic", topic).lines([f"{topic}:0:100"])
+    kafka("kafka-metadata-quorum", "describe", "--replication").says(
+        *(rf"^{node}\s.*\s(Leader|Follower)\s*$" for node in (1, 2, 3))
+    )
+
+
 def metadata_quorum(kafka):
     told = kafka("kafka-metadata-quorum", "describe", "--status")
     told.says(r"^ClusterId:\s+\S{22}$", r"^LeaderId:\s+\d+$", r"^LeaderEpoch:\s+\d+$", r"^HighWatermark:\s+\d+$")

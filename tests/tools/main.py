@@ -51,6 +51,7 @@ CHECKS = {
     "kafka-broker-api-versions": admin.broker_api_versions,
     "kafka-transactions": admin.transactions,
 }
+CLUSTER_CHECKS = {"a partition moved, and its leader elected": admin.move_and_elect}
 # Two minutes of it.
 QUICK = ("consumer-groups", "console", "verifiable", "Connect", "kafka-topics", "get-offsets", "broker-api-versions")
 
@@ -94,7 +95,8 @@ def run(kafka, checks, jobs):
 def main():
     options = arguments()
     words = options.only.split(",") if options.only else QUICK if options.quick else ("",)
-    checks = {name: check for name, check in CHECKS.items() if any(word in name for word in words)}
+    known = CLUSTER_CHECKS | CHECKS if options.nodes >= 3 else CHECKS
+    checks = {name: check for name, check in known.items() if any(word in name for word in words)}
     if options.registry:
         check = functools.partial(registry.schemas, command=options.registry, compactions=options.compactions)
         checks = {"schema registry": check}

@@ -95,6 +95,13 @@ allowed! {
     DescribeQuorum "topics.partitions.current_voters.last_fetch_timestamp" Clock "from the broker's clock";
     DescribeQuorum "topics.partitions.current_voters.last_caught_up_timestamp" Clock "from the broker's clock";
     DescribeQuorum "nodes.listeners" Ignored "Kafka's controller has a separate listener";
+    any "controller_id" There "in a cluster, Kafka names any broker";
+    any "isr_nodes" AnyOrder "Kafka's order is that in which replicas joined";
+    DescribeQuorum "topics.partitions.leader_id" There "any voter can lead";
+    DescribeQuorum "topics.partitions.current_voters.replica_directory_id" Ignored "Kafka has none if its voters are fixed";
+    DescribeQuorum "topics.partitions.current_voters" AnyOrder "Kafka's order is that of a hash map";
+    DescribeQuorum "nodes" AnyOrder "Kafka's order is that of a hash map";
+    ElectLeaders "replica_election_results.partition_result" AnyOrder "Kafka's order is that of a hash map";
     Fetch "session_id" There "chosen by the broker";
     Fetch "responses" AnyOrder "Kafka returns refused items last";
     Fetch "responses.partitions.high_watermark" Lower "Kafka determines it before it reads, and a write can come in between";

@@ -6,12 +6,13 @@ use std::ops::Range;
 use wire::api::{self, ApiKey};
 
 use crate::generator::Theme;
-use crate::script::Step;
+use crate::script::{Nodes, Step};
 
 /// How to call it.
 pub(crate) const USAGE: &str = "\
 differential --left HOST:PORT --right HOST:PORT    compares two brokers, by seeds 0..10
 
+  --nodes 3            both are node 1 of a cluster of three
   --seed S             one seed alone
   --seeds A..B         these seeds
   --seconds N          seeds from A on, until so many seconds have passed
@@ -44,6 +45,7 @@ pub(crate) enum Asked {
 pub(crate) struct Task {
     /// The two brokers.
     pub(crate) brokers: [SocketAddr; 2],
+    pub(crate) nodes: Nodes,
     pub(crate) seeds: Range<u64>,
     /// For how long, if not for all seeds.
     pub(crate) seconds: Option<u64>,
@@ -121,6 +123,7 @@ pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Asked, Mi
     let mut brokers = [None, None];
     let mut task = Task {
         brokers: [SocketAddr::from(([127, 0, 0, 1], 0)); 2],
+        nodes: Nodes::One,
         seeds: 0..10,
         seconds: None,
         steps: 400,
@@ -145,6 +148,7 @@ pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Asked, Mi
             "--allowed" => return Ok(Asked::Allowed),
             "--left" => brokers[0] = Some(read(&argument, &value()?, number)?),
             "--right" => brokers[1] = Some(read(&argument, &value()?, number)?),
+            "--nodes" => task.nodes = read(&argument, &value()?, nodes)?,
             "--seed" => task.seeds = read(&argument, &value()?, |text| one(number(text)?))?,
             "--seeds" => task.seeds = read(&argument, &value()?, range)?,
             "--seconds" => task.seconds = Some(read(&argument, &value()?, number)?),
@@ -181,6 +185,14 @@ fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
 
 fn numbers(text: &str) -> Option<Vec<usize>> {
     text.split(',').map(number).collect()
+}
+
+fn nodes(text: &str) -> Option<Nodes> {
+    match text {
+        "1" => Some(Nodes::One),
+        "3" => Some(Nodes::Three),
+        _ => None,
+    }
 }
 
 fn one(seed: u64) -> Option<Range<u64>> {

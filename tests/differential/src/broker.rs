@@ -17,10 +17,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use wire::api::{ApiKey, VersionRange};
 
+use crate::cluster;
 use crate::fence::{self, Fence};
 use crate::line::{Line, Unanswered};
 use crate::messages::Form;
-use crate::script::{Due, LINES, RUN, Script, Step, nobodys_id};
+use crate::script::{Due, LINES, Nodes, RUN, Script, Step, nobodys_id};
 use crate::tree::{Earlier, Tree, body, replace_bytes};
 
 /// What became of one step.
@@ -60,7 +61,6 @@ pub(crate) enum Failure {
 
 /// A broker, and one run against it.
 pub(crate) struct Run {
-    address: SocketAddr,
     name: String,
     served: BTreeMap<i16, VersionRange>,
     lines: Vec<Line>,
@@ -73,15 +73,24 @@ pub(crate) struct Run {
 
 impl Run {
     /// Connects, and waits until the broker is ready for all that a script may ask.
-    pub(crate) fn start(address: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) fn start(address: SocketAddr, nodes: Nodes) -> Result<Self, Failure> {
         let unreachable = |source| Failure::Unreachable { address, source };
         let name = fresh_name();
         let open = |id: String| Line::open(address, id).map_err(unreachable);
         let lines = (0..LINES).map(|line| open(format!("client-{line}")));
-        let lines = lines.collect::<Result<Vec<_>, _>>()?;
+        let mut lines = lines.collect::<Result<Vec<_>, _>>()?;
         let mut probe = open("probe".to_owned())?;
         let not_ready = |reason| Failure::NotReady { address, reason };
         let served = served(&mut probe).map_err(|error| not_ready(error.to_string()))?;
+        let mut others = Vec::new();
+        if nodes == Nodes::Three {
+            for other in cluster::prepare(&mut probe).map_err(not_ready)? {
+                let mut line = Line::open(other, "other".to_owned()).map_err(unreachable)?;
+                fence::await_producer_ids(&mut line).map_err(not_ready)?;
+                others.push(line.reopen().map_err(unreachable)?);
+                lines.push(line);
+            }
+        }
         if served.contains_key(&ApiKey::JoinGroup.wire()) {
             fence::await_coordinators(&mut probe, &name).map_err(not_ready)?;
             fence::forget_nameless_group(&mut probe).map_err(not_ready)?;
@@ -90,9 +99,8 @@ impl Run {
         if served.contains_key(&ApiKey::DescribeTransactions.wire()) {
             fence::await_transactions(&mut probe, &name).map_err(not_ready)?;
         }
-        let fence = Fence::set_up(&mut probe, &name).map_err(not_ready)?;
+        let fence = Fence::set_up(&mut probe, others, &name).map_err(not_ready)?;
         Ok(Self {
-            address,
             name,
             served,
             lines,
@@ -189,7 +197,7 @@ impl Run {
         self.parked.remove(&id);
         self.outcomes
             .insert(id, Outcome::Unanswered(why.to_string()));
-        if let Ok(fresh) = Line::open(self.address, format!("client-{line}")) {
+        if let Ok(fresh) = self.lines[line].reopen() {
             self.lines[line] = fresh;
         }
     }

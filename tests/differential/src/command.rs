@@ -11,7 +11,7 @@ use crate::compare::{Comparison, Difference, Recording, compare};
 use crate::coverage::Coverage;
 use crate::generator::{self, Theme};
 use crate::messages::Form;
-use crate::script::{Script, Step};
+use crate::script::{Nodes, Script, Step};
 use crate::shrink::shrink;
 
 /// Does what the command line asks for.
@@ -91,7 +91,7 @@ fn campaign(task: &Task) -> Result<bool, Failure> {
         if until.as_ref().is_some_and(|is_over| is_over()) {
             break;
         }
-        let script = generator::script(seed, task.steps, &task.themes);
+        let script = generator::script(seed, task.steps, &task.themes, task.nodes);
         let (comparison, recordings) = play(task, &script, &|step| task.keeps(step))?;
         if task.show {
             show(&script, &recordings);
@@ -134,7 +134,7 @@ fn play(
     keep: &(dyn Fn(&Step) -> bool + Sync),
 ) -> Result<(Comparison, [Recording; 2]), Failure> {
     let record = |address| -> Result<Recording, Failure> {
-        let mut run = Run::start(address)?;
+        let mut run = Run::start(address, task.nodes)?;
         let outcomes = run.play(script, keep);
         Ok(Recording {
             run: run.name().to_owned(),
@@ -203,6 +203,9 @@ fn repeated(task: &Task, seed: u64) -> String {
     let mut command = format!(
         "differential --left {left} --right {right} --seed {seed} --steps {steps} --only {themes}"
     );
+    if task.nodes == Nodes::Three {
+        command.push_str(" --nodes 3");
+    }
     if !task.without.is_empty() {
         let without: Vec<String> = task.without.iter().map(ToString::to_string).collect();
         command.push_str(" --without ");

@@ -23,7 +23,7 @@ const GROUP_STATE: Form = Form {
     key: ApiKey::DescribeGroups,
     version: 5,
 };
-const COORDINATOR: Form = Form {
+pub(crate) const COORDINATOR: Form = Form {
     key: ApiKey::FindCoordinator,
     version: 4,
 };
@@ -51,6 +51,10 @@ const CHANGE: Form = Form {
     key: ApiKey::IncrementalAlterConfigs,
     version: 0,
 };
+const MOVES: Form = Form {
+    key: ApiKey::ListPartitionReassignments,
+    version: 0,
+};
 const LOOK: Form = Form {
     key: ApiKey::DescribeConfigs,
     version: 1,
@@ -61,6 +65,8 @@ const LOOK: Form = Form {
 pub(crate) struct Fence {
     topic: String,
     passed: i64,
+    /// To the other nodes of a cluster: each has to show it.
+    others: Vec<Line>,
 }
 
 /// Returns whether an answer of this API may come before what it tells can be seen.
@@ -93,9 +99,12 @@ pub(crate) fn tells_success(answer: &Tree) -> bool {
 
 impl Fence {
     /// Creates the topic.
-    pub(crate) fn set_up(probe: &mut Line, run: &str) -> Result<Self, String> {
+    pub(crate) fn set_up(probe: &mut Line, others: Vec<Line>, run: &str) -> Result<Self, String> {
         let topic = format!("{run}-fence");
-        let wanted = body! { name: topic.as_str(), num_partitions: 1, replication_factor: 1 };
+        let wanted = body! {
+            name: topic.as_str(), num_partitions: -1, replication_factor: -1,
+            assignments: vec![body! { partition_index: 0, broker_ids: vec![1] }],
+        };
         let answer = ask(
             probe,
             CREATE,
@@ -105,13 +114,21 @@ impl Fence {
             Some(0) => {}
             error => return Err(format!("no topic could be created: {error:?}")),
         }
-        let mut fence = Self { topic, passed: 0 };
+        let mut fence = Self {
+            topic,
+            passed: 0,
+            others,
+        };
         fence.pass(probe)?;
         Ok(fence)
     }
 
     /// Waits until everything that was changed before can be seen.
     pub(crate) fn pass(&mut self, probe: &mut Line) -> Result<(), String> {
+        if !self.others.is_empty() {
+            let all = body! { topics: Tree::Null };
+            until(probe, MOVES, &all, |it| it.list_at("topics").is_empty())?;
+        }
         self.pass_once(probe)?;
         self.pass_once(probe)
     }
@@ -133,9 +150,11 @@ impl Fence {
             configuration_keys: vec!["retention.ms"],
         };
         let question = body! { resources: vec![topic] };
-        until(probe, LOOK, &question, |answer| {
+        let is_seen = |answer: &Tree| {
             answer.at("results.0.configs.0.value") == Some(&Tree::from(value.as_str()))
-        })
+        };
+        let mut nodes = self.others.iter_mut().chain([probe]);
+        nodes.try_for_each(|node| until(node, LOOK, &question, is_seen))
     }
 }
 
@@ -207,12 +226,12 @@ fn errors(answer: &Tree, list: &str) -> Option<usize> {
     Some(elements.iter().filter(failed).count())
 }
 
-fn ask(probe: &mut Line, form: Form, question: &Tree) -> Result<Tree, String> {
+pub(crate) fn ask(probe: &mut Line, form: Form, question: &Tree) -> Result<Tree, String> {
     let answer = probe.call(form, question);
     answer.map_err(|unanswered| format!("{}: {unanswered}", form.key))
 }
 
-fn until(
+pub(crate) fn until(
     probe: &mut Line,
     form: Form,
     question: &Tree,

@@ -20,6 +20,7 @@ mod allowed;
 mod arguments;
 mod broker;
 mod chance;
+mod cluster;
 mod codec;
 mod command;
 mod compare;

@@ -17,6 +17,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct Line {
+    address: SocketAddr,
     stream: TcpStream,
     client_id: String,
     correlation_next: i32,
@@ -59,10 +60,16 @@ impl Line {
         stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
         Ok(Self {
+            address,
             stream,
             client_id,
             correlation_next: 0,
         })
+    }
+
+    /// Makes another connection like this one.
+    pub(crate) fn reopen(&self) -> io::Result<Self> {
+        Self::open(self.address, self.client_id.clone())
     }
 
     /// Sends a request.

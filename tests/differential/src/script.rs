@@ -19,7 +19,7 @@ pub(crate) fn nobodys_id(number: usize) -> [u8; 16] {
     id
 }
 
-/// How many connections a script uses.
+/// How many connections to the first node a script uses.
 pub(crate) const LINES: usize = 8;
 
 /// A line that no member of a group sits on; all lines before it are for members.
@@ -27,6 +27,16 @@ pub(crate) const ADMIN_LINE: usize = LINES - 2;
 
 /// The line of fetches that wait.
 pub(crate) const FETCH_LINE: usize = LINES - 1;
+
+/// The lines to node 2 and node 3, where there are three.
+pub(crate) const OTHER_LINES: [usize; 2] = [LINES, LINES + 1];
+
+/// How many nodes each side has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Nodes {
+    One,
+    Three,
+}
 
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]

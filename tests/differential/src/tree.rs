@@ -59,6 +59,22 @@ impl Tree {
         }
     }
 
+    /// Gives a field a value, whether it had one or not.
+    pub(crate) fn set(&mut self, field: &'static str, value: impl Into<Self>) {
+        if let Self::Fields(fields) = self {
+            fields.retain(|(name, _)| *name != field);
+            fields.push((field, value.into()));
+        }
+    }
+
+    /// Returns the elements of the list at a place; none if there is no list.
+    pub(crate) fn list_at(&self, path: &str) -> &[Self] {
+        match self.at(path) {
+            Some(Self::List(elements)) => elements,
+            _ => &[],
+        }
+    }
+
     /// Rebuilds the tree with every leaf replaced by what `change` makes of it.
     pub(crate) fn map(&self, change: &mut impl FnMut(&Self) -> Self) -> Self {
         match self {

@@ -1,9 +1,11 @@
 //! The cluster as a whole: who leads, who moves, what it can do.
 
+use std::collections::BTreeSet;
+
 use wire::api::ApiKey;
 
 use super::maker::Generator;
-use crate::script::RUN;
+use crate::script::{Nodes, RUN};
 use crate::tree::{Tree, body};
 
 impl Generator {
@@ -22,7 +24,7 @@ impl Generator {
                 self.ask(ApiKey::UnregisterBroker, body! { broker_id: broker });
             }
             11 => self.describe_quorum(),
-            12 => self.change_voters(),
+            12 if self.nodes == Nodes::One => self.change_voters(),
             _ => {
                 let name = self
                     .chance
@@ -107,11 +109,28 @@ impl Generator {
                 Some(&[]),
                 Some(&[-1]),
             ];
-            let replicas = generator.chance.of(&choices).map(<[i32]>::to_vec);
+            // None takes a replica away: Kafka begins a leader epoch then, and riverrun does not.
+            let of_three: [Option<&[i32]>; 6] = [
+                None,
+                Some(&[2, 1, 3]),
+                Some(&[3, 2, 1]),
+                Some(&[1, 2, 3]),
+                Some(&[1, 4]),
+                Some(&[2, 2]),
+            ];
+            let replicas = match generator.nodes {
+                Nodes::One => generator.chance.of(&choices),
+                Nodes::Three => generator.chance.of(&of_three),
+            };
+            let replicas = replicas.map(<[i32]>::to_vec);
             body! { partition_index: index, replicas: replicas }
         };
-        let topic = |generator: &mut Self| {
-            let (name, indexes) = (generator.any_topic(), generator.any_partitions());
+        let mut named = BTreeSet::new();
+        let mut topic = |generator: &mut Self| {
+            let (name, mut indexes) = (generator.any_topic(), generator.any_partitions());
+            if generator.nodes == Nodes::Three {
+                indexes.retain(|&index| named.insert((name.clone(), index)));
+            }
             let partitions: Vec<Tree> = indexes
                 .into_iter()
                 .map(|index| partition(generator, index))

@@ -123,7 +123,7 @@ impl Generator {
         let mut one = |generator: &mut Self| {
             let kind = generator.chance.of(&KINDS);
             let name = match kind {
-                BROKER => generator.chance.of(&["1", "1", "", "2", "one"]).to_owned(),
+                BROKER => generator.chance.of(&["1", "1", "", "9", "one"]).to_owned(),
                 _ => generator.any_topic(),
             };
             let (field, value) = of(generator, kind, &name);

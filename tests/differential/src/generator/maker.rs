@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use wire::api::ApiKey;
 
 use super::group::Group;
+use super::spread::{self, Route};
 use crate::chance::Chance;
 use crate::messages::Form;
-use crate::script::{ADMIN_LINE, Due, RUN, Step, nobodys_id};
+use crate::script::{ADMIN_LINE, Due, Nodes, RUN, Step, nobodys_id};
 use crate::tree::{Earlier, Tree, body};
 
 /// How many topics, groups and users or clients a script has names for.
@@ -22,6 +23,7 @@ const UNKNOWN_NAMES_MIN: usize = 1 << 15;
 /// A script in the making.
 pub(super) struct Generator {
     pub(super) chance: Chance,
+    pub(super) nodes: Nodes,
     pub(super) steps: Vec<Step>,
     pub(super) groups: Vec<Group>,
     /// The step that created each topic last.
@@ -41,6 +43,27 @@ pub(super) struct Generator {
 impl Generator {
     /// Adds a step, and returns its number.
     pub(super) fn push(
+        &mut self,
+        mut line: usize,
+        form: Form,
+        mut body: Tree,
+        due: Due,
+        releases: Vec<usize>,
+    ) -> usize {
+        if self.nodes == Nodes::Three {
+            spread::determine(form.key, &mut body);
+            match spread::route(&mut self.chance, form, &body, &kept_topic()) {
+                Route::First => {}
+                Route::Instead(other) => line = other,
+                Route::Also(other) => {
+                    self.add(other, form, body.clone(), Due::Now, Vec::new());
+                }
+            }
+        }
+        self.add(line, form, body, due, releases)
+    }
+
+    fn add(
         &mut self,
         line: usize,
         form: Form,

@@ -14,6 +14,7 @@ mod membership;
 mod offsets;
 mod records;
 mod security;
+mod spread;
 mod topics;
 mod walk;
 

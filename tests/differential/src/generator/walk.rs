@@ -5,7 +5,7 @@ use wire::api::ApiKey;
 use super::group::Group;
 use super::maker::{GROUPS, Generator, TOPICS, group_name, kept_topic, topic_name};
 use crate::chance::Chance;
-use crate::script::{ADMIN_LINE, Script};
+use crate::script::{ADMIN_LINE, Nodes, Script};
 use crate::tree::body;
 
 /// A part of the walk, so that a run may look at one alone.
@@ -35,9 +35,10 @@ impl Theme {
 }
 
 /// Makes the script of a seed with at least so many steps.
-pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme]) -> Script {
+pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) -> Script {
     let mut generator = Generator {
         chance: Chance::new(seed),
+        nodes,
         steps: Vec::new(),
         groups: (0..GROUPS)
             .map(|index| Group::new(index, group_name(index)))
@@ -125,15 +126,21 @@ mod tests {
 
     #[test]
     fn a_seed_makes_the_same_script_again_and_another_makes_another() {
-        assert_eq!(script(7, 200, &ALL), script(7, 200, &ALL));
-        assert_ne!(script(7, 200, &ALL), script(8, 200, &ALL));
+        assert_eq!(
+            script(7, 200, &ALL, Nodes::One),
+            script(7, 200, &ALL, Nodes::One)
+        );
+        assert_ne!(
+            script(7, 200, &ALL, Nodes::One),
+            script(8, 200, &ALL, Nodes::One)
+        );
     }
 
     #[test]
     fn every_served_version_is_asked() {
         let mut asked = BTreeSet::new();
         for seed in 0..60 {
-            let script = script(seed, 400, &ALL);
+            let script = script(seed, 400, &ALL, Nodes::One);
             asked.extend(
                 script
                     .steps
@@ -155,7 +162,7 @@ mod tests {
     #[test]
     fn every_name_in_a_request_is_that_of_a_field() {
         for seed in 0..40 {
-            for step in script(seed, 300, &ALL).steps {
+            for step in script(seed, 300, &ALL, Nodes::Three).steps {
                 known(&step.body, messages::of(step.form.key).request, &step);
             }
         }
@@ -184,7 +191,7 @@ mod tests {
     fn what_is_parked_is_released_before_its_line_is_used_again() {
         for seed in 0..100 {
             let mut parked: Vec<(usize, usize)> = Vec::new();
-            for step in script(seed, 300, &ALL).steps {
+            for step in script(seed, 300, &ALL, Nodes::Three).steps {
                 assert!(parked.iter().all(|(_, line)| *line != step.line), "{step}");
                 if step.due != Due::Now {
                     parked.push((step.id, step.line));

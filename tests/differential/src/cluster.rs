@@ -1,0 +1,70 @@
+//! Brings a cluster of three nodes into the state that scripts count on: node 1 coordinates everything.
+
+use std::net::SocketAddr;
+
+use wire::api::ApiKey;
+use wire::messages::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};
+
+use crate::fence::{COORDINATOR, ask, until};
+use crate::line::Line;
+use crate::messages::Form;
+use crate::tree::{Tree, body};
+
+const METADATA: Form = Form {
+    key: ApiKey::Metadata,
+    version: 9,
+};
+const REASSIGN: Form = Form {
+    key: ApiKey::AlterPartitionReassignments,
+    version: 0,
+};
+const ELECT: Form = Form {
+    key: ApiKey::ElectLeaders,
+    version: 1,
+};
+
+/// Returns where node 2 and node 3 listen.
+pub(crate) fn prepare(probe: &mut Line) -> Result<Vec<SocketAddr>, String> {
+    let no_topic = body! { topics: Vec::<Tree>::new() };
+    let are_three = |answer: &Tree| answer.list_at("brokers").len() == 3;
+    until(probe, METADATA, &no_topic, are_three)?;
+    coordinate(probe, KEY_GROUP, "__consumer_offsets")?;
+    coordinate(probe, KEY_TRANSACTION, "__transaction_state")?;
+    let answer = ask(probe, METADATA, &no_topic)?;
+    let found = |node| address(&answer, node).ok_or_else(|| format!("there is no node {node}"));
+    [2, 3].into_iter().map(found).collect()
+}
+
+fn address(metadata: &Tree, node: i64) -> Option<SocketAddr> {
+    let mut brokers = metadata.list_at("brokers").iter();
+    let broker = brokers.find(|broker| broker.int_at("node_id") == Some(node))?;
+    let Tree::Text(host) = broker.at("host")? else {
+        return None;
+    };
+    format!("{host}:{}", broker.int_at("port")?).parse().ok()
+}
+
+/// Has the topic of one kind of coordinators created, and led by node 1.
+fn coordinate(probe: &mut Line, kind: i8, topic: &str) -> Result<(), String> {
+    let any = body! { key_type: kind, coordinator_keys: vec!["any"] };
+    let is_found = |answer: &Tree| answer.int_at("coordinators.0.error_code") == Some(0);
+    until(probe, COORDINATOR, &any, is_found)?;
+    let question = body! { topics: vec![body! { name: topic }] };
+    let elsewhere = |answer: &Tree| -> Vec<i64> {
+        let partitions = answer.list_at("topics.0.partitions").iter();
+        let elsewhere = partitions.filter(|it| it.int_at("leader_id") != Some(1));
+        elsewhere
+            .filter_map(|it| it.int_at("partition_index"))
+            .collect()
+    };
+    let indexes = elsewhere(&ask(probe, METADATA, &question)?);
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    let place = |&index: &i64| body! { partition_index: index, replicas: vec![1, 2, 3] };
+    let moved = body! { name: topic, partitions: indexes.iter().map(place).collect::<Vec<_>>() };
+    ask(probe, REASSIGN, &body! { topics: vec![moved] })?;
+    let elected = body! { topic: topic, partitions: indexes };
+    ask(probe, ELECT, &body! { topic_partitions: vec![elected] })?;
+    until(probe, METADATA, &question, |it| elsewhere(it).is_empty())
+}

@@ -1,0 +1,107 @@
+//! What becomes of a request that is made for one broker when there are three.
+//!
+//! Node 1 coordinates all groups and leads all partitions until a script moves them, so the walk's models
+//! hold. The other nodes get a part of the requests that any node serves, and copies of those that they have to
+//! refuse.
+
+use wire::api::ApiKey;
+use wire::messages::find_coordinator::KEY_TRANSACTION;
+
+use super::group::TIMEOUT_MS;
+use crate::chance::Chance;
+use crate::messages::Form;
+use crate::script::OTHER_LINES;
+use crate::tree::{Tree, body};
+
+/// The replicas of topics with one, two and three partitions. Node 3 lacks the one whose records are read.
+const PLACES: [&[i32]; 3] = [&[1, 2], &[1, 3, 2], &[1, 3]];
+
+/// From this version on followers serve fetches, with a high watermark that lags.
+const FOLLOWERS_SERVE_FROM: i16 = 11;
+
+/// Which nodes get a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    First,
+    /// The node of this line does, and the first does not.
+    Instead(usize),
+    /// The node of this line does, and then the first.
+    Also(usize),
+}
+
+/// `kept` is the topic whose records are read.
+pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str) -> Route {
+    if chance.once_in(2) {
+        return Route::First;
+    }
+    let line = chance.of(&OTHER_LINES);
+    match form.key {
+        ApiKey::CreateTopics
+        | ApiKey::DeleteTopics
+        | ApiKey::CreatePartitions
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::ElectLeaders
+        | ApiKey::AlterClientQuotas => Route::Instead(line),
+        // They name the first node, or what only it has told. Nobody coordinates transactions in riverrun.
+        ApiKey::AlterConfigs
+        | ApiKey::IncrementalAlterConfigs
+        | ApiKey::AlterReplicaLogDirs
+        | ApiKey::DescribeTransactions => Route::First,
+        ApiKey::FindCoordinator if request.int_at("key_type") == Some(KEY_TRANSACTION.into()) => {
+            Route::First
+        }
+        ApiKey::Fetch if request.int_at("session_epoch") != Some(-1) => Route::First,
+        ApiKey::Fetch if form.version >= FOLLOWERS_SERVE_FROM => {
+            let is_of_kept = request.at("topics.0.topic") == Some(&kept.into());
+            if is_of_kept && request.list_at("topics").len() == 1 {
+                Route::Also(OTHER_LINES[1])
+            } else {
+                Route::First
+            }
+        }
+        // Any node of Kafka refuses what is invalid; in riverrun the coordinator does.
+        ApiKey::JoinGroup if request.int_at("session_timeout_ms") != Some(TIMEOUT_MS.into()) => {
+            Route::First
+        }
+        _ if request.at("group_id") == Some(&"".into()) => Route::First,
+        _ => Route::Also(line),
+    }
+}
+
+/// Leaves nothing to a cluster's choice or timing: where replicas are, and when records are committed.
+pub(super) fn determine(key: ApiKey, request: &mut Tree) {
+    let mut topics = request.list_at("topics").to_vec();
+    let is_only_checked = request.at("validate_only") == Some(&Tree::Bool(true));
+    match key {
+        ApiKey::Produce => request.set("acks", -1),
+        ApiKey::CreateTopics if !is_only_checked => {
+            topics.iter_mut().for_each(place);
+            request.set("topics", topics);
+        }
+        ApiKey::CreatePartitions => {
+            let is_unplaced = |topic: &Tree| topic.at("assignments") == Some(&Tree::Null);
+            if topics.iter().any(is_unplaced) {
+                request.set("validate_only", true);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Names the replicas of a new topic, if the cluster would choose them.
+fn place(topic: &mut Tree) {
+    let count = match topic.int_at("num_partitions") {
+        Some(-1) => 1,
+        Some(count @ 1..) => count,
+        _ => return,
+    };
+    let is_possible = matches!(topic.int_at("replication_factor"), Some(-1 | 1..=3));
+    if !is_possible || topic.at("assignments.0").is_some() {
+        return;
+    }
+    let replicas = PLACES[usize::try_from(count - 1).unwrap_or(0) % PLACES.len()];
+    let place = |index| body! { partition_index: index, broker_ids: replicas.to_vec() };
+    topic.set("assignments", (0..count).map(place).collect::<Vec<_>>());
+    topic.set("num_partitions", -1);
+    topic.set("replication_factor", -1);
+}
