@@ -260,7 +260,7 @@ pub(super) struct CacheStat {
     pub(super) cached: u64,
     dirty: u64,
     writeback: u64,
-    evicted: u64,
+    pub(super) evicted: u64,
     recently_evicted: u64,
 }
 

@@ -1,10 +1,11 @@
 //! File ranges on their way to a socket: the same bytes, warm or cold, with a full socket or not.
 
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use super::super::{cold, context, residency};
+use super::super::{cold, context, residency, sys};
 use super::support::{Pair, on_shard, pair, pattern};
 use crate::file::FileReaderArm;
 use crate::{AlignedBuffer, Chunk, File, FileReader, FrameReader, OpenMode};
@@ -36,6 +37,14 @@ fn uring(reader: &FileReader) -> &super::super::FileReader {
 
 fn is_resident(reader: &FileReader, position: u64, length: u64) -> bool {
     residency::is_resident(uring(reader).file(), position, length)
+}
+
+/// Asserts that whole pages were brought into the page cache. The kernel may evict them at any time, and one that reclaims
+/// memory proactively does so within a test.
+#[track_caller]
+fn assert_cached(file: &std::fs::File, position: u64, length: u64) {
+    let pages = sys::cache_stat(file.as_fd(), position, length).unwrap();
+    assert_eq!(pages.cached + pages.evicted, length / 4096, "{pages:?}");
 }
 
 async fn warm(reader: &FileReader, position: u64, len: usize) {
@@ -114,7 +123,7 @@ fn what_is_read_often_comes_to_stay_in_the_page_cache() {
         sends_the_range(&reader, 0, length).await;
         assert!(!is_resident(&reader, 0, 4096), "twice is not often");
         sends_the_range(&reader, 5, half).await;
-        assert!(is_resident(&reader, 1024 * 1024, half - 1024 * 1024));
+        assert_cached(uring(&reader).file(), 1024 * 1024, half - 1024 * 1024);
         assert!(!is_resident(&reader, half + 1024 * 1024, 4096));
         sends_the_range(&reader, 0, length).await;
         file.close().await.unwrap();
@@ -135,7 +144,7 @@ fn only_what_is_under_way_into_the_page_cache_counts_as_missing() {
         assert!(reader.is_filling(2 * at - 1, 1) && !reader.is_filling(at, 1));
         drop(filling);
         assert!(!reader.is_filling(0, 4 * at));
-        assert!(residency::is_resident(reader.file(), at, at));
+        assert_cached(reader.file(), at, at);
     });
 }
 
@@ -146,7 +155,7 @@ fn a_warm_range_arrives_whole() {
         let reader = file.reader();
         warm(&reader, 0, FILE_SIZE).await;
         let length = u64::try_from(FILE_SIZE).unwrap();
-        assert!(is_resident(&reader, 0, length));
+        assert_cached(uring(&reader).file(), 0, length);
         sends_the_range(&reader, 4_001, length - 4_001).await;
         sends_the_range(&reader, 0, 1).await;
         sends_the_range(&reader, 4095, 2).await;
