@@ -13,6 +13,7 @@ mod failure;
 mod features;
 pub mod fetch;
 mod forwarding;
+mod gaps;
 mod groups;
 mod inquire;
 mod leaders;

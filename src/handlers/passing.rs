@@ -3,11 +3,12 @@
 //!
 //! A client whose request fails waits before it sends again, librdkafka for about 100 ms.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
-use server::{Reply, Request, Response, Session};
+use server::{Answer, Refusal, Reply, Request, Response, Session};
 use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, ShardId, TopicId};
 use wire::Message as _;
 use wire::cluster::calls::Forward;
@@ -15,6 +16,7 @@ use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
 use crate::cluster::CallError;
+use crate::handlers::gaps;
 use crate::handlers::leaders::Leaders;
 use crate::handlers::message::outcome;
 use crate::handlers::resolve::resolve;
@@ -32,7 +34,11 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// Passes a request on if all its partitions get the same new leader; `None` if it is to be served here.
 ///
 /// Whoever awaits one request after the other keeps their order.
-pub(super) async fn pass_on(shard: &Shard, session: &Session, request: &Request) -> Option<Reply> {
+pub(super) async fn pass_on(
+    shard: &Rc<Shard>,
+    session: &Rc<Session>,
+    request: &Request,
+) -> Option<Reply> {
     if !shard.hands_over() || ByteCount::of(&request.body) > SIZE_MAX {
         return None;
     }
@@ -52,16 +58,33 @@ pub(super) async fn pass_on(shard: &Shard, session: &Session, request: &Request)
             Err(_) => return None,
         };
         // Without an answer nobody knows whether it was done.
-        let mut response = answered.unwrap_or_else(|| failed(&view, ErrorCode::RequestTimedOut));
+        let response = answered.unwrap_or_else(|| failed(&view, ErrorCode::RequestTimedOut));
         if is_refused(&response) && runtime::now() < deadline {
             runtime::sleep(ASK_AGAIN_AFTER).await;
             continue;
         }
-        name_leaders(shard, session, &view, &mut response);
-        let body = response.encode(request.version).ok()?.into_bytes();
-        let outcome = outcome(errors(&response));
-        return Some(Reply::Now(Response::from(body).with_outcome(outcome)));
+        let (shard, session) = (Rc::clone(shard), Rc::clone(session));
+        return Some(Reply::later(async move {
+            respond(&shard, &session, &view, response)
+        }));
     }
+}
+
+fn respond(
+    shard: &Shard,
+    session: &Session,
+    view: &RequestView,
+    mut response: produce::Response,
+) -> Answer {
+    let topics = response.responses.iter_mut();
+    let outcomes = topics.flat_map(|topic| &mut topic.partition_responses);
+    gaps::explain(shard, session, view, outcomes);
+    name_leaders(shard, session, view, &mut response);
+    let Ok(body) = response.encode(view.version()) else {
+        return Answer::Close(Refusal::Unanswerable(ErrorCode::UnknownServerError));
+    };
+    let outcome = outcome(errors(&response));
+    Answer::Response(Response::from(body.into_bytes()).with_outcome(outcome))
 }
 
 /// Waits until this node leads none of a request's partitions; returns who leads all of them. `None` if they

@@ -21,7 +21,7 @@ use crate::handlers::by_owner::{ByOwner, Group};
 use crate::handlers::leaders::Leaders;
 use crate::handlers::message::outcome;
 use crate::handlers::resolve::{check_leader, resolve};
-use crate::handlers::{affinity, failure};
+use crate::handlers::{affinity, failure, gaps};
 use crate::partition::{Acks, AppendRefused, AppendedBatch};
 use crate::quotas::{Meter, throttle_ms};
 use crate::shard::{
@@ -103,6 +103,11 @@ pub(super) async fn produce(
         match answer {
             AppendAnswer::Acknowledged(_) => {
                 let wait = wait.max(meter.time().await);
+                if outcomes.iter().any(|it| it.error_code != 0)
+                    || !session.refused_batches().is_empty()
+                {
+                    gaps::explain(&shard, &session, &view, outcomes.iter_mut());
+                }
                 let endpoints = name_leaders(&shard, &session, &view, &mut outcomes);
                 Answer::Response(respond(&view, &outcomes, wait, &endpoints))
             }

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use record::{BatchBuilder, Compression, NewRecord, Producer};
 use serde_json::json;
-use types::ErrorCode;
+use types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::messages::{
     alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
 };
@@ -46,6 +47,24 @@ fn record(acks: i16, timeout_ms: i32) -> produce::Request {
         timeout_ms,
         ..produce_request("t", b"value")
     }
+}
+
+fn numbered(acks: i16, sequence: i32) -> produce::Request {
+    let mut batch = BatchBuilder::new(Compression::None).with_producer(Producer {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(0),
+        base_sequence: Sequence::new(sequence).unwrap(),
+    });
+    let empty = NewRecord {
+        timestamp: TimestampMs(1_700_000_000_000),
+        key: None,
+        value: None,
+        headers: &[],
+    };
+    batch.push(&empty).unwrap();
+    let mut request = record(acks, 30_000);
+    request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
+    request
 }
 
 fn code(response: &produce::Response) -> Option<ErrorCode> {
@@ -115,6 +134,24 @@ fn a_producer_is_told_whether_replicas_were_missing_before_or_after_the_append()
     assert_eq!(code(&after), Some(ErrorCode::NotEnoughReplicasAfterAppend));
     let before = waiting.call(&record(-1, 30_000), 9);
     assert_eq!(code(&before), Some(ErrorCode::NotEnoughReplicas));
+}
+
+#[test]
+fn a_batch_behind_a_refused_one_gets_the_same_error() {
+    let mut nodes = start("replicas-gap", &[1, 2], "broker.session.timeout.ms=60000");
+    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    let mut producer = caller(&nodes, 1);
+    let mut send = |request| code(&producer.call(&request, 9));
+    assert_eq!(send(numbered(-1, 0)), None);
+    nodes.kill(2);
+    let refused = Some(ErrorCode::NotEnoughReplicas);
+    assert!((0..3).any(|_| send(record(-1, 30_000)) == refused));
+    assert_eq!(send(numbered(-1, 1)), refused);
+    // With acks=1 the reason is gone, as if the follower had just returned.
+    assert_eq!(send(numbered(1, 2)), refused);
+    assert_eq!(send(numbered(1, 1)), None);
+    let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(send(numbered(1, 3)), gap);
 }
 
 #[test]

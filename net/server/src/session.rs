@@ -1,9 +1,11 @@
 //! What is known of the client at the other end of a connection.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
 
 use types::{ClientId, Monotonic, ShardId};
+
+use crate::refusals::RefusedBatches;
 
 /// What a client says it is made of.
 ///
@@ -32,6 +34,7 @@ pub struct Session {
     settled: Cell<bool>,
     moves_to: Cell<Option<ShardId>>,
     moves: Cell<u32>,
+    refused_batches: RefCell<RefusedBatches>,
 }
 
 /// A run of requests that one other shard did the work of.
@@ -57,6 +60,7 @@ impl Session {
             settled: Cell::new(false),
             moves_to: Cell::new(None),
             moves: Cell::new(0),
+            refused_batches: RefCell::default(),
         }
     }
 
@@ -100,6 +104,11 @@ impl Session {
     /// Keeps what the client says it is made of; the caller has checked it.
     pub fn set_software(&self, software: ClientSoftware) {
         *self.software.borrow_mut() = Some(software);
+    }
+
+    /// Do not hold it across an `await`.
+    pub fn refused_batches(&self) -> RefMut<'_, RefusedBatches> {
+        self.refused_batches.borrow_mut()
     }
 
     /// Reads nothing more from the client before `until`; never shortens an earlier mute.

@@ -1,0 +1,100 @@
+//! Batches that follow a refused one get its error, because the gap before them is the broker's doing.
+//!
+//! librdkafka takes `OUT_OF_ORDER_SEQUENCE_NUMBER` as a reason to begin a new epoch in all partitions. What it then sends
+//! again has new sequence numbers, so a batch that was stored but not acknowledged is stored twice.
+
+use std::collections::BTreeMap;
+
+use types::limits::PRODUCER_BATCHES_MAX;
+use types::{ErrorCode, TopicPartition};
+
+/// Bounds the memory of a connection.
+const PARTITIONS_MAX: usize = 4_096;
+
+/// The partitions whose latest batch on one connection is to be sent again.
+#[derive(Clone, Debug, Default)]
+pub struct RefusedBatches(BTreeMap<TopicPartition, Refused>);
+
+#[derive(Clone, Copy, Debug)]
+struct Refused {
+    code: ErrorCode,
+    /// How many more batches can have been in flight behind it. A gap that outlasts them is real.
+    behind: usize,
+}
+
+impl RefusedBatches {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes the result of a partition's next batch, and returns the code to answer with.
+    pub fn answer(&mut self, partition: TopicPartition, code: ErrorCode) -> ErrorCode {
+        let refused = match (code, self.0.remove(&partition)) {
+            (
+                ErrorCode::NotLeaderOrFollower
+                | ErrorCode::NotEnoughReplicas
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::RequestTimedOut,
+                _,
+            ) => Refused {
+                code,
+                behind: PRODUCER_BATCHES_MAX - 1,
+            },
+            (ErrorCode::OutOfOrderSequenceNumber, Some(before)) if before.behind > 0 => Refused {
+                behind: before.behind - 1,
+                ..before
+            },
+            _ => return code,
+        };
+        if self.0.len() == PARTITIONS_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert(partition, refused);
+        refused.code
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    const GAP: ErrorCode = ErrorCode::OutOfOrderSequenceNumber;
+    const REFUSED: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+    fn partition(index: i32) -> TopicPartition {
+        TopicPartition {
+            topic: TopicId::ZERO,
+            partition: PartitionIndex::new(index).unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_refusal_explains_four_gaps_of_its_own_partition() {
+        let mut batches = RefusedBatches::default();
+        assert_eq!(batches.answer(partition(0), REFUSED), REFUSED);
+        assert_eq!(batches.answer(partition(1), GAP), GAP);
+        let answers = [GAP; 5].map(|code| batches.answer(partition(0), code));
+        assert_eq!(answers, [REFUSED, REFUSED, REFUSED, REFUSED, GAP]);
+        assert!(batches.is_empty());
+    }
+
+    #[test]
+    fn a_batch_that_is_not_sent_again_explains_no_gap() {
+        for last in [ErrorCode::None, ErrorCode::MessageTooLarge] {
+            let mut batches = RefusedBatches::default();
+            let codes = [REFUSED, last, GAP];
+            assert_eq!(codes.map(|code| batches.answer(partition(0), code)), codes);
+        }
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let mut batches = RefusedBatches::default();
+        for index in 0..5_000 {
+            batches.answer(partition(index), REFUSED);
+        }
+        assert_eq!(batches.0.len(), PARTITIONS_MAX);
+    }
+}
