@@ -10,7 +10,6 @@ from cluster import Cluster
 from machine import NODES, Hosts
 from traffic import PARTITIONS
 
-SECONDS_MAX = 5.0
 # The part of the faults that are two at a time, and that meet the leader of a partition.
 PAIRS, LEADERS = 0.2, 0.6
 # The part of the faults that come so many times, before the cluster has recovered.
@@ -168,7 +167,7 @@ def roll() -> list[Fault]:
     return [Fault((("swap", node),), 0, 0) for _ in range(3) for node in NODES]
 
 
-def draw(seed: int, count: int, names: list[str]) -> list[Fault]:
+def draw(seed: int, count: int, names: list[str], seconds_max: float) -> list[Fault]:
     """All kinds in turn, in an order, on nodes and for times that the seed determines."""
     chance = random.Random(seed)
     faults: list[Fault] = []
@@ -183,6 +182,6 @@ def draw(seed: int, count: int, names: list[str]) -> list[Fault]:
             parts.append((chance.choice(second), chance.choice(others(parts[0][1]))))
         leader_of = chance.randrange(PARTITIONS) if chance.random() < LEADERS else None
         rounds = chance.randint(2, ROUNDS_MAX) if chance.random() < REPEATED else 1
-        seconds = chance.uniform(0, SECONDS_MAX)
+        seconds = chance.uniform(0, seconds_max)
         faults.append(Fault(tuple(parts), seconds, chance.randrange(1 << 32), leader_of, rounds))
     return faults

@@ -30,12 +30,15 @@ ROOT = Path(__file__).resolve().parents[2]
 SERVES_SECONDS_MAX = 10
 # A cluster that takes longer has failed, but the test goes on if it serves within this time.
 PATIENCE_SECONDS = 60
+# TCP doubles the time between retransmissions: after a cut of this length, the next one is over 20 s away.
+LONG_CUT_SECONDS = 30
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description="Faults in a cluster of three nodes.")
     parser.add_argument("--faults", type=int, default=30, help="how many (30)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="determines them (random)")
+    parser.add_argument("--seconds", type=float, default=5, help="how long a fault lasts at most (5)")
     parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS)}")
     parser.add_argument("--roll-from", type=Path, help="another release: instead of faults, upgrades from it and back")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
@@ -135,6 +138,21 @@ class Test:
         if not served:
             raise Ended("the cluster does not serve any more")
 
+    def long_cut(self) -> None:
+        """A node that was cut off for long is needed as soon as it is back, because another one dies."""
+        chance = random.Random(1)
+        with KINDS["cut"].begin(self.cluster, 1, chance):
+            time.sleep(LONG_CUT_SECONDS)
+        with KINDS["kill"].begin(self.cluster, 2, chance):
+            healed = time.monotonic()
+            until(lambda: min(self.traffic.last_acknowledged.values()) > healed, PATIENCE_SECONDS)
+            seconds = time.monotonic() - healed
+        what = f"cut 1 for {LONG_CUT_SECONDS} s, then kill 2: outage {seconds:.2f} s"
+        if seconds > SERVES_SECONDS_MAX:
+            self.fail(what)
+        else:
+            print(f"    {what}", flush=True)
+
     def fail(self, what: str) -> None:
         print(f"    FAILED: {what}", flush=True)
         self.wrong.append(what)
@@ -169,7 +187,7 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
     names = [name for name, kind in KINDS.items() if kind.needs in machine.faults]
     if options.only:
         names = [name for name in names if name in options.only.split(",")]
-    faults = roll() if options.roll_from else draw(options.seed, options.faults, names)
+    faults = roll() if options.roll_from else draw(options.seed, options.faults, names, options.seconds)
     print(
         f"seed {options.seed}, {len(faults)} faults: {', '.join(sorted({fault.kind for fault in faults}))}", flush=True
     )
@@ -181,6 +199,8 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
     test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight)
     try:
         test.begin()
+        if "cut" in names and not options.roll_from:
+            test.long_cut()
         for number, fault in enumerate(faults, 1):
             test.run(number, fault)
         test.end()

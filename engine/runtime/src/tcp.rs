@@ -230,6 +230,20 @@ impl Connection {
         Traffic(on_arm!(&self.write, WriteArm as TrafficArm, half => half.traffic()))
     }
 
+    /// Has the connection fail once the other machine has acknowledged nothing for so long, also while it is idle.
+    pub fn limit_silence(&self, limit: Duration) -> io::Result<()> {
+        match &self.write {
+            #[cfg(feature = "uring")]
+            WriteArm::Uring(half) => half.limit_silence(limit),
+            // The simulated network delivers as soon as it is healed.
+            #[cfg(feature = "sim")]
+            WriteArm::Sim(_) => {
+                let _ = limit;
+                Ok(())
+            }
+        }
+    }
+
     /// Parts the connection into its directions, to be driven by two tasks.
     ///
     /// Dropping both without [`ChunkWriter::close`] aborts the connection.

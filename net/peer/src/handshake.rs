@@ -18,6 +18,10 @@ use crate::secret::{Secret, Side};
 /// How long a handshake may take.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// A connection that is silent for longer is replaced. TCP doubles the time between retransmissions, so the old one could
+/// stay silent after a network fault for as long again as the fault lasted.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
 /// The longest frame of a handshake.
 const HANDSHAKE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
@@ -120,7 +124,7 @@ pub async fn dial(
 ) -> Result<Connected, Error> {
     in_time(async {
         let connection = runtime::connect(address, ConnectionLimits::default()).await?;
-        let mut ends = Ends::new(connection);
+        let mut ends = Ends::new(connection)?;
         let hello = Hello {
             version_min: SPOKEN.min,
             version_max: SPOKEN.max,
@@ -173,7 +177,7 @@ pub async fn dial(
 pub async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
     in_time(async {
         let connection = accepted.into_connection(ConnectionLimits::default())?;
-        let mut ends = Ends::new(connection);
+        let mut ends = Ends::new(connection)?;
         let (hello, heard) = ends.receive::<Hello>().await?;
         let peer = identity(hello.node_id, hello.cluster_id, hello.shards);
         let range = VersionRange {
@@ -255,9 +259,10 @@ struct Ends {
 }
 
 impl Ends {
-    fn new(connection: Connection) -> Self {
+    fn new(connection: Connection) -> Result<Self, Error> {
+        connection.limit_silence(SILENCE_MAX)?;
         let (reader, writer) = connection.split();
-        Self { reader, writer }
+        Ok(Self { reader, writer })
     }
 
     /// Returns what was sent: both sides prove that they mean the same.

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use types::ByteCount;
 
 use super::poller::Registration;
@@ -30,6 +30,9 @@ const BACKLOG: i32 = 1024;
 /// How long accepting pauses when descriptors or memory are spent: doubled from the first to the last.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// Between keepalive probes; the kernel counts in whole seconds.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Memory chunks in one sendmsg.
 const SLICES_MAX: usize = 64;
@@ -281,6 +284,15 @@ impl WriteHalf {
     /// Returns what tells the stream's counts.
     pub(crate) fn traffic(&self) -> Traffic {
         Traffic(Rc::downgrade(&self.stream))
+    }
+
+    pub(crate) fn limit_silence(&self, limit: Duration) -> io::Result<()> {
+        let probes = TcpKeepalive::new()
+            .with_time(PROBE_INTERVAL)
+            .with_interval(PROBE_INTERVAL);
+        let socket = self.stream.socket();
+        socket.set_tcp_keepalive(&probes)?;
+        socket.set_tcp_user_timeout(Some(limit))
     }
 
     /// Sends the queue until it is empty.
