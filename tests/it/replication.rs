@@ -145,7 +145,7 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
     assert_eq!(send(numbered(-1, 0)), None);
     nodes.kill(2);
     let refused = Some(ErrorCode::NotEnoughReplicas);
-    assert!((0..3).any(|_| send(record(-1, 30_000)) == refused));
+    assert!((0..300).any(|_| send(record(-1, 100)) == refused));
     assert_eq!(send(numbered(-1, 1)), refused);
     // With acks=1 the reason is gone, as if the follower had just returned.
     assert_eq!(send(numbered(1, 2)), refused);
