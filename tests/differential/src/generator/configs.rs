@@ -4,6 +4,7 @@ use wire::api::ApiKey;
 use wire::messages::incremental_alter_configs::{OPERATION_DELETE, OPERATION_SET};
 
 use super::maker::{BAD_NAMES, Generator};
+use crate::script::Nodes;
 use crate::tree::{Tree, body};
 
 /// Configs and values for them, good ones and bad ones.
@@ -120,10 +121,12 @@ impl Generator {
         mut of: impl FnMut(&mut Self, i8, &str) -> (&'static str, Tree),
     ) -> Vec<Tree> {
         let count = self.chance.of(&[0, 1, 1, 1, 2]);
+        // CreateTopics answers with the configs of the controller's node, and each cluster elects its own.
+        let own = if self.nodes == Nodes::One { "1" } else { "" };
         let mut one = |generator: &mut Self| {
             let kind = generator.chance.of(&KINDS);
             let name = match kind {
-                BROKER => generator.chance.of(&["1", "1", "", "9", "one"]).to_owned(),
+                BROKER => generator.chance.of(&[own, own, "", "9", "one"]).to_owned(),
                 _ => generator.any_topic(),
             };
             let (field, value) = of(generator, kind, &name);
