@@ -28,14 +28,27 @@ COMMIT_SECONDS = 0.25
 # One more topic each time; the oldest of so many is deleted.
 TOPIC_SECONDS, TOPICS = 0.5, 4
 # A client notices within seconds that a node is silent, so that an outage is the cluster's, not the client's.
-CLIENT_SECONDS = 3
 CLIENT = {
-    "socket.timeout.ms": CLIENT_SECONDS * 1000,
+    "socket.timeout.ms": 3000,
     "socket.connection.setup.timeout.ms": 1000,
     "reconnect.backoff.ms": 50,
     "reconnect.backoff.max.ms": 500,
     "topic.metadata.refresh.interval.ms": 2000,
 }
+
+
+class CommitLog(logging.Logger):
+    """Counts the commits that a client sent and got no response to. It repeats them, and tells only its log."""
+
+    def __init__(self, parent: logging.Logger) -> None:
+        super().__init__("commits")
+        self.parent = parent
+        self.unanswered = 0
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        line = record.getMessage()
+        self.unanswered += ("Sent OffsetCommitRequest" in line) - ("Received OffsetCommitResponse" in line)
+        return record.levelno > logging.DEBUG
 
 
 class Traffic:
@@ -159,15 +172,19 @@ class Traffic:
 
     def _commit(self, group: str) -> None:
         config = self.common | {"group.id": group, "enable.auto.commit": False}
+        log = CommitLog(self.logger)
+        consumer = Consumer(config | {"logger": log, "debug": "protocol"})
         # One that only asks may still know a coordinator that was replaced.
-        consumer, witness = Consumer(config), Consumer(config)
+        witness = Consumer(config)
         steps = self.history.commits[group]
         for offset in itertools.count(1):
-            began = time.monotonic()
+            began, log.unanswered = time.monotonic(), 0
             try:
                 consumer.commit(offsets=[TopicPartition(TOPIC, 0, offset)], asynchronous=False)
-                if time.monotonic() - began >= CLIENT_SECONDS:
+                consumer.poll(0)
+                if log.unanswered > 0:
                     # The client has sent it again. The first one may still be on its way, and arrive after others.
+                    self.logger.info("group %s, commit %s: sent again", group, offset)
                     steps.append((Commit.UNANSWERED, offset))
                 steps.append((Commit.ACKNOWLEDGED, offset))
                 self.last_committed[group] = began
@@ -233,7 +250,8 @@ def parsed(message: Message) -> tuple[Place, Record]:
 
 def reader(common: dict[str, Any]) -> Consumer:
     more = {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset": "error", "fetch.wait.max.ms": 100}
-    return Consumer(common | more)
+    # librdkafka can deadlock when it goes back to its bootstrap servers (docs/compatibility.md).
+    return Consumer(common | more | {"metadata.recovery.strategy": "none"})
 
 
 def assign(consumer: Consumer, following: dict[int, int]) -> None:
