@@ -57,11 +57,14 @@ fn coordinate(probe: &mut Line, kind: i8, topic: &str) -> Result<(), String> {
             .filter_map(|it| it.int_at("partition_index"))
             .collect()
     };
-    let indexes = elsewhere(&ask(probe, METADATA, &question)?);
+    let created = ask(probe, METADATA, &question)?;
+    let indexes = elsewhere(&created);
     if indexes.is_empty() {
         return Ok(());
     }
-    let place = |&index: &i64| body! { partition_index: index, replicas: vec![1, 2, 3] };
+    let factor = created.list_at("topics.0.partitions.0.replica_nodes").len();
+    let replicas: Vec<i64> = (1..).take(factor).collect();
+    let place = |&index: &i64| body! { partition_index: index, replicas: replicas.clone() };
     let moved = body! { name: topic, partitions: indexes.iter().map(place).collect::<Vec<_>>() };
     ask(probe, REASSIGN, &body! { topics: vec![moved] })?;
     let elected = body! { topic: topic, partitions: indexes };
