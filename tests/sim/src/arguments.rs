@@ -1,6 +1,7 @@
 //! What the command line asks for.
 
 use std::ops::Range;
+use std::str::FromStr;
 
 use crate::life::{Kind, Life};
 use crate::mutant::{self, Chosen};
@@ -16,6 +17,7 @@ cargo sim --work NAME [SEED]    does fixed work on a node, to count its instruct
   --node, --storage    only that kind of life
   --cluster            lives of a cluster instead
   --jobs N             how many processes share the seeds (default: one per core)
+  --cpu-seconds N      with --seeds: begins no further seed after so much processor time in all
   --history            prints everything that happened in one life
   --log                prints what the product logs, to standard error
 
@@ -75,6 +77,8 @@ pub(crate) struct Lot {
     pub(crate) seeds: Range<u64>,
     /// The kinds of life for each.
     pub(crate) kinds: Vec<Kind>,
+    /// The processor time of all shares together, after which a campaign leaves out the remaining seeds.
+    pub(crate) cpu_seconds: Option<u64>,
 }
 
 impl Lot {
@@ -107,6 +111,7 @@ struct Given {
     seeds: Option<Range<u64>>,
     kinds: Vec<Kind>,
     jobs: Option<usize>,
+    cpu_seconds: Option<u64>,
     share: Option<(u64, u64)>,
     mutants: Vec<Chosen>,
     work: Option<Scenario>,
@@ -140,6 +145,7 @@ pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, Mis
             "--log" => given.flags.push(Flag::Log),
             "--seeds" => given.seeds = Some(read(&argument, &value()?, range)?),
             "--jobs" => given.jobs = Some(read(&argument, &value()?, number)?),
+            "--cpu-seconds" => given.cpu_seconds = Some(read(&argument, &value()?, number)?),
             "--share" => given.share = Some(read(&argument, &value()?, share)?),
             "--mutant" => given.mutants = read(&argument, &value()?, mutant::named)?,
             "--work" => given.work = Some(read(&argument, &value()?, |text| text.parse().ok())?),
@@ -171,7 +177,11 @@ fn task(given: &Given) -> Result<Task, Misuse> {
     }
     if let Some(&mutant) = given.mutants.first() {
         let seeds = given.seeds.clone().unwrap_or(MUTANT_SEEDS);
-        let lot = Lot { seeds, kinds };
+        let lot = Lot {
+            seeds,
+            kinds,
+            cpu_seconds: None,
+        };
         return Ok(if is_set(Flag::Hunt) {
             Task::Hunt { mutant, lot }
         } else {
@@ -184,7 +194,11 @@ fn task(given: &Given) -> Result<Task, Misuse> {
     }
     match (given.seeds.clone(), given.seed) {
         (Some(seeds), None) => {
-            let lot = Lot { seeds, kinds };
+            let lot = Lot {
+                seeds,
+                kinds,
+                cpu_seconds: given.cpu_seconds,
+            };
             Ok(match given.share {
                 Some(share) => Task::Share { lot, share },
                 None => Task::Campaign { lot, jobs },
@@ -203,7 +217,7 @@ fn read<T>(name: &str, text: &str, parse: fn(&str) -> Option<T>) -> Result<T, Mi
     parse(text).ok_or_else(|| Misuse::BadValue(text.to_owned(), name.to_owned()))
 }
 
-fn number(text: &str) -> Option<usize> {
+fn number<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 
@@ -246,8 +260,9 @@ mod tests {
         let lot = Lot {
             seeds: 3..5,
             kinds: vec![Kind::Node],
+            cpu_seconds: Some(9),
         };
-        let task = parsed("--seeds 3..5 --node --jobs 4");
+        let task = parsed("--seeds 3..5 --node --cpu-seconds 9 --jobs 4");
         assert_eq!(
             task,
             Ok(Task::Campaign {
@@ -255,7 +270,7 @@ mod tests {
                 jobs: 4
             })
         );
-        let task = parsed("--seeds 3..5 --node --share 1/2");
+        let task = parsed("--seeds 3..5 --node --cpu-seconds 9 --share 1/2");
         assert_eq!(task, Ok(Task::Share { lot, share: (1, 2) }));
     }
 

@@ -13,8 +13,10 @@ use std::io::{self, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
+
 use crate::arguments::Lot;
-use crate::life::Telling;
+use crate::life::{Life, Telling};
 use crate::mutant::{self, Chosen};
 use crate::outcome::Tally;
 use crate::seeds;
@@ -30,11 +32,29 @@ pub(crate) struct Sum {
     pub(crate) failed: Vec<(String, Vec<String>)>,
 }
 
-/// Lives one share of a lot, and tells its parent. Seeds are dealt, not lives: those of one kind take
-/// longer than those of the other.
-pub(crate) fn live_share(lot: &Lot, (index, count): (u64, u64)) -> io::Result<()> {
-    let lives = seeds::failed_once().into_iter().chain(lot.lives());
-    for life in lives.filter(|life| life.seed % count == index) {
+/// Returns the lives of one share. Seeds are dealt, not lives: those of one kind take longer than those of the other.
+fn dealt(
+    lot: &Lot,
+    (index, count): (u64, u64),
+    mut spent: impl FnMut() -> u64,
+) -> impl Iterator<Item = Life> {
+    let is_mine = move |life: &Life| life.seed % count == index;
+    let has_time = move |_: &Life| lot.cpu_seconds.is_none_or(|all| spent() * count < all);
+    let fresh = lot.lives().filter(is_mine).take_while(has_time);
+    seeds::failed_once()
+        .into_iter()
+        .filter(is_mine)
+        .chain(fresh)
+}
+
+/// Not the wall clock: a campaign at a low priority must not get shorter because the machine is busy.
+fn cpu_seconds() -> u64 {
+    clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs()
+}
+
+/// Lives one share of a lot, and tells its parent.
+pub(crate) fn live_share(lot: &Lot, share: (u64, u64)) -> io::Result<()> {
+    for life in dealt(lot, share, cpu_seconds) {
         tell(&format!("begin {life}"))?;
         let outcome = life.live_among_many();
         let Tally {
@@ -61,7 +81,7 @@ pub(crate) fn hunt(mutant: Chosen, lot: &Lot) -> io::Result<()> {
     assert!(mutant::choose(mutant), "the parent was built with mutants");
     let lot = Lot {
         kinds: mutant::kinds(mutant).unwrap_or_else(|| lot.kinds.clone()),
-        seeds: lot.seeds.clone(),
+        ..lot.clone()
     };
     for life in lot.lives() {
         tell(&format!("begin {life}"))?;
@@ -123,9 +143,11 @@ pub(crate) fn hunt_all(
 fn worker(lot: &Lot, extra: &[&str]) -> io::Result<Child> {
     let seeds = format!("{}..{}", lot.seeds.start, lot.seeds.end);
     let kinds = lot.kinds.iter().map(|kind| format!("--{kind}"));
+    let limit = lot.cpu_seconds.map(|all| all.to_string());
     Command::new(std::env::current_exe()?)
         .args(["--seeds", &seeds])
         .args(kinds)
+        .args(limit.iter().flat_map(|all| ["--cpu-seconds", all]))
         .args(extra)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -191,6 +213,30 @@ pub(crate) fn rate(count: u64, taken: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::life::Kind;
+
+    #[test]
+    fn a_share_ends_with_its_part_of_the_time_but_has_all_that_failed_once() {
+        let lives = |cpu_seconds, share| -> Vec<Life> {
+            let lot = Lot {
+                seeds: 0..10,
+                kinds: vec![Kind::Node],
+                cpu_seconds,
+            };
+            let mut clock = 0..;
+            dealt(&lot, share, || clock.next().unwrap()).collect()
+        };
+        assert_eq!(lives(Some(0), (0, 1)), seeds::failed_once());
+        let known = lives(Some(0), (1, 2)).len();
+        let fresh = |limit| -> Vec<u64> {
+            lives(limit, (1, 2))[known..]
+                .iter()
+                .map(|life| life.seed)
+                .collect()
+        };
+        assert_eq!(fresh(Some(6)), [1, 3, 5]);
+        assert_eq!(fresh(None), [1, 3, 5, 7, 9]);
+    }
 
     #[test]
     fn a_workers_lines_are_summed_up() {
