@@ -28,7 +28,9 @@ pub(super) fn append_code(refused: &AppendRefused) -> ErrorCode {
         AppendRefused::OutOfService(_) => ErrorCode::KafkaStorageError,
         AppendRefused::Storage(error) => match error {
             AppendError::Busy | AppendError::LeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
-            AppendError::Full | AppendError::Offline(_) => ErrorCode::KafkaStorageError,
+            AppendError::Full | AppendError::Repairing | AppendError::Offline(_) => {
+                ErrorCode::KafkaStorageError
+            }
             AppendError::TooLarge { .. } => ErrorCode::MessageTooLarge,
             AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,

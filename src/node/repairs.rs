@@ -1,13 +1,14 @@
 //! What a node does about its disks with the help of others: it repairs damaged logs, and hands leaderships over
-//! while a disk is full.
+//! while a repair fails or a disk is full.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::{Broker, Replica, ReplicaState};
 use runtime::{Queue, race};
-use storage::{FoundBatches, Log, RepairError, ShardStore};
-use types::{NodeId, Offset, ShardId, TopicPartition};
+use storage::{FoundBatches, RepairError, ShardStore};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::calls::ReadBatches;
 
 use crate::causes::with_causes;
@@ -16,8 +17,15 @@ use crate::partition::{Partition, Role};
 use crate::shard::faults::GATHER_TIME;
 use crate::shard::{Shard, ShardRequest};
 
-/// How long until a repair is tried again.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// A repair is tried again after a quarter of the time for which it has failed, within these bounds.
+const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
+
+/// A leader whose repair fails for so long has another replica lead.
+const RESIGN_AFTER: Duration = Duration::from_millis(150);
+
+/// So many leaderships are given up for one damage: the others may have it too, and hand them back.
+const RESIGNATIONS_MAX: usize = 3;
 
 /// How long another node may take to read what is missing.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -28,27 +36,64 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// A write to the journal that takes longer shows that the disk hangs.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The attempts to repair one log.
+struct Attempts {
+    began: Monotonic,
+    next: Monotonic,
+    /// The last reason for a failure that was logged.
+    told: String,
+    resigned: BTreeSet<LeaderEpoch>,
+}
+
+impl Attempts {
+    fn new(now: Monotonic) -> Self {
+        Self {
+            began: now,
+            next: now,
+            told: String::new(),
+            resigned: BTreeSet::new(),
+        }
+    }
+
+    /// Notes a failure; returns whether another replica is to lead.
+    fn failed(&mut self, role: Role, now: Monotonic) -> bool {
+        let failing = now.since(self.began);
+        self.next = now.after((failing / 4).clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX));
+        let Role::Leader(epoch) = role else {
+            return false;
+        };
+        if failing >= RESIGN_AFTER && self.resigned.len() < RESIGNATIONS_MAX {
+            self.resigned.insert(epoch);
+        }
+        self.resigned.contains(&epoch)
+    }
+}
+
 /// Repairs the logs of a store whenever damage is met, for ever.
 pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     let Some(dialer) = shard.dialer() else {
         return;
     };
     let calls = Calls::new(Rc::clone(dialer));
+    let mut left = BTreeMap::new();
     while store.offline().is_none() {
         let noted = store.fault_noted();
-        let mut is_left = false;
+        let mut earlier = std::mem::take(&mut left);
         for partition in shard.partitions() {
-            let log = partition.log();
-            if store.log(log.id().incarnation).is_none() {
-                continue;
-            }
-            if let Some(segment) = log.damaged_segment() {
-                is_left |= !repair(&shard, &calls, log, segment).await;
+            let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
+            if let Some(segment) = store.log(incarnation).and_then(|log| log.damaged_segment()) {
+                let attempts = earlier.remove(&incarnation);
+                let mut attempts = attempts.unwrap_or_else(|| Attempts::new(now));
+                if now < attempts.next
+                    || !repair(&shard, &calls, &partition, segment, &mut attempts).await
+                {
+                    left.insert(incarnation, attempts);
+                }
             }
             runtime::yield_if_due().await;
         }
-        if is_left {
-            race(noted, runtime::sleep(RETRY_AFTER)).await;
+        if let Some(next) = left.values().map(|attempts| attempts.next).min() {
+            race(noted, runtime::sleep_until(next)).await;
         } else {
             noted.await;
         }
@@ -56,31 +101,51 @@ pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
 }
 
 /// Repairs a segment with batches of other replicas; returns whether it is whole.
-async fn repair(shard: &Shard, calls: &Calls, log: &Log, segment: Offset) -> bool {
-    let id = log.id().partition;
+async fn repair(
+    shard: &Rc<Shard>,
+    calls: &Calls,
+    partition: &Partition,
+    segment: Offset,
+    attempts: &mut Attempts,
+) -> bool {
+    let id = partition.id();
     let others = others(shard, id);
     if others.is_empty() {
+        attempts.failed(Role::Follower, runtime::now());
         return false;
     }
     let find = async |from, until| find(calls, &others, id, (from, until)).await;
-    let repaired = log.repair(segment, find).await;
-    let (topic, partition) = (shard.topic_name(id.topic), id.partition);
+    let repaired = partition.log().repair(segment, find).await;
+    let topic = shard.topic_name(id.topic);
     match repaired {
         Ok(()) => {
             // The log tells of the damage a moment after it was met.
             shard.tasks.spawn(Queue::Background, async move {
                 runtime::sleep(GATHER_TIME * 2).await;
-                tracing::info!(topic, %partition, %segment, "repaired a damaged segment with records of other replicas");
+                tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
             });
-            true
+            return true;
         }
-        Err(RepairError::InUse | RepairError::Changed) => false,
+        Err(RepairError::InUse | RepairError::Changed) => {}
         Err(error) => {
             let reason = with_causes(&error);
-            tracing::warn!(topic, %partition, %segment, reason, "a damaged segment cannot be repaired yet");
-            false
+            if reason != attempts.told {
+                tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+                attempts.told = reason;
+            }
         }
     }
+    if attempts.failed(partition.role(), runtime::now()) {
+        let resigning = resign(Rc::clone(shard), vec![id]);
+        shard.tasks.spawn(Queue::Background, resigning);
+    }
+    false
+}
+
+/// Asks for other leaders. The callers ask again as long as they have a reason.
+async fn resign(shard: Rc<Shard>, led: Vec<TopicPartition>) {
+    let resign = ShardRequest::Resign(led);
+    let _gone = shard.mesh.call(ShardId(0), resign).await.await;
 }
 
 /// Lists the other nodes that have a replica, those in sync first.
@@ -146,9 +211,7 @@ pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
         let led = shard.partitions().into_iter().filter(is_led_here);
         let led: Vec<TopicPartition> = led.map(|partition| partition.id()).collect();
         if !led.is_empty() {
-            let resign = ShardRequest::Resign(led);
-            // They are asked again as long as it is so.
-            let _gone = shard.mesh.call(ShardId(0), resign).await.await;
+            resign(Rc::clone(&shard), led).await;
         }
     }
 }

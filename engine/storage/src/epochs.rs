@@ -53,6 +53,16 @@ impl Epochs {
         }
     }
 
+    /// Takes in batches that were missed: each has an epoch and a first offset.
+    pub(crate) fn merge(&mut self, missed: impl Iterator<Item = (LeaderEpoch, Offset)>) {
+        let mut all = std::mem::take(&mut self.starts);
+        all.extend(missed);
+        all.sort_unstable_by_key(|&(epoch, start)| (start, epoch));
+        for (epoch, start) in all {
+            self.note(epoch, start);
+        }
+    }
+
     /// Forgets the latest epoch if it has no record in a log that ends at `end`.
     pub(crate) fn forget_empty(&mut self, end: Offset) {
         self.starts.retain(|&(_, start)| start < end);

@@ -195,6 +195,9 @@ pub enum AppendError {
     /// The disk is full; service resumes by itself.
     #[error("the disk is full")]
     Full,
+    /// Until then it cannot be told whether a batch of an idempotent producer is a repeat.
+    #[error("damaged records are being repaired")]
+    Repairing,
     /// The store or the log is gone.
     #[error(transparent)]
     Offline(#[from] Offline),

@@ -4,6 +4,8 @@
 //! the journal would take what its segments never could. Other faults cost only what they hit; each is
 //! kept as long as it holds.
 
+use std::ops::RangeBounds;
+
 use types::Offset;
 
 use crate::error::{Offline, ReadError};
@@ -79,18 +81,29 @@ pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
     }
 }
 
-/// Returns the segment in which damage was met last, if it is still there.
+/// Returns the segment in which damage was met last, if it is still there; else the first one with a hole.
 pub(crate) fn damaged_segment(core: &LogCore) -> Option<Offset> {
-    let Holds::WithSegment(segment) = core.fault.borrow().as_ref()?.holds else {
-        return None;
-    };
-    (segment >= core.state.borrow().first_segment).then_some(segment)
+    let state = core.state.borrow();
+    match core.fault.borrow().as_ref().map(|fault| fault.holds) {
+        Some(Holds::WithSegment(segment)) if segment >= state.first_segment => Some(segment),
+        _ => state.open_holes().next().map(|hole| hole.segment),
+    }
 }
 
-/// Notes that a damaged segment has become whole again.
-pub(crate) fn note_repaired(core: &LogCore, segment: Offset) {
-    let fault = &mut *core.fault.borrow_mut();
-    fault.take_if(|fault| fault.holds == Holds::WithSegment(segment));
+/// Notes that segments were repaired or cut. If damage is left, the next read of it says so.
+pub(crate) fn note_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
+    let is_gone =
+        |fault: &mut Fault| matches!(fault.holds, Holds::WithSegment(it) if segments.contains(&it));
+    core.fault.borrow_mut().take_if(is_gone);
+    note_holes(shared, core);
+}
+
+/// Notes the first hole of a log as its fault, so that it is repaired before anybody reads it.
+pub(crate) fn note_holes(shared: &Shared, core: &LogCore) {
+    let hole = core.state.borrow().open_holes().next().copied();
+    if let Some(hole) = hole {
+        note_read(shared, core, &hole.error());
+    }
 }
 
 /// Notes that a log went out of service for ever, and why.

@@ -44,7 +44,7 @@
 //! | `log` | the operations of one log; `log_core` its state, `tail` its newest batches |
 //! | `journal` | chunks, rounds, ring, checkpoints |
 //! | `segment`, `index`, `files` | the files of a log |
-//! | `recovery`, `load` | after a start |
+//! | `recovery`, `load`, `holes` | after a start |
 //! | `compaction` | keeping only the last record of each key |
 //! | `failure`, `fault`, `health` | what an error of a file takes out of service, and what is told of it |
 //! | `producers`, `producer_counts`, `epochs`, `snapshot` | what is known of a log besides its batches |
@@ -64,6 +64,7 @@ mod files;
 #[cfg(test)]
 mod golden;
 mod health;
+mod holes;
 mod index;
 mod journal;
 mod known_logs;

@@ -10,7 +10,8 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::epochs::Epochs;
 use crate::error::ReadError;
-use crate::health::check_access;
+use crate::health::{check_access, note_holes};
+use crate::holes::Hole;
 use crate::index::{Entry, IndexKey, IndexTail};
 use crate::layout::{index_name, is_compacted_name, segment_of};
 use crate::log_core::{LogCore, Past, Place};
@@ -41,6 +42,7 @@ struct Findings {
     index: IndexTail,
     /// What was read of the last segment, and is valid.
     valid: Ranges,
+    holes: Vec<Hole>,
     snapshot: Option<(u64, Offset)>,
     /// The end of what that knows.
     known: Offset,
@@ -48,8 +50,9 @@ struct Findings {
 
 /// Reads the past of a log unless it is known.
 ///
-/// *Errors*: [`ReadError::Corrupt`] for damage below the log's end; the rest of the log is not
-/// concerned, but what depends on the past is refused.
+/// Damaged batches are passed, and leave [`Hole`]s.
+///
+/// *Errors*: [`ReadError`] if files are missing or cannot be read; what depends on the past is refused then.
 pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), ReadError> {
     core.check_online()?;
     if core.state.borrow().past == Past::Loaded {
@@ -71,6 +74,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         let findings = find(shared, core, &end).await?;
         take_over(shared, core, &end, findings);
         shared.recount_producers(core);
+        note_holes(shared, core);
         // What was scanned is written behind the index, so that the next load need not.
         shared.enlist_write_out(core);
         shared.note_room();
@@ -96,6 +100,7 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
             .map_or_else(IndexTail::default, IndexTail::behind),
         flushed: Vec::new(),
         valid: Ranges::default(),
+        holes: Vec::new(),
         snapshot: None,
         known: Offset::ZERO,
     };
@@ -117,7 +122,7 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
     for entry in &entries {
         findings.epochs.note(entry.epoch, entry.offset);
     }
-    scan_last(shared, core, end, from, entries.last(), &mut findings).await?;
+    scan_last(shared, core, end, from, &entries, &mut findings).await?;
     findings.flushed = entries;
     Ok(findings)
 }
@@ -273,9 +278,15 @@ async fn scan_closed(
         }
         let file = shared.files.open(&shared.layout, &core.id, segment).await?;
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
-        let mut scanner = scanner.with_succession(Succession::below(behind, end.has_gaps));
-        let known = (behind, length);
-        while let Some(found) = next_valid(core, &mut scanner, segment, known).await? {
+        let succession = Succession::below(behind, end.has_gaps);
+        let mut scanner = scanner
+            .with_succession(succession)
+            .with_epoch_max(end.epoch);
+        let known = async |position| {
+            let entries = closed_index(shared, core, segment, (behind, length)).await;
+            first_behind(&entries, position).unwrap_or((behind, length))
+        };
+        while let Some(found) = findings.next_valid(&mut scanner, segment, &known).await? {
             findings.note(&found, end.has_producers);
             epoch = found.epoch;
         }
@@ -290,7 +301,7 @@ async fn scan_last(
     core: &LogCore,
     end: &LogEnd,
     (from, next, epoch): (Place, Offset, LeaderEpoch),
-    indexed: Option<&Entry>,
+    entries: &[Entry],
     findings: &mut Findings,
 ) -> Result<(), ReadError> {
     if end.position == 0 {
@@ -301,9 +312,11 @@ async fn scan_last(
     } else {
         (0, end.segment, LeaderEpoch::ZERO)
     };
-    let by_index = indexed.map_or((0, end.segment, LeaderEpoch::ZERO), |entry| {
-        (entry.position, entry.offset, entry.epoch)
-    });
+    let by_index = entries
+        .last()
+        .map_or((0, end.segment, LeaderEpoch::ZERO), |entry| {
+            (entry.position, entry.offset, entry.epoch)
+        });
     let start = if end.has_producers {
         by_snapshot.min(by_index)
     } else {
@@ -316,9 +329,15 @@ async fn scan_last(
         .await?;
     let succession = Succession::below(end.next, end.has_gaps);
     let scanner = Scanner::new(&file.file, start.0, end.position, start.1, start.2);
-    let mut scanner = scanner.with_succession(succession);
-    let known = (end.next, end.position);
-    while let Some(found) = next_valid(core, &mut scanner, end.segment, known).await? {
+    let mut scanner = scanner
+        .with_succession(succession)
+        .with_epoch_max(end.epoch);
+    let known =
+        async |position| first_behind(entries, position).unwrap_or((end.next, end.position));
+    while let Some(found) = findings
+        .next_valid(&mut scanner, end.segment, &known)
+        .await?
+    {
         findings.valid.add(found.position, scanner.position());
         if found.position >= by_snapshot.0 {
             findings.note(&found, end.has_producers);
@@ -336,34 +355,61 @@ async fn scan_last(
     Ok(())
 }
 
-/// Finds the next valid batch; `None` at the end, which is `known`.
-///
-/// A damaged one is passed, and reads of it are refused; of its producer nothing is known then, who
-/// cannot repeat what nobody can read.
-///
-/// *Errors*: [`ReadError::Corrupt`] for damage of which it cannot be told where it ends.
-async fn next_valid(
+/// Reads the index of a closed segment that ends at `end`; nothing unless it is whole.
+async fn closed_index(
+    shared: &Shared,
     core: &LogCore,
-    scanner: &mut Scanner<'_>,
     segment: Offset,
-    known: (Offset, u64),
-) -> Result<Option<Found>, ReadError> {
-    loop {
-        let damage = match scanner.next().await {
-            Ok(found) => return Ok(found),
-            Err(ScanError::Io(error)) => return Err(error.into()),
-            Err(damage @ ScanError::Damaged { .. }) => damage,
-        };
-        let position = scanner.position();
-        let passed = scanner.pass_damage(known).await;
-        let Some(size) = passed.map_err(|error| error.in_segment(segment))? else {
-            return Err(damage.in_segment(segment));
-        };
-        tracing::error!(log = %core.id, %segment, position, size, "a batch is damaged: reads of it return an error");
-    }
+    end: (Offset, u64),
+) -> Vec<Entry> {
+    let path = shared.layout.log(&core.id).join(index_name(segment));
+    let bytes = runtime::read_file(&path, INDEX_SIZE_MAX).await.ok();
+    let entries = bytes.and_then(|bytes| IndexKey::of_file(segment, &bytes)?.read(&bytes));
+    let is_whole = |entries: &Vec<Entry>| {
+        entries
+            .last()
+            .is_some_and(|it| (it.offset, it.position) == end)
+    };
+    entries.filter(is_whole).unwrap_or_default()
+}
+
+fn first_behind(entries: &[Entry], position: u64) -> Option<(Offset, u64)> {
+    let entry = entries.get(entries.partition_point(|entry| entry.position <= position))?;
+    Some((entry.offset, entry.position))
 }
 
 impl Findings {
+    /// Finds the next valid batch; `None` at the end.
+    ///
+    /// `known` returns the first place behind a position at which a batch is known to start, or the end. Damage
+    /// of which it cannot be told where it ends reaches up to there.
+    async fn next_valid(
+        &mut self,
+        scanner: &mut Scanner<'_>,
+        segment: Offset,
+        known: &impl AsyncFn(u64) -> (Offset, u64),
+    ) -> Result<Option<Found>, ReadError> {
+        loop {
+            let position = match scanner.next().await {
+                Ok(found) => return Ok(found),
+                Err(ScanError::Io(error)) => return Err(error.into()),
+                Err(ScanError::Damaged { position }) => position,
+            };
+            let (first, known) = (scanner.next_offset(), known(position).await);
+            let passed = scanner.pass_damage(known).await;
+            if passed.map_err(|error| error.in_segment(segment))?.is_none() {
+                scanner.skip_to(known);
+            }
+            self.holes.push(Hole {
+                segment,
+                position,
+                first,
+                next: scanner.next_offset(),
+                found_at: runtime::now(),
+            });
+        }
+    }
+
     fn note(&mut self, found: &Found, has_producers: bool) {
         if found.next <= self.known {
             return;
@@ -372,15 +418,7 @@ impl Findings {
         let Some(producer) = found.producer.filter(|_| has_producers) else {
             return;
         };
-        let count = found.next.since(found.first).unwrap_or(1);
-        let count = u32::try_from(count).expect("a batch counts its records in 32 bits");
-        let batch = ProducerBatch {
-            first_sequence: producer.base_sequence,
-            last_sequence: producer.base_sequence.after(count - 1),
-            first: found.first,
-            next: found.next,
-            timestamp: found.max_timestamp,
-        };
+        let batch = ProducerBatch::of(&producer, found.first, found.next, found.max_timestamp);
         self.producers.note(&producer, batch, found.max_timestamp);
     }
 }
@@ -394,6 +432,21 @@ fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) 
         }
     }
     let mut epochs = findings.epochs;
+    for hole in findings.holes {
+        let Hole {
+            segment,
+            first,
+            next,
+            ..
+        } = hole;
+        tracing::error!(log = %core.id, %segment, %first, %next, "records are damaged: reads of them return an error");
+        state.active.is_damaged |= segment == state.active.place.segment;
+        if next > findings.known {
+            state.holes.note(hole);
+            // The last epoch may begin in it.
+            epochs.forget_empty(end.epoch_start);
+        }
+    }
     for (epoch, start) in state.epochs.iter() {
         epochs.note(epoch, start);
     }

@@ -14,6 +14,7 @@ use crate::config::LogConfig;
 use crate::epochs::Epochs;
 use crate::error::Offline;
 use crate::fault::Fault;
+use crate::holes::{Hole, Holes};
 use crate::index::IndexTail;
 use crate::journal::Entry;
 use crate::log_end::LogEnd;
@@ -66,6 +67,9 @@ pub(crate) struct Active {
     pub(crate) place: Place,
     /// `None`: the segment is empty, or was begun by an earlier run and not asked yet.
     pub(crate) began: Option<Began>,
+    /// The next batch begins another segment: behind damage it might not be found, and only closed segments
+    /// are repaired.
+    pub(crate) is_damaged: bool,
 }
 
 /// What the age of a segment is counted from.
@@ -261,6 +265,8 @@ pub(crate) struct LogState {
     /// Where the log ended when it was opened.
     pub(crate) opened: LogEnd,
     pub(crate) past: Past,
+    /// What of it is damaged.
+    pub(crate) holes: Holes,
     /// Closed segments and their lengths in bytes.
     pub(crate) closed: BTreeMap<Offset, u64>,
     /// How often compaction has put another file in the place of some of them, in this run.
@@ -399,7 +405,11 @@ impl LogState {
         let state = Self {
             config,
             tail: Tail::default(),
-            active: Active { place, began: None },
+            active: Active {
+                place,
+                began: None,
+                is_damaged: false,
+            },
             start: end.start,
             durable_start: end.start,
             first_segment: end.first_segment,
@@ -424,6 +434,7 @@ impl LogState {
             has_producers: end.has_producers,
             opened: end,
             past,
+            holes: Holes::default(),
             closed: BTreeMap::new(),
             edition: 0,
             stale_index: None,
@@ -485,6 +496,25 @@ impl LogState {
     /// Returns whether the past is to be read before a batch that depends on it may be stored.
     pub(crate) fn needs_past(&self) -> bool {
         self.past == Past::Wanted || (self.past == Past::Unread && self.has_producers)
+    }
+
+    /// Walks the holes that another replica may fill, oldest first.
+    pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
+        let is_open = |hole: &&Hole| self.told_watermark.is_some() && hole.next > self.start;
+        self.holes.iter().filter(is_open)
+    }
+
+    /// Returns the hole in which an epoch may end that seems to end at `end`.
+    pub(crate) fn hole_before(&self, end: Offset) -> Option<&Hole> {
+        // The journal knows the last epoch, and where it starts.
+        let known_from = self.opened.epoch_start;
+        self.open_holes()
+            .find(|hole| hole.first < end && end <= hole.next.min(known_from))
+    }
+
+    /// Returns whether a repair is awaited that tells which batches of producers the log has.
+    pub(crate) fn lacks_producers(&self) -> bool {
+        self.opened.has_producers && self.open_holes().any(Hole::is_awaited)
     }
 
     /// Walks the batches from `placed` on that one frame can have: those of one segment and epoch.

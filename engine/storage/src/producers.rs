@@ -23,6 +23,26 @@ pub(crate) struct ProducerBatch {
     pub(crate) timestamp: TimestampMs,
 }
 
+impl ProducerBatch {
+    /// Returns what is remembered of a batch with the offsets from `first` to `next`.
+    pub(crate) fn of(
+        producer: &Producer,
+        first: Offset,
+        next: Offset,
+        timestamp: TimestampMs,
+    ) -> Self {
+        let count = next.since(first).unwrap_or(1);
+        let count = u32::try_from(count).expect("a batch counts its records in 32 bits");
+        Self {
+            first_sequence: producer.base_sequence,
+            last_sequence: producer.base_sequence.after(count - 1),
+            first,
+            next,
+            timestamp,
+        }
+    }
+}
+
 /// What is known of one producer on one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
@@ -129,6 +149,27 @@ impl Producers {
         };
         state.note(producer.epoch, batch, seen);
         self.restore(producer.id, state);
+    }
+
+    /// Takes in batches that were missed, wherever they stand among the known ones.
+    pub(crate) fn merge(&mut self, missed: Self) {
+        for (id, mut state) in missed.states {
+            match self.remove(id) {
+                Some(known) if known.epoch > state.epoch => state = known,
+                Some(known) if known.epoch == state.epoch => {
+                    let both = state.batches.iter().chain(&known.batches);
+                    let both: BTreeMap<_, _> = both.map(|&batch| (batch.first, batch)).collect();
+                    let older = both.len().saturating_sub(PRODUCER_BATCHES_MAX);
+                    state.batches = both.into_values().skip(older).collect();
+                    state.seen = state.seen.max(known.seen);
+                }
+                Some(_) | None => {}
+            }
+            self.restore(id, state);
+        }
+        while self.count() > LOG_PRODUCERS_MAX {
+            self.forget_longest_silent();
+        }
     }
 
     /// Takes a producer's state as a snapshot has it.

@@ -453,6 +453,7 @@ fn failure(refused: &AppendRefused) -> AppendFailure {
         | AppendRefused::Storage(
             AppendError::Busy
             | AppendError::Full
+            | AppendError::Repairing
             | AppendError::LeaderEpoch { .. }
             | AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. },

@@ -15,12 +15,14 @@
 //! |---|---|
 //! | `replicas` | the replicas of one shard that are not alone |
 //! | `replica` | one of them: its log, and its leader or follower |
+//! | `cuts` | what a follower removes from its log |
 //! | `source` | a node that leads partitions which are followed here |
 //! | `mailbox` | what is to be answered to one shard of a follower |
 //! | `durability` | what a replica promises, from the configuration |
 //! | `fetches` | fetches and answers as messages |
 //! | `throttle` | how fast followers get what is read from disk |
 
+mod cuts;
 mod durability;
 mod fetches;
 mod mailbox;

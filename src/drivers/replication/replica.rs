@@ -17,14 +17,14 @@ use replica::{
     Relation, Rivals, Step,
 };
 use runtime::{Chunk, Queue, TaskGroup};
-use storage::{CopyError, FirstBatch, Log, ReadLimits};
+use storage::{CopyError, FirstBatch, Log, ReadError, ReadLimits};
 use types::{BrokerEpoch, ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::LogEnd;
 use wire::cluster::replication::PartitionAnswer;
 
-use super::durability;
 use super::fetches::{Asked, answer_message};
 use super::mailbox::{Mailbox, Ready};
+use super::{cuts, durability};
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role};
 
@@ -95,6 +95,8 @@ pub(super) struct ReplicaDriver {
     told: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
     /// When this driver is woken, as it asked for.
     alarm: Cell<Option<Monotonic>>,
+    /// Why a cut failed last.
+    failure: Cell<String>,
     tasks: TaskGroup,
 }
 
@@ -119,6 +121,7 @@ impl ReplicaDriver {
             parked: RefCell::default(),
             told: RefCell::default(),
             alarm: Cell::new(None),
+            failure: Cell::default(),
             tasks: TaskGroup::new(),
         });
         let appended = Rc::downgrade(&driver);
@@ -534,7 +537,7 @@ impl ReplicaDriver {
         let ours = match relation {
             Relation::Diverges(theirs) => {
                 let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
-                    self.read_epochs(*fetch, *answer);
+                    self.read_epochs(theirs.epoch, *fetch, *answer);
                     return;
                 };
                 ours.map(|ours| ours.end)
@@ -563,20 +566,59 @@ impl ReplicaDriver {
         match step {
             None => self.drive(),
             Some(Step::Append) => self.copy(records),
-            Some(step) => self.reshape(step),
+            Some(step) => self.reshape(step, fetch.leader_epoch),
         }
     }
 
     /// Reads what is needed to compare the logs, and then takes the answer.
-    fn read_epochs(self: &Rc<Self>, fetch: Fetch, answer: Answer) {
+    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: Answer) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
-            // Where that fails the log is told of, and this replica falls behind.
-            if driver.log().epoch_end(epoch).await.is_ok() {
+            let Err(error) = driver.log().epoch_end(epoch).await else {
                 driver.answered(&fetch, &answer, Bytes::new());
+                return;
+            };
+            if !driver.cut_off_damage(&error, fetch.leader_epoch).await {
+                // The log is told of, and this replica falls behind.
+                runtime::sleep(RETRY_AFTER).await;
+                driver.refused(&fetch);
             }
         });
+    }
+
+    /// Cuts the log before damage within which it diverges from that of the leader of an epoch; returns whether
+    /// it has.
+    ///
+    /// That cannot be repaired, since no other replica has the records. Committed ones may go with them and
+    /// are copied again, so this waits until the replica cannot be elected.
+    async fn cut_off_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
+        let &ReadError::Corrupt { segment, position } = error else {
+            return false;
+        };
+        let Ok(Some(from)) = self.log().start_of_damage(segment, position).await else {
+            return false;
+        };
+        if !self.is_dispensable(epoch) || self.is_busy.replace(true) {
+            return false;
+        }
+        // Answers that are under way are for the longer log.
+        self.machine.replace(Machine::Waiting);
+        if let Err(error) = cuts::remove_damaged_end(self.log(), from).await {
+            self.tell_failure(&error);
+            runtime::sleep(RETRY_AFTER).await;
+        }
+        self.is_busy.set(false);
+        self.follow();
+        true
+    }
+
+    /// Returns whether the partition is in an epoch, and no election counts on the records of this replica.
+    fn is_dispensable(&self, epoch: LeaderEpoch) -> bool {
+        let image = self.image.borrow();
+        let partition = image.partition(self.id());
+        let partition = partition.filter(|it| it.leader_epoch == epoch);
+        let replica = partition.and_then(|it| it.replica(self.node));
+        replica.is_some_and(|it| it.state < ReplicaState::Eligible)
     }
 
     /// The leader refuses a fetch, or cannot be reached.
@@ -665,57 +707,43 @@ impl ReplicaDriver {
         }
     }
 
-    /// Cuts the log, or begins it anew.
-    fn reshape(self: &Rc<Self>, step: Step) {
+    /// Cuts the log, or begins it anew, for the leader of an epoch.
+    fn reshape(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let log = driver.log();
-            let id = driver.id();
-            let done = match step {
-                Step::Append => Ok(()),
-                Step::Truncate {
-                    to,
-                    keeps_copy: true,
-                } => match driver.set_aside(to).await {
-                    Ok(()) => log.truncate(to).await,
-                    Err(error) => Err(error),
-                },
-                Step::Truncate { to, .. } => {
-                    tracing::info!(partition = %id, %to, "records that were never committed are removed");
-                    log.truncate(to).await
-                }
-                Step::Restart {
-                    at,
-                    keeps_copy: true,
-                } => match driver.set_aside(Offset::ZERO).await {
-                    Ok(()) => log.begin_at(at).await,
-                    Err(error) => Err(error),
-                },
-                Step::Restart { at, .. } => {
-                    tracing::info!(partition = %id, %at, "a replica is copied anew");
-                    log.begin_at(at).await
-                }
-            };
-            if let Err(error) = done {
-                let reason = with_causes(&error);
-                tracing::error!(partition = %id, reason, "a replica cannot follow its leader");
-                driver.is_busy.set(false);
-                driver.settle();
-                // What is damaged may be repaired meanwhile.
-                runtime::sleep(RESHAPE_AGAIN_AFTER).await;
-            }
+            let done = cuts::carry_out(driver.log(), step).await;
             driver.is_busy.set(false);
+            match done {
+                Ok(()) => {}
+                Err(storage::Error::Read(error @ ReadError::Corrupt { .. })) => {
+                    if !driver.cut_off_damage(&error, epoch).await {
+                        driver.failed(&error, RETRY_AFTER).await;
+                    }
+                    return;
+                }
+                Err(error) => return driver.failed(&error, RESHAPE_AGAIN_AFTER).await,
+            }
             driver.carried_out();
         });
     }
 
-    /// Keeps a copy of records that the leader lacks and that may have been acknowledged.
-    async fn set_aside(&self, from: Offset) -> Result<(), storage::Error> {
-        let directory = self.log().set_aside(from).await?;
-        let (partition, directory) = (self.id(), directory.display());
-        tracing::warn!(%partition, %from, %directory, "records are removed, and kept in a copy: a replica without them was elected by order");
-        Ok(())
+    /// The log could not be cut: the leader is asked again after a pause, in which the role may change.
+    async fn failed(&self, error: &dyn std::error::Error, pause: Duration) {
+        self.tell_failure(error);
+        self.settle();
+        runtime::sleep(pause).await;
+        if !self.is_busy.get() {
+            self.carried_out();
+        }
+    }
+
+    /// Logs why the log cannot be cut, once for each reason: the attempts may go on for long.
+    fn tell_failure(&self, error: &dyn std::error::Error) {
+        let reason = with_causes(error);
+        if self.failure.replace(reason.clone()) != reason {
+            tracing::error!(partition = %self.id(), reason, "a replica cannot follow its leader");
+        }
     }
 
     fn carried_out(&self) {

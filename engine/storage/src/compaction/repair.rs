@@ -6,7 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
-use record::{BATCH_HEADER_SIZE, BatchHeader, Batches, check_stored};
+use record::{BATCH_HEADER_SIZE, BatchHeader, Batches, Producer, check_stored};
 use runtime::File;
 use thiserror::Error;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
@@ -17,10 +17,11 @@ use super::output::Output;
 use super::plan::Segment;
 use crate::error::{Error, Offline, ReadError};
 use crate::health;
-use crate::index::{IndexTail, Indexed};
+use crate::index::{Entry, IndexTail, Indexed};
 use crate::layout::compacted_name;
 use crate::log::Log;
 use crate::names::remove_if_there;
+use crate::producers::{ProducerBatch, Producers};
 use crate::segment::{ScanError, Scanner, Succession};
 
 /// What another replica has from some offset on.
@@ -85,7 +86,7 @@ enum Stop {
 }
 
 impl Log {
-    /// Returns the segment in which damage was met last, if it is still there.
+    /// Returns the segment in which damage was met last, if it is still there, or another damaged one.
     pub fn damaged_segment(&self) -> Option<Offset> {
         health::damaged_segment(&self.core)
     }
@@ -137,6 +138,7 @@ impl Log {
             output,
             mut index,
             length,
+            producers,
             ..
         } = rewriting;
         output.finish().await.map_err(write_failed)?;
@@ -157,11 +159,29 @@ impl Log {
             removed.map_err(write_failed)?;
             return Err(RepairError::Changed);
         }
-        health::note_repaired(core, base);
+        self.fill_holes(segment, &repaired.index, producers);
+        health::note_rewritten(shared, core, base..=base);
         shared
             .counters
             .count(|counters| counters.repaired_segments += 1);
         Ok(())
+    }
+
+    /// Takes in the epochs and the producers of a repaired segment, if some were missed when the past was loaded.
+    fn fill_holes(&self, segment: Segment, index: &[Entry], producers: Producers) {
+        {
+            let state = &mut *self.core.state.borrow_mut();
+            if !state.holes.fill(segment.base) {
+                return;
+            }
+            let batches = index.iter().filter(|entry| entry.offset < segment.next);
+            state
+                .epochs
+                .merge(batches.map(|entry| (entry.epoch, entry.offset)));
+            state.producers.merge(producers);
+            state.snapshots.expire();
+        }
+        self.shared.recount_producers(&self.core);
     }
 }
 
@@ -178,6 +198,8 @@ struct Rewriting {
     length: u64,
     next: Offset,
     epoch: LeaderEpoch,
+    epoch_max: LeaderEpoch,
+    producers: Producers,
 }
 
 impl Rewriting {
@@ -195,6 +217,8 @@ impl Rewriting {
             length: 0,
             next: segment.base,
             epoch: LeaderEpoch::ZERO,
+            epoch_max: state.epochs.latest().0,
+            producers: Producers::default(),
         }
     }
 
@@ -204,7 +228,9 @@ impl Rewriting {
     {
         let Segment { base, next, length } = self.segment;
         let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
-        let mut scanner = scanner.with_succession(Succession::below(next, self.has_gaps));
+        let mut scanner = scanner
+            .with_succession(Succession::below(next, self.has_gaps))
+            .with_epoch_max(self.epoch_max);
         loop {
             let copy = |batch: &record::CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
             match scanner.next_with(copy).await {
@@ -298,6 +324,13 @@ impl Rewriting {
         self.output.write(bytes).await.map_err(Stop::Write)?;
         self.length += ByteCount::of(bytes).0;
         (self.next, self.epoch) = (next, batch.epoch);
+        if let Ok(header) = BatchHeader::read(bytes)
+            && let Some(producer) = Producer::of(header)
+        {
+            let newest = header.max_timestamp();
+            let batch = ProducerBatch::of(&producer, batch.offset, next, newest);
+            self.producers.note(&producer, batch, newest);
+        }
         Ok(())
     }
 }

@@ -72,10 +72,13 @@ impl Log {
         let Some(producer) = batch.producer() else {
             return Ok(None);
         };
-        if self.core.state.borrow().needs_past() {
+        let state = self.core.state.borrow();
+        if state.needs_past() {
             return Err(AppendError::Busy);
         }
-        let state = self.core.state.borrow();
+        if state.lacks_producers() {
+            return Err(AppendError::Repairing);
+        }
         let judgement = state.producers.check(&producer, batch.offset_count())?;
         let Judgement::Repeat(known) = judgement else {
             return Ok(None);

@@ -1,6 +1,6 @@
 //! A copy of records that are about to be removed: another replica was elected without them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use types::{ByteCount, Offset};
 
@@ -8,14 +8,15 @@ use super::handle::Log;
 use super::read::ReadLimits;
 use crate::error::{Error, ReadError};
 use crate::layout::segment_name;
-use crate::segment::FirstBatch;
+use crate::segment::{FirstBatch, open_at};
 
 /// So much is in memory at a time, and in one file.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 
 impl Log {
     /// Writes the batches from the one that holds `from` on to files beside the log, and returns their
-    /// directory: one for each truncation, which nothing reads or deletes. Each file is a segment.
+    /// directory: one for each truncation, which nothing reads or deletes. Each file is a segment,
+    /// but for those that have the bytes of one from some damage on.
     ///
     /// Durable when it returns.
     ///
@@ -36,7 +37,13 @@ impl Log {
                 until: end,
                 first_batch: FirstBatch::Whole,
             };
-            let read = self.read(next, limits).await?;
+            let read = match self.read(next, limits).await {
+                Err(ReadError::Corrupt { segment, position }) => {
+                    next = self.copy_damaged(segment, position, &directory).await?;
+                    continue;
+                }
+                read => read?,
+            };
             let mut batches = Vec::with_capacity(read.size.as_usize());
             for chunk in read.chunks {
                 let bytes = chunk.read().await.map_err(ReadError::Io)?;
@@ -52,5 +59,26 @@ impl Log {
             synced.map_err(Error::io("sync", made))?;
         }
         Ok(directory)
+    }
+
+    /// Copies a segment from a position on as it is; returns the offset behind it.
+    async fn copy_damaged(
+        &self,
+        segment: Offset,
+        from: u64,
+        directory: &Path,
+    ) -> Result<Offset, Error> {
+        self.load().await?;
+        let open = open_at(&self.shared, &self.core, segment).await?;
+        let (next, length) = open.index.end;
+        for position in (from..length).step_by(FILE_SIZE_MAX.as_usize()) {
+            let size = FILE_SIZE_MAX.min(ByteCount(length - position));
+            let read = open.file.file.read_at(position, size.as_usize()).await;
+            let bytes = read.map_err(ReadError::Io)?;
+            let path = directory.join(format!("{}.{position}.damaged", segment_name(segment)));
+            let written = runtime::write_file_durably(&path, &bytes).await;
+            written.map_err(Error::io("write", path))?;
+        }
+        Ok(next)
     }
 }

@@ -88,7 +88,7 @@ impl Log {
         // One that gave way to an older one may begin again.
         state.durable_epoch = state.durable_epoch.min(new.epoch);
         if let Some(producer) = new.producer {
-            let batch = batch_of(&producer, &stored, new.max_timestamp);
+            let batch = ProducerBatch::of(&producer, new.first, new.next, new.max_timestamp);
             state.has_producers = true;
             state.producers.note(&producer, batch, now);
             let oldest = before(now, self.shared.options.producer_expiry);
@@ -101,19 +101,6 @@ impl Log {
         state.check();
         let listed = std::mem::replace(&mut state.listed.oldest, true);
         self.shared.charge_tail(&self.core, room, listed);
-    }
-}
-
-/// Returns what is remembered of a producer's batch.
-fn batch_of(producer: &Producer, stored: &TailBatch, timestamp: TimestampMs) -> ProducerBatch {
-    let count = stored.next.since(stored.first).unwrap_or(1);
-    let count = u32::try_from(count).expect("a batch counts its records in 32 bits");
-    ProducerBatch {
-        first_sequence: producer.base_sequence,
-        last_sequence: producer.base_sequence.after(count - 1),
-        first: stored.first,
-        next: stored.next,
-        timestamp,
     }
 }
 
@@ -136,11 +123,12 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
     let is_large = position + size > state.config.segment_size_max.0;
-    if position > 0 && (is_old || is_large) {
+    if position > 0 && (is_old || is_large || state.active.is_damaged) {
         roll(state);
     }
     if state.active.place.position == 0 {
         state.active.began = Some(Began::with(newest, now));
+        state.active.is_damaged = false;
     }
 }
 

@@ -13,7 +13,7 @@ use crate::error::{Offline, ReadError};
 use crate::fault::{FaultKind, LogFault};
 use crate::health::{self, check_access};
 use crate::load::load;
-use crate::log_core::{Appends, LogCore, Past};
+use crate::log_core::{Appends, LogCore, LogState, Past};
 use crate::log_id::LogId;
 use crate::positions::{Positions, Progress};
 use crate::producers::ActiveProducer;
@@ -234,7 +234,7 @@ impl Log {
     pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {
         self.load().await?;
         let state = self.core.state.borrow();
-        Ok(state.epochs.end_of(epoch, state.end))
+        epoch_end(&state, epoch)
     }
 
     /// Returns what [`Log::last_record_epoch`] said, for the log as it is now. Right once that was asked.
@@ -243,13 +243,14 @@ impl Log {
         state.epochs.of_last_record(state.end)
     }
 
-    /// Returns the answer of [`Log::epoch_end`] if nothing has to be read for it; `None` if something has.
+    /// Returns the answer of [`Log::epoch_end`] if nothing has to be read for it; `None` if something has, or if
+    /// it fails.
     pub fn known_epoch_end(&self, epoch: LeaderEpoch) -> Option<Option<EpochEnd>> {
         let state = self.core.state.borrow();
         // What was not read yet stands before the first epoch known.
         let first = state.epochs.iter().next().map(|(first, _)| first);
         let is_known = state.past == Past::Loaded || first.is_some_and(|first| first <= epoch);
-        is_known.then(|| state.epochs.end_of(epoch, state.end))
+        is_known.then(|| epoch_end(&state, epoch).ok())?
     }
 
     /// Lists the idempotent producers that are active.
@@ -271,4 +272,11 @@ impl Log {
             closed + state.written_at.position + state.tail.size(),
         ))
     }
+}
+
+fn epoch_end(state: &LogState, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {
+    let found = state.epochs.end_of(epoch, state.end);
+    // With a wrong end, a follower would keep records that diverge, or remove committed ones.
+    let hole = found.and_then(|found| state.hole_before(found.end));
+    hole.map_or(Ok(found), |hole| Err(hole.error()))
 }

@@ -92,12 +92,16 @@ impl Log {
         self.close_last_segment(|state| is_old(state, now)).await
     }
 
-    /// Closes a segment, if it is the last one.
+    /// Closes a damaged segment, if it is the last one: now, or with the next batch.
     ///
     /// *Errors*: [`Error::Offline`], [`Error::Read`].
     pub(crate) async fn close_segment(&self, segment: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         let is_last = |state: &LogState| state.active.place.segment == segment;
+        {
+            let state = &mut *self.core.state.borrow_mut();
+            state.active.is_damaged |= is_last(state);
+        }
         self.close_last_segment(is_last).await
     }
 

@@ -15,6 +15,7 @@ use super::handle::Log;
 use crate::cut::cut_file;
 use crate::epochs::Epochs;
 use crate::error::{Error, Offline, ReadError};
+use crate::health;
 use crate::index::IndexTail;
 use crate::journal::Entry;
 use crate::layout::{any_segment_of, index_name, segment_name};
@@ -77,6 +78,34 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the offset at which the damage begins that a [`ReadError::Corrupt`] names; `None` if it is gone.
+    ///
+    /// The log can be cut there, though not within the damage.
+    ///
+    /// *Errors*: [`ReadError`].
+    pub async fn start_of_damage(
+        &self,
+        segment: Offset,
+        position: u64,
+    ) -> Result<Option<Offset>, ReadError> {
+        self.load().await?;
+        if !segment::is_on_disk(&self.core.state.borrow(), segment) {
+            return Ok(None);
+        }
+        let open = open_at(&self.shared, &self.core, segment).await?;
+        let entry = open.index.floor_by_position(position);
+        let mut scanner = open.walk((entry.offset, entry.position), entry.epoch);
+        while open.index.segment == segment && scanner.position() <= position {
+            match scanner.next().await {
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(ScanError::Io(error)) => return Err(error.into()),
+                Err(ScanError::Damaged { .. }) => return Ok(Some(scanner.next_offset())),
+            }
+        }
+        Ok(None)
+    }
+
     /// Finds the start of the batch that holds `to`; a log with a gap there ends at `to`.
     async fn cut_at(&self, to: Offset) -> Result<Cut, ReadError> {
         // Nothing moves from the tail to the segments meanwhile.
@@ -132,9 +161,10 @@ impl Log {
                     Ok(Some(found)) => index.note(&found.indexed(), interval),
                     Ok(None) => break,
                     Err(ScanError::Io(error)) => return Err(error.into()),
-                    Err(ScanError::Damaged { position }) => {
-                        let segment = cut.segment;
-                        return Err(ReadError::Corrupt { segment, position });
+                    Err(ScanError::Damaged { .. }) => {
+                        // It stays, and cannot be repaired before the log follows its leader again.
+                        self.core.state.borrow_mut().active.is_damaged = true;
+                        break;
                     }
                 }
             }
@@ -164,6 +194,7 @@ impl Log {
         };
         self.shared.release_tail(released);
         self.shared.recount_producers(&self.core);
+        health::note_rewritten(&self.shared, &self.core, segment..);
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
@@ -280,6 +311,7 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     state.durable_epoch = epochs.latest().0;
     state.epochs = epochs;
     state.producers.truncate(end);
+    state.holes.truncate(end);
     state.snapshots.expire();
     for (_, file_end) in &mut state.journal_files {
         *file_end = (*file_end).min(end);

@@ -249,7 +249,7 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     let is_due = snapshots.segment != active.segment
         || snapshots.is_expired
         || (state.has_producers && is_behind);
-    if state.past != Past::Loaded || !is_due || snapshots.waiting.is_some() {
+    if !knows_past(state) || !is_due || snapshots.waiting.is_some() {
         return;
     }
     let count = ByteCount::from(state.producers.count()).0;
@@ -257,6 +257,11 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
         let snapshot = snapshot_of(state);
         state.snapshots.waiting = Some(WaitingSnapshot { snapshot, room });
     }
+}
+
+/// A snapshot of a past with holes would hide them from the next start.
+fn knows_past(state: &LogState) -> bool {
+    state.past == Past::Loaded && state.open_holes().next().is_none()
 }
 
 fn snapshot_of(state: &mut LogState) -> Snapshot {
@@ -303,7 +308,7 @@ pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<()
         let state = &mut *core.state.borrow_mut();
         let is_new = state.snapshots.distance > 0;
         let has_files = state.written_at.position > 0 || !state.closed.is_empty();
-        if state.past != Past::Loaded || !is_new || !has_files {
+        if !knows_past(state) || !is_new || !has_files {
             return Ok(());
         }
         assert_eq!(state.durable, state.end);

@@ -34,7 +34,9 @@ impl OpenSegment {
     pub(crate) fn walk(&self, (next, position): (Offset, u64), epoch: LeaderEpoch) -> Scanner<'_> {
         let end = self.index.end.1;
         let scanner = Scanner::new(&self.file.file, position, end, next, epoch);
-        scanner.with_succession(self.index.succession)
+        scanner
+            .with_succession(self.index.succession)
+            .with_epoch_max(self.index.epoch_max)
     }
 }
 
@@ -113,6 +115,8 @@ pub(crate) struct IndexedSegment {
     /// The offset behind its last batch on disk, and where that is; the next segment's base if closed.
     pub(crate) end: (Offset, u64),
     pub(crate) succession: Succession,
+    /// No sound batch of it has a later epoch.
+    pub(crate) epoch_max: LeaderEpoch,
     in_file: Entries,
     pending: Vec<Entry>,
 }
@@ -128,9 +132,14 @@ impl IndexedSegment {
         self.last_until(|entry| entry.max_timestamp < timestamp)
     }
 
+    /// Returns the last entry at or below a position.
+    pub(crate) fn floor_by_position(&self, position: u64) -> Entry {
+        self.last_until(|entry| entry.position <= position)
+    }
+
     /// Returns the last entry in `(position, position_max]`: a place between batches.
     pub(super) fn last_between(&self, position: u64, position_max: u64) -> Option<Entry> {
-        let entry = self.last_until(|entry| entry.position <= position_max);
+        let entry = self.floor_by_position(position_max);
         (entry.position > position).then_some(entry)
     }
 
@@ -195,6 +204,7 @@ async fn index_of(
             end,
             is_closed: state.closed.contains_key(&segment),
             succession: Succession::below(end.0, state.placed_end.has_gaps),
+            epoch_max: state.epochs.latest().0,
             truncations: state.truncations,
             edition: state.edition,
         };
@@ -223,6 +233,7 @@ async fn index_of(
         segment,
         end: wanted.end,
         succession: wanted.succession,
+        epoch_max: wanted.epoch_max,
         in_file,
         pending,
     })
@@ -250,6 +261,7 @@ struct Segment {
     end: (Offset, u64),
     is_closed: bool,
     succession: Succession,
+    epoch_max: LeaderEpoch,
     /// Those of the log then.
     truncations: u32,
     edition: u64,
@@ -364,7 +376,9 @@ async fn rebuild(
     let interval = core.state.borrow().config.index_interval.0;
     let mut tail = IndexTail::default();
     let scanner = Scanner::new(&file.file, 0, end.1, key.segment, LeaderEpoch::ZERO);
-    let mut scanner = scanner.with_succession(succession);
+    let mut scanner = scanner
+        .with_succession(succession)
+        .with_epoch_max(segment.epoch_max);
     loop {
         match scanner.next().await {
             Ok(Some(found)) => tail.note(&found.indexed(), interval),

@@ -72,12 +72,16 @@ pub(crate) async fn read_range(
     let (segment, file_end) = (open.index.segment, open.index.end);
     let start = match cursor(core, &open, from) {
         Some(position) => (from, position),
-        None => find(&open, from).await?,
+        None => find(&open, from).await?.sound(segment)?,
     };
     let stop = if limits.until >= file_end.0 {
         file_end
     } else {
-        find(&open, limits.until).await?
+        match find(&open, limits.until).await? {
+            // What is before the damage is answered.
+            Reached::Damage(place) if place.1 > start.1 => place,
+            reached => reached.sound(segment)?,
+        }
     };
     if stop.1 <= start.1 {
         let is_behind_all = start.1 == file_end.1 && file_end.0 > from;
@@ -166,9 +170,28 @@ pub(crate) async fn place_of(
         }
     }
     let open = open_at(shared, core, offset).await?;
-    let (end, position) = find(&open, offset).await?;
     let segment = open.index.segment;
+    let (end, position) = match find(&open, offset).await? {
+        Reached::Damage(place) if place.0 == offset => place,
+        reached => reached.sound(segment)?,
+    };
     Ok((Place { segment, position }, end))
+}
+
+/// Where a walk to an offset ends: an offset and its position.
+enum Reached {
+    Goal((Offset, u64)),
+    /// The start of damage that the offset lies in, or cannot be found behind.
+    Damage((Offset, u64)),
+}
+
+impl Reached {
+    fn sound(self, segment: Offset) -> Result<(Offset, u64), ReadError> {
+        match self {
+            Self::Goal(place) => Ok(place),
+            Self::Damage((_, position)) => Err(ReadError::Corrupt { segment, position }),
+        }
+    }
 }
 
 /// Walks from the index to the batch that holds an offset, or the first one behind it; returns where it
@@ -176,11 +199,11 @@ pub(crate) async fn place_of(
 /// not read.
 ///
 /// Damaged batches on the way are passed if it can be told where they end.
-async fn find(open: &OpenSegment, offset: Offset) -> Result<(Offset, u64), ReadError> {
+async fn find(open: &OpenSegment, offset: Offset) -> Result<Reached, ReadError> {
     let index = &open.index;
     let entry = index.floor(offset);
     if entry.offset == offset {
-        return Ok((offset, entry.position));
+        return Ok(Reached::Goal((offset, entry.position)));
     }
     let scanner = open.walk((entry.offset, entry.position), entry.epoch);
     let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
@@ -188,14 +211,15 @@ async fn find(open: &OpenSegment, offset: Offset) -> Result<(Offset, u64), ReadE
         let position = scanner.position();
         match scanner.next().await {
             Ok(Some(found)) if found.next <= offset => {}
-            Ok(Some(found)) => return Ok((found.first.min(offset), position)),
-            Ok(None) => return Ok((offset, position)),
-            Err(damage @ ScanError::Damaged { .. }) => {
+            Ok(Some(found)) => return Ok(Reached::Goal((found.first.min(offset), position))),
+            Ok(None) => return Ok(Reached::Goal((offset, position))),
+            Err(ScanError::Damaged { .. }) => {
+                let first = scanner.next_offset();
                 let known = index.first_behind(scanner.position());
                 let passed = scanner.pass_damage(known).await;
                 let passed = passed.map_err(|error| corrupt(index, error))?;
                 if passed.is_none() || scanner.next_offset() > offset {
-                    return Err(corrupt(index, damage));
+                    return Ok(Reached::Damage((first, position)));
                 }
             }
             Err(error) => return Err(corrupt(index, error)),
@@ -273,7 +297,7 @@ async fn read_checked(
             && checked
                 .header()
                 .leader_epoch()
-                .is_some_and(|of_batch| of_batch >= epoch);
+                .is_some_and(|of_batch| (epoch..=open.index.epoch_max).contains(&of_batch));
         if !follows {
             break;
         }

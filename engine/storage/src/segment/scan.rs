@@ -84,6 +84,7 @@ pub(crate) struct Scanner<'a> {
     end: u64,
     next: Offset,
     epoch: LeaderEpoch,
+    epoch_max: Option<LeaderEpoch>,
     succession: Succession,
     piece: Option<(u64, ReadBuffer)>,
     piece_size: u64,
@@ -107,6 +108,7 @@ impl<'a> Scanner<'a> {
             end,
             next,
             epoch,
+            epoch_max: None,
             succession: Succession::Gapless,
             piece: None,
             piece_size: PIECE_SIZE,
@@ -116,6 +118,12 @@ impl<'a> Scanner<'a> {
     /// Expects batches to follow each other like this.
     pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
         self.succession = succession;
+        self
+    }
+
+    /// Takes a batch of a later epoch for damaged: the checksum does not cover the epoch.
+    pub(crate) fn with_epoch_max(mut self, latest: LeaderEpoch) -> Self {
+        self.epoch_max = Some(latest);
         self
     }
 
@@ -217,7 +225,9 @@ impl<'a> Scanner<'a> {
     fn judge(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
         let (first, epoch) = (header.base_offset(), header.leader_epoch()?);
         let next = first.advance(offset_count);
-        let continues = self.succession.allows(self.next, first, next) && epoch >= self.epoch;
+        let continues = self.succession.allows(self.next, first, next)
+            && epoch >= self.epoch
+            && self.epoch_max.is_none_or(|latest| epoch <= latest);
         continues.then(|| Found {
             position: self.position,
             first,
@@ -236,6 +246,11 @@ impl<'a> Scanner<'a> {
         self.epoch = found.epoch;
     }
 
+    /// Goes on at an offset of which it is known where its batch starts, or at the end.
+    pub(crate) fn skip_to(&mut self, known: (Offset, u64)) {
+        (self.next, self.position) = known;
+    }
+
     /// Goes on behind a damaged batch, if what its header says of its size and its records can be;
     /// returns how large the batch is.
     ///
@@ -251,6 +266,7 @@ impl<'a> Scanner<'a> {
         };
         let ahead = Scanner::new(self.file, end.1, known.1, end.0, self.epoch);
         let mut ahead = ahead.with_succession(self.succession);
+        ahead.epoch_max = self.epoch_max;
         loop {
             match ahead.next().await {
                 Ok(Some(_)) => {}

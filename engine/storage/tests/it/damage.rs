@@ -13,12 +13,12 @@ use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs}
 
 use crate::support::*;
 
-fn only_segment(dir: &Path, number: u64) -> PathBuf {
+pub(crate) fn only_segment(dir: &Path, number: u64) -> PathBuf {
     let log = dir.join("data/logs").join(log_id(number).directory_name());
     log.join("00000000000000000000.log")
 }
 
-async fn read(log: &Log, from: i64, until: i64) -> Result<ReadResult, ReadError> {
+pub(crate) async fn read(log: &Log, from: i64, until: i64) -> Result<ReadResult, ReadError> {
     let limits = ReadLimits {
         size_max: ByteCount::mib(1),
         until: offset(until),
@@ -130,7 +130,7 @@ both_arms!(
 );
 
 /// A batch of one record with about 1,000 bytes: the index has a place for every fifth.
-fn numbered(sequence: i32) -> Bytes {
+pub(crate) fn numbered(sequence: i32) -> Bytes {
     let producer = Producer {
         id: ProducerId(77),
         epoch: ProducerEpoch(0),
@@ -144,7 +144,7 @@ fn eighth() -> Bytes {
     numbered(7)
 }
 
-async fn send(log: &Log, sequence: i32) -> Result<Repeated, AppendError> {
+pub(crate) async fn send(log: &Log, sequence: i32) -> Result<Repeated, AppendError> {
     let appended = append(log, &numbered(sequence)).await?;
     log.durable_to(appended.end).await?;
     Ok(appended.repeated)
@@ -203,39 +203,31 @@ both_arms!(
 );
 
 both_arms!(
-    damage_that_hides_its_own_end_is_not_passed,
+    damage_that_hides_its_own_end_costs_the_rest_of_its_segment,
     |dir| async move {
         twelve(&dir).await;
-        let segment = only_segment(&dir, 0);
         let size = ByteCount::of(&eighth()).0;
         // The length in the eighth's header: what stands behind it may be anything, a batch within a
         // value for instance.
-        flip(&segment, 7 * size + 10).await;
-        let node = Node::open(&dir, 1).await;
-        let log = node.log(0);
-        for from in [0, 7, 9] {
-            let read = read(&log, from, 12).await.map(|read| read.end);
-            assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
-        }
-        // What is acknowledged to others is kept, whoever is refused between.
-        let plain = [batch(1, 900, 50), batch(1, 900, 51)];
-        append_durably(&log, &plain[0]).await;
-        assert!(send(&log, 12).await.is_err(), "its producers are not known");
-        append_durably(&log, &plain[1]).await;
-        assert_eq!(log.positions().end, offset(14));
-        node.close().await;
-        let bytes = runtime::read_file(&segment, ByteCount::mib(1)).await;
-        let bytes = bytes.unwrap();
-        for batch in plain {
-            // The log sets what stands before: base offset, length, leader epoch.
-            let kept = &batch[16..];
-            assert!(bytes.windows(kept.len()).any(|window| window == kept));
+        flip(&only_segment(&dir, 0), 7 * size + 10).await;
+        for end in [12, 13] {
+            let node = Node::open(&dir, 1).await;
+            let log = node.log(0);
+            assert_eq!(read(&log, 0, 12).await.unwrap().end, Some(offset(7)));
+            for from in [7, 9] {
+                let read = read(&log, from, 12).await.map(|read| read.end);
+                assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
+            }
+            append_durably(&log, &batch(1, 900, 50)).await;
+            let behind = read_from(&log, offset(12), 50_000).await.unwrap();
+            assert_eq!(behind.len(), end - 11, "what comes later can be read");
+            node.close().await;
         }
     }
 );
 
 /// What a sound log has, as another node would send it.
-async fn found_in(log: &Log, from: Offset, until: Offset) -> Option<FoundBatches> {
+pub(crate) async fn found_in(log: &Log, from: Offset, until: Offset) -> Option<FoundBatches> {
     let limits = ReadLimits {
         size_max: ByteCount::kib(8),
         until,

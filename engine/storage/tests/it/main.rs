@@ -32,6 +32,8 @@ mod heads;
 #[cfg(test)]
 mod history;
 #[cfg(test)]
+mod holes;
+#[cfg(test)]
 mod large;
 #[cfg(test)]
 mod metadata;

@@ -1,0 +1,152 @@
+//! Replicas whose damage hides epochs and producers: they give no answer that may be wrong.
+
+use std::path::Path;
+
+use runtime::both_arms;
+use storage::{AppendError, EpochEnd, Log, ReadError, Repeated, Watermark};
+use types::ByteCount;
+
+use crate::damage::{found_in, numbered, only_segment, read, send};
+use crate::support::*;
+
+/// Where the fields of a batch are that the tests damage.
+const LENGTH: u64 = 10;
+const EPOCH: u64 = 12;
+const VALUE: u64 = 500;
+
+/// Two replicas of twelve batches without snapshot or index. Epoch 1 has the eighth alone, epoch 2 the next two.
+/// In log 0 a byte of one batch is damaged.
+async fn replicas(dir: &Path, damaged: u64, field: u64) -> Node {
+    let node = Node::open(dir, 2).await;
+    for log in [node.log(0), node.log(1)] {
+        log.set_watermark(Watermark::Told);
+        for sequence in 0..12 {
+            if [7, 8, 10].contains(&sequence) {
+                log.start_epoch(log.latest_epoch().next()).await.unwrap();
+            }
+            assert_eq!(send(&log, sequence).await, Ok(Repeated::No));
+        }
+    }
+    node.kill();
+    // This start puts them into the segment.
+    Node::open(dir, 2).await.kill();
+    let size = ByteCount::of(&numbered(0)).0;
+    flip(&only_segment(dir, 0), damaged * size + field).await;
+    open(dir).await
+}
+
+async fn open(dir: &Path) -> Node {
+    let node = Node::open(dir, 2).await;
+    for log in [node.log(0), node.log(1)] {
+        // The first question about its past loads a log.
+        log.epoch_end(epoch(3)).await.unwrap();
+        log.advance_high_watermark(offset(12));
+    }
+    node
+}
+
+async fn repair(node: &Node) {
+    let (log, other) = (node.log(0), node.log(1));
+    let segment = log.damaged_segment().expect("found without a read");
+    let find = async |from, until| found_in(&other, from, until).await;
+    log.repair(segment, find).await.unwrap();
+    assert_eq!((log.fault(), log.damaged_segment()), (None, None));
+}
+
+async fn end_of(log: &Log, asked: i32) -> Result<(i32, i64), ReadError> {
+    let found = log.epoch_end(epoch(asked)).await;
+    let known = log.known_epoch_end(epoch(asked));
+    assert_eq!(known, found.as_ref().ok().copied());
+    let EpochEnd { epoch, end } = found?.unwrap();
+    Ok((epoch.get(), end.get()))
+}
+
+both_arms!(
+    a_repeat_of_a_damaged_batch_waits_for_the_repair,
+    |dir| async move {
+        let mut node = replicas(&dir, 11, VALUE).await;
+        // No snapshot of a clean stop hides the hole.
+        for _ in 0..2 {
+            assert_eq!(send(&node.log(0), 11).await, Err(AppendError::Repairing));
+            node.close().await;
+            node = open(&dir).await;
+        }
+        repair(&node).await;
+        assert_eq!(send(&node.log(0), 11).await, Ok(Repeated::Yes));
+        assert_eq!(send(&node.log(0), 9).await, Ok(Repeated::Yes));
+        assert_eq!(send(&node.log(0), 12).await, Ok(Repeated::No));
+        node.close().await;
+    }
+);
+
+both_arms!(
+    an_epoch_that_may_end_in_damage_has_no_end_until_the_repair,
+    |dir| async move {
+        let node = replicas(&dir, 7, VALUE).await;
+        let log = node.log(0);
+        for asked in [0, 1] {
+            let end = end_of(&log, asked).await;
+            assert!(matches!(end, Err(ReadError::Corrupt { .. })), "{end:?}");
+        }
+        assert_eq!(end_of(&log, 2).await.unwrap(), (2, 10));
+        repair(&node).await;
+        for (asked, end) in [(0, 7), (1, 8), (2, 10), (3, 12)] {
+            assert_eq!(end_of(&log, asked).await.unwrap(), (asked, end));
+        }
+        node.close().await;
+    }
+);
+
+both_arms!(
+    an_epoch_that_the_log_never_reached_is_damage,
+    |dir| async move {
+        let node = replicas(&dir, 11, EPOCH).await;
+        let log = node.log(0);
+        assert_eq!(log.latest_epoch(), epoch(3));
+        let last = read(&log, 11, 12).await.map(|read| read.end);
+        assert!(matches!(last, Err(ReadError::Corrupt { .. })), "{last:?}");
+        repair(&node).await;
+        assert_eq!(read_all(&log).await, read_all(&node.log(1)).await);
+        node.close().await;
+    }
+);
+
+both_arms!(
+    a_log_that_diverges_within_damage_is_cut_before_it,
+    |dir| async move {
+        let node = replicas(&dir, 7, LENGTH).await;
+        let log = node.log(0);
+        let within = log.truncate(offset(9)).await;
+        let Err(storage::Error::Read(ReadError::Corrupt { segment, position })) = within else {
+            panic!("{within:?}");
+        };
+        let from = log.start_of_damage(segment, position).await.unwrap();
+        assert_eq!(from, Some(offset(7)));
+
+        let size = ByteCount::of(&numbered(0)).0;
+        let copy = log.set_aside(offset(7)).await.unwrap();
+        let copy = copy.join(format!("00000000000000000000.log.{}.damaged", 7 * size));
+        let copy = runtime::read_file(&copy, ByteCount::mib(1)).await.unwrap();
+        assert_eq!(ByteCount::of(&copy).0, 5 * size);
+        assert!(copy.ends_with(&numbered(11)[16..]));
+
+        log.truncate(offset(7)).await.unwrap();
+        assert_eq!((log.fault(), log.damaged_segment()), (None, None));
+        assert_eq!(send(&log, 6).await, Ok(Repeated::Yes));
+        assert_eq!(send(&log, 7).await, Ok(Repeated::No));
+        node.close().await;
+    }
+);
+
+both_arms!(
+    a_log_is_cut_behind_damage_and_repaired_later,
+    |dir| async move {
+        let node = replicas(&dir, 8, VALUE).await;
+        let log = node.log(0);
+        log.truncate(offset(10)).await.unwrap();
+        repair(&node).await;
+        let want = read_all(&node.log(1)).await;
+        assert_eq!(read_all(&log).await, want[..10]);
+        node.close().await;
+    }
+);
