@@ -15,8 +15,8 @@ use super::operator::{see_configs, see_topics};
 use crate::chance::Chance;
 use crate::history::{Event, LogName};
 
-/// How many empty answers in a row below the end are too many.
-const EMPTY_MAX: u32 = 100;
+/// How many answers without records in a row below the end are too many: they take 10 s at most.
+const EMPTY_MAX: u32 = 400;
 
 /// How often a new leader is asked what is committed.
 const ATTEMPTS_MAX: u32 = 500;
@@ -42,9 +42,6 @@ pub(super) async fn audit(context: Rc<ClientContext>, mut chance: Chance) {
 
 async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
     let asked = admin.context.mark();
-    if admin.context.is_cluster() {
-        until_known(admin, topic, log).await;
-    }
     let log_start = end_of(admin, topic, log, list_offsets::EARLIEST).await;
     let high_watermark = end_of(admin, topic, log, list_offsets::LATEST).await;
     let (Some(log_start), Some(high_watermark)) = (log_start, high_watermark) else {
@@ -131,21 +128,17 @@ async fn read_on(
     Some(next)
 }
 
-/// Asks until a new leader knows what is committed.
-async fn until_known(admin: &mut Admin, topic: &str, log: LogName) {
-    for _ in 0..ATTEMPTS_MAX {
-        match offset_of(admin, topic, log, list_offsets::LATEST).await {
-            Some(answer) if is_transient(answer.error_code) => {
-                admin.hang_up();
-                pause(&mut admin.chance, 10, 20).await;
-            }
-            _ => return,
-        }
-    }
-}
-
+/// In a cluster, asks until a leader knows what is committed.
 async fn end_of(admin: &mut Admin, topic: &str, log: LogName, which: i64) -> Option<i64> {
-    let answer = offset_of(admin, topic, log, which).await?;
+    let mut answer = offset_of(admin, topic, log, which).await?;
+    for _ in 0..ATTEMPTS_MAX {
+        if !admin.context.is_cluster() || !is_transient(answer.error_code) {
+            break;
+        }
+        admin.hang_up();
+        pause(&mut admin.chance, 10, 20).await;
+        answer = offset_of(admin, topic, log, which).await?;
+    }
     if answer.error_code != 0 {
         let code = error_name(answer.error_code);
         admin

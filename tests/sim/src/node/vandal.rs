@@ -14,7 +14,7 @@ use crate::chance::Chance;
 pub(super) enum Harm {
     /// An empty disk takes its place.
     Replaced,
-    /// A byte changes in a segment of the topic.
+    /// In a segment of the topic a byte changes, or a block becomes zeros.
     Damaged,
 }
 
@@ -28,20 +28,42 @@ pub(super) async fn harm(harm: Harm, topic: TopicId, mut chance: Chance) -> io::
     if segments.is_empty() {
         return Ok(());
     }
-    let file = File::open(&segments[chance.index(segments.len())], OpenMode::Existing).await?;
+    let path = &segments[chance.index(segments.len())];
+    let file = File::open(path, OpenMode::Existing).await?;
     let size = file.size().await?;
     if size > 0 {
-        let position = chance.between(0, size - 1);
+        let mut position = chance.between(0, size - 1);
+        if chance.percent(50) {
+            let bytes = runtime::read_file(path, ByteCount(size)).await?;
+            position = in_header(&bytes, &mut chance).unwrap_or(position);
+        }
         let (start, length) = (block_floor(position), ByteCount(BLOCK_SIZE).as_usize());
         let before = file.read_at(start, length).await?;
         let mut block = AlignedBuffer::zeroed(length);
         block[..before.len()].copy_from_slice(&before);
         block[ByteCount(position - start).as_usize()] ^= 0x5A;
+        if chance.percent(25) {
+            block.fill(0);
+        }
         file.write_at(block, start).await?;
         file.set_len(size).await?;
         file.sync_data().await?;
     }
     file.close().await
+}
+
+/// Picks a byte of what says where a batch stands and ends; often of the last batch, which may not be committed.
+fn in_header(segment: &[u8], chance: &mut Chance) -> Option<u64> {
+    let mut batches = record::Batches::new(segment);
+    let starts = std::iter::from_fn(|| {
+        let start = batches.position();
+        batches.next()?.ok().map(|_| start)
+    });
+    let starts: Vec<usize> = starts.collect();
+    let (last, any) = (*starts.last()?, chance.pick(&starts));
+    let start = ByteCount::from(chance.pick(&[last, any])).0;
+    // From the base offset to the last offset's delta.
+    Some(start + chance.between(0, 26))
 }
 
 async fn segments(logs: &Path, topic: TopicId) -> io::Result<Vec<PathBuf>> {
