@@ -201,6 +201,7 @@ fn start(
         format!("listen={listen}"),
         format!("admin.listen={admin}"),
         format!("cores={cores}"),
+        "shards.pinned=false".to_owned(),
     ];
     if listen.ip().is_unspecified() {
         settings.push(format!("advertised=127.0.0.1:{}", listen.port()));

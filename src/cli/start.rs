@@ -255,7 +255,11 @@ fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
     }
     Ok(LaunchOptions {
         cpus: allowed.into_iter().take(wanted).collect(),
-        pinning: Pinning::Pinned,
+        pinning: match config.shards_pinned {
+            Some(true) => Pinning::Pinned,
+            Some(false) => Pinning::Unpinned,
+            None => Pinning::IfAllCores,
+        },
         io_memory: config.io_memory,
         tcp_congestion: config.tcp_congestion.clone(),
     })

@@ -136,6 +136,9 @@ node_keys! {
     data_mount_required: bool = "data.mount.required", Kind::Boolean, None, Some("false");
     /// The number of shards, one per core. If not set, one for each core that the process may use.
     cores: Option<u16> = "cores", Kind::Integer { min: 1, max: SHARD_COUNT_MAX }, None, None;
+    /// Whether each shard is bound to one core. If not set, it is when there is a shard for every core that the
+    /// process can run on, and not when `cores` or a CPU quota leave some over. Set it to false for nodes that share cores.
+    shards_pinned: Option<bool> = "shards.pinned", Kind::Boolean, None, None;
     /// Whether a metadata request for a topic that does not exist creates it.
     auto_create_topics: bool = "auto.create.topics.enable", Kind::Boolean, None, Some("true");
     /// The number of partitions of a new topic, unless its creator specifies one.
@@ -375,6 +378,12 @@ impl Setting for Duration {
 impl Setting for bool {
     fn from_value(value: Option<Value>) -> Self {
         value == Some(Value::Boolean(true))
+    }
+}
+
+impl Setting for Option<bool> {
+    fn from_value(value: Option<Value>) -> Self {
+        value.map(|value| value == Value::Boolean(true))
     }
 }
 

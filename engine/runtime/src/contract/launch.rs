@@ -24,6 +24,9 @@ pub enum Pinning {
     Pinned,
     /// The kernel places them: for tests and for machines shared with others.
     Unpinned,
+    /// Pinned if there is a shard for every core of the process's affinity. With fewer, nothing says which
+    /// cores are meant, and every such process on the machine would choose the same ones.
+    IfAllCores,
 }
 
 impl Default for LaunchOptions {

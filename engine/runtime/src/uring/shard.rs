@@ -265,7 +265,8 @@ fn assemble(
 fn executor(options: &LaunchOptions, shard: ShardId) -> io::Result<LocalExecutor> {
     let placement = match options.pinning {
         Pinning::Unpinned => Placement::Unbound,
-        Pinning::Pinned => {
+        Pinning::IfAllCores if options.cpus.len() < sys::affinity()?.len() => Placement::Unbound,
+        Pinning::Pinned | Pinning::IfAllCores => {
             let cpu = options.cpus.get(usize::from(shard.0)).copied();
             let cpus = CpuSet::online()?.filter(|location| Some(location.cpu) == cpu);
             if cpus.is_empty() {

@@ -54,6 +54,26 @@ fn a_pinned_shard_runs_on_its_core_alone() {
 }
 
 #[test]
+fn shards_that_leave_cores_over_are_not_pinned() {
+    let all = sys::affinity().unwrap();
+    for count in [1, all.len()] {
+        let options = LaunchOptions {
+            cpus: all[..count].to_vec(),
+            pinning: Pinning::IfAllCores,
+            io_memory: types::ByteCount::mib(1),
+            ..LaunchOptions::default()
+        };
+        let all = all.clone();
+        crate::launch(&options, move |mesh: Mesh<(), ()>| {
+            let own = vec![all[usize::from(mesh.id().0)]];
+            let want = if count == all.len() { own } else { all.clone() };
+            async move { assert_eq!(sys::affinity().unwrap(), want) }
+        })
+        .unwrap();
+    }
+}
+
+#[test]
 fn a_core_that_is_not_there_is_an_error() {
     let options = LaunchOptions {
         cpus: vec![1_000_000],
