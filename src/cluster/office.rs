@@ -1,5 +1,5 @@
 //! What only the leading controller does: it hears which brokers run, has others take over from those that
-//! do not, keeps leaders where they should be, and lets nodes into the quorum.
+//! do not, keeps leaders where they should be, gives committed offsets their replicas, and lets nodes into the quorum.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,7 +9,10 @@ use std::time::Duration;
 use controller::request::{
     BrokerStep, ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Election, Mode,
 };
-use controller::{Brokers, Heartbeat, HeartbeatReply, Image, LogEnd, LogEnds, Reply, Request};
+use controller::{
+    Brokers, Heartbeat, HeartbeatReply, Image, LogEnd, LogEnds, Reply, Request,
+    raise_replication_factor,
+};
 use quorum::{Change, Status};
 use runtime::{Queue, TaskGroup};
 use types::{Monotonic, NodeId, TopicPartition, VoterId};
@@ -18,7 +21,7 @@ use wire::cluster::calls::NotDone;
 use super::dialer::Dialer;
 use super::warnings::Warnings;
 use crate::causes::with_causes;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, OFFSETS_TOPIC};
 use crate::drivers::ControlError;
 use crate::drivers::controller::ControllerDriver;
 
@@ -52,6 +55,8 @@ pub struct Office {
     min_in_sync: Option<String>,
     /// Whether the cluster has a value of it.
     has_min_in_sync: Cell<bool>,
+    /// How many replicas the offsets topic should have.
+    offsets_factor: usize,
     /// How far logs reach whose partitions have no leader.
     log_ends: RefCell<LogEnds>,
     /// What was said of the clocks of others.
@@ -77,6 +82,7 @@ impl Office {
             balanced_at: Cell::new(runtime::now()),
             min_in_sync: config.given(MIN_IN_SYNC).map(str::to_owned),
             has_min_in_sync: Cell::new(false),
+            offsets_factor: config.offsets_replication_factor,
             log_ends: RefCell::default(),
             clocks: Warnings::new("the clock of another node is wrong, or this one's is"),
             tasks: TaskGroup::new(),
@@ -140,6 +146,26 @@ impl Office {
         self.do_duty(&alter).await;
     }
 
+    /// Adds the replicas that the offsets topic lacks because the cluster was smaller when it was created.
+    async fn replicate_offsets(&self) {
+        let request = {
+            let image = self.controller.image();
+            let topic = image.topic_named(OFFSETS_TOPIC);
+            topic.and_then(|it| raise_replication_factor(&image, it, self.offsets_factor))
+        };
+        if let Some(request) = request
+            && let Some(Reply::AlterPartitionReassignments(results)) = self.do_duty(&request).await
+            && results.iter().any(Result::is_ok)
+        {
+            let replicas = self.offsets_factor;
+            tracing::info!(
+                topic = OFFSETS_TOPIC,
+                replicas,
+                "the cluster has grown: adding replicas"
+            );
+        }
+    }
+
     async fn look(&self) {
         let now = runtime::now();
         let deadline = self.deadline();
@@ -162,6 +188,7 @@ impl Office {
         }
         self.admit_voters();
         self.commit_min_in_sync().await;
+        self.replicate_offsets().await;
         let unbalanced = runtime::now().since(self.balanced_at.get());
         if self.balance_interval.is_some_and(|it| unbalanced >= it) {
             self.balanced_at.set(runtime::now());

@@ -226,8 +226,8 @@ node_keys! {
     /// over them, and each has its own coordinator.
     offsets_partitions: usize = "offsets.topic.num.partitions",
         Kind::Integer { min: 1, max: PARTITION_COUNT_MAX }, None, Some("50");
-    /// The number of replicas of `__consumer_offsets` when it is created. In a cluster, groups are available
-    /// once this many brokers are. A node without a cluster always has 1.
+    /// The number of replicas of `__consumer_offsets`. In a new cluster, groups are available once this many
+    /// brokers are. A node without a cluster has 1; when it has grown to this many brokers, the controller adds the others.
     offsets_replication_factor: usize = "offsets.topic.replication.factor",
         Kind::Integer { min: 1, max: REPLICAS_MAX }, None, Some("3");
     /// How long offsets are kept after their group has lost its last member or no longer reads the

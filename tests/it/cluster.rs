@@ -207,9 +207,8 @@ fn a_lone_node_becomes_the_first_of_three_with_all_that_it_has() {
     alone.kill();
 
     nodes.start_all();
-    for topic in ["t", "__consumer_offsets"] {
-        nodes.printed(&format!("topic reassign {topic} --replication 3"), b"");
-    }
+    nodes.printed("topic reassign t --replication 3", b"");
+    // Not before the controller has replicated the offsets.
     nodes.await_health();
     nodes.kill(1);
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");

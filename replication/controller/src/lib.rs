@@ -73,6 +73,7 @@ pub use apply::ApplyError;
 pub use archive::FieldError;
 pub use brokers::{Brokers, Heartbeat, HeartbeatReply};
 pub use controller::Controller;
+pub use decide::reassignments::raise_replication_factor;
 pub use error::DecideError;
 pub use image::Image;
 pub use log_ends::{LogEnd, LogEnds};

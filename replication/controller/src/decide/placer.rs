@@ -50,9 +50,7 @@ impl Placer {
     pub(crate) fn new(image: &Image) -> Self {
         let mut racks = BTreeMap::new();
         let mut brokers = Vec::new();
-        let may_get_more =
-            |(node, broker): &(NodeId, &Broker)| broker.is_active() && !image.is_drained(*node);
-        for (node, broker) in image.brokers().filter(may_get_more) {
+        for (node, broker) in candidates(image) {
             let next = racks.len();
             brokers.push(Candidate {
                 node,
@@ -145,6 +143,28 @@ impl Placer {
         Ok(placed.into_iter().map(nodes).collect())
     }
 
+    /// Chooses further brokers for a partition, which keeps the replicas that it has.
+    pub(crate) fn extend(
+        &self,
+        spread: &mut Spread,
+        partition: &Partition,
+        count: usize,
+    ) -> Vec<NodeId> {
+        let mut group = Group::new(self);
+        for member in self.members(partition) {
+            group.add(self, spread, member);
+        }
+        let mut further = Vec::with_capacity(count);
+        while further.len() < count
+            && let Some(next) = self.choose(spread, &group)
+        {
+            group.add(self, spread, next);
+            self.add(spread, next, &group.members);
+            further.push(self.brokers[next].node);
+        }
+        further
+    }
+
     /// Chooses the next member of a group: first by racks, then by what brokers have of the topic, at
     /// last by what they have of others.
     fn choose(&self, spread: &Spread, group: &Group) -> Option<usize> {
@@ -199,6 +219,12 @@ impl Group {
             *sum += common;
         }
     }
+}
+
+/// Walks the brokers that may get further replicas.
+pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
+    let brokers = image.brokers();
+    brokers.filter(|&(node, broker)| broker.is_active() && !image.is_drained(node))
 }
 
 /// Moves leaderships along chains of partitions until no broker leads two more than another that it

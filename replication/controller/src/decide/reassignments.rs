@@ -12,10 +12,38 @@ use crate::decide::changes::{Changes, place};
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::elections::find;
 use crate::decide::placement::check_room;
+use crate::decide::placer::{Placer, candidates};
 use crate::decide::settle::{ActiveBrokers, Change};
 use crate::error::DecideError;
-use crate::image::{Image, Partition, Reassignment, Replica, ReplicaState};
-use crate::request::{Decision, Mode, PartitionName, ReplicaAssignment, Reply};
+use crate::image::{Image, Partition, Reassignment, Replica, ReplicaState, Topic};
+use crate::request::{Decision, Mode, PartitionName, ReplicaAssignment, Reply, Request};
+
+/// Returns the request that gives the partitions of a topic `factor` replicas, where they have fewer; `None` if
+/// there is nothing to add, or while the cluster has too few brokers. Those that move or have no leader are left alone.
+pub fn raise_replication_factor(image: &Image, topic: &Topic, factor: usize) -> Option<Request> {
+    let is_short = |it: &Partition| {
+        it.replicas.len() < factor && it.leader.is_some() && !it.is_being_reassigned()
+    };
+    if !topic.partitions.iter().any(is_short) || candidates(image).count() < factor {
+        return None;
+    }
+    let placer = Placer::new(image);
+    let mut spread = placer.spread(&topic.partitions);
+    let short = (0..).zip(&topic.partitions).filter(|(_, it)| is_short(it));
+    let assignments = short.map(|(index, partition)| {
+        let further = placer.extend(&mut spread, partition, factor - partition.replicas.len());
+        let present = partition.replicas.iter().map(|it| it.node);
+        let topic = topic.name.clone();
+        ReplicaAssignment {
+            partition: PartitionName { topic, index },
+            replicas: Some(present.chain(further).collect()),
+        }
+    });
+    Some(Request::AlterPartitionReassignments {
+        assignments: assignments.collect(),
+        allow_replication_factor_change: true,
+    })
+}
 
 pub(crate) fn alter(
     context: &Context<'_>,

@@ -2,7 +2,7 @@
 
 use controller::image::Reassignment;
 use controller::request::{NewTopic, PartitionName, ReplicaAssignment, TopicReference};
-use controller::{DecideError, Reply, Request, Settings};
+use controller::{DecideError, Reply, Request, Settings, raise_replication_factor};
 use types::NodeId;
 
 use crate::cluster::{P0, cluster};
@@ -215,4 +215,39 @@ fn the_replicas_of_a_cluster_are_bounded() {
     machine.commit(&Request::DeleteTopics(gone)).unwrap();
     assert_eq!(machine.image().replica_count(), 0);
     machine.create(new(2, "t1")).unwrap();
+}
+
+#[test]
+fn a_topic_gets_further_replicas_once_there_are_enough_brokers() {
+    let mut machine = cluster(1, &[]);
+    let six = NewTopic {
+        partition_count: 6,
+        ..topic(1, "t0")
+    };
+    machine.create(six).unwrap();
+    let raise = |machine: &Machine| {
+        let image = machine.image();
+        raise_replication_factor(image, image.topic_named("t0").unwrap(), 3)
+    };
+    machine.register(registration(2)).unwrap();
+    assert_eq!(raise(&machine), None);
+    for node in [3, 4] {
+        machine.register(registration(node)).unwrap();
+    }
+    // An operator's move stays as it is.
+    alter(&mut machine, Some(&[2])).unwrap();
+    machine.commit(&raise(&machine).unwrap()).unwrap();
+    assert_eq!(machine.shown(0), "1@0 2o+ 1i-");
+    let mut counts = [0; 4];
+    for partition in &machine.image().topic_named("t0").unwrap().partitions[1..] {
+        assert_eq!(
+            (partition.replicas.len(), partition.replicas[0].node),
+            (3, NodeId(1))
+        );
+        for replica in &partition.replicas {
+            counts[usize::try_from(replica.node.0).unwrap() - 1] += 1;
+        }
+    }
+    assert_eq!(counts, [5, 2, 4, 4], "broker 2 gets the moved one, too");
+    assert_eq!(raise(&machine), None);
 }
