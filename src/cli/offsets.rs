@@ -14,6 +14,9 @@ use super::failure::Failure;
 /// How long leaders that move are looked for.
 const LEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// How long a report waits for a new leader to learn its high watermark. With too few replicas in sync, it never does.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// The pause before they are asked again.
 const LEADERS_PAUSE: Duration = Duration::from_millis(100);
 
@@ -36,7 +39,20 @@ pub(super) fn log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
-    let ends = all_log_ends(cluster, places)?;
+    by_partition(all_log_ends(cluster, places)?)
+}
+
+/// As [`log_ends`], but leaves out partitions whose leader does not know its high watermark.
+pub(super) fn known_log_ends(
+    cluster: &mut Cluster,
+    places: &[Place],
+) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
+    let mut ends = reported_log_ends(cluster, places)?;
+    ends.retain(|_, range| !range.as_ref().is_err_and(is_not_known_yet));
+    by_partition(ends)
+}
+
+fn by_partition(ends: PlaceResults<OffsetRange>) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
     let range = |((topic, partition), range): (Place, Result<OffsetRange, BrokerError>)| {
         let range = range.map_err(|refusal| unknown((topic, partition), refusal))?;
         Ok((partition, range))
@@ -51,8 +67,24 @@ pub(super) fn all_log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<PlaceResults<OffsetRange>, Failure> {
+    ranges(cluster, places, LEADERS_WAIT_MAX)
+}
+
+/// As [`all_log_ends`], for what only shows them: it is needed most while a partition is in trouble.
+pub(super) fn reported_log_ends(
+    cluster: &mut Cluster,
+    places: &[Place],
+) -> Result<PlaceResults<OffsetRange>, Failure> {
+    ranges(cluster, places, REPORT_WAIT_MAX)
+}
+
+fn ranges(
+    cluster: &mut Cluster,
+    places: &[Place],
+    patience: Duration,
+) -> Result<PlaceResults<OffsetRange>, Failure> {
     // The ends first: what is deleted meanwhile moves the beginning, not the end.
-    let ends = offsets(cluster, places, OffsetQuery::End)?;
+    let ends = ask(cluster, places, OffsetQuery::End, patience)?;
     let told = ends.iter().filter(|(_, end)| end.is_ok());
     let told: Vec<Place> = told.map(|(place, _)| place.clone()).collect();
     let mut starts = offsets(cluster, &told, OffsetQuery::Beginning)?;
@@ -75,14 +107,28 @@ pub(super) fn offsets(
     places: &[Place],
     query: OffsetQuery,
 ) -> Result<PlaceResults<Option<Offset>>, Failure> {
-    let give_up = cluster.now().after(LEADERS_WAIT_MAX);
+    ask(cluster, places, query, LEADERS_WAIT_MAX)
+}
+
+/// `patience` is for leaders that do not know their high watermark.
+fn ask(
+    cluster: &mut Cluster,
+    places: &[Place],
+    query: OffsetQuery,
+    patience: Duration,
+) -> Result<PlaceResults<Option<Offset>>, Failure> {
+    let began = cluster.now();
     loop {
         let mut found = Admin::new(cluster).offsets(places, query)?;
         tell_faults(cluster, &mut found);
         let mut refusals = found.values().filter_map(|result| result.as_ref().err());
-        if refusals.all(|refusal| is_final(refusal) || refusal.message.is_some())
-            || cluster.now() >= give_up
-        {
+        let waited = cluster.now().since(began);
+        let stays = |refusal: &BrokerError| {
+            is_final(refusal)
+                || refusal.message.is_some()
+                || (is_not_known_yet(refusal) && waited >= patience)
+        };
+        if refusals.all(stays) || waited >= LEADERS_WAIT_MAX {
             return Ok(found);
         }
         // Nothing is under way: this only waits.
@@ -106,6 +152,10 @@ fn tell_faults(cluster: &mut Cluster, found: &mut PlaceResults<Option<Offset>>) 
             refusal.message = Some(fault);
         }
     }
+}
+
+fn is_not_known_yet(refusal: &BrokerError) -> bool {
+    refusal.known() == Some(ErrorCode::OffsetNotAvailable)
 }
 
 /// Returns whether a topic will not come back by itself.

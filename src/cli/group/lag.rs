@@ -14,7 +14,7 @@ use super::standing::{Standing, no_such_group};
 use crate::cli::answer::Answer;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
-use crate::cli::offsets::all_log_ends;
+use crate::cli::offsets::reported_log_ends;
 use crate::cli::table::{Side, Table, or_dash};
 
 /// What is known of one partition; `None` as far as it is not.
@@ -62,7 +62,7 @@ pub(in crate::cli) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Fa
         }
     }
     let places: Vec<Place> = rows.keys().cloned().collect();
-    for (place, range) in all_log_ends(&mut cluster, &places)? {
+    for (place, range) in reported_log_ends(&mut cluster, &places)? {
         // A partition that is gone, or has no leader now, has no lag.
         rows.entry(place).or_default().log = range.ok();
     }

@@ -11,7 +11,7 @@ use super::words::{extent, known_id, size};
 use crate::cli::answer::Answer;
 use crate::cli::connect::{check_faults, find_topic, missing, places_of, reach_leaders};
 use crate::cli::failure::Failure;
-use crate::cli::offsets::log_ends;
+use crate::cli::offsets::known_log_ends;
 use crate::cli::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
@@ -36,7 +36,7 @@ fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<Place>, Fai
 /// Describes one topic.
 pub(in crate::cli) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     let places = reachable_places(cluster, name)?;
-    let ends = log_ends(cluster, &places)?;
+    let ends = known_log_ends(cluster, &places)?;
     let configs = Admin::new(cluster).topic_configs(name);
     let configs = configs.map_err(|error| missing(name, error))?;
     let topic = cluster.metadata().topics.get(name);

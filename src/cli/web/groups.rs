@@ -9,7 +9,7 @@ use types::Offset;
 
 use crate::cli::failure::Failure;
 use crate::cli::group;
-use crate::cli::offsets::all_log_ends;
+use crate::cli::offsets::reported_log_ends;
 
 /// The offsets of so many groups are asked for; the others are listed without their lag.
 const ASKED_MAX: usize = 1_000;
@@ -32,7 +32,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     let ends = if places.is_empty() {
         BTreeMap::new()
     } else {
-        all_log_ends(cluster, &places)?
+        reported_log_ends(cluster, &places)?
     };
     let lag = |offsets: &BTreeMap<Place, Offset>| {
         let lags = offsets.iter().filter_map(|(place, &offset)| {

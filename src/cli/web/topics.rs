@@ -9,7 +9,7 @@ use types::{ByteCount, NodeId};
 
 use crate::cli::connect::places_of;
 use crate::cli::failure::Failure;
-use crate::cli::offsets::all_log_ends;
+use crate::cli::offsets::reported_log_ends;
 use crate::cli::topic;
 
 /// What the logs of each broker take.
@@ -36,7 +36,7 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
         .flat_map(|name| places_of(cluster, name))
         .filter(|(topic, index)| cluster.metadata().leader(topic, *index).is_some())
         .collect();
-    let ends = all_log_ends(cluster, &places)?;
+    let ends = reported_log_ends(cluster, &places)?;
     let sizes = sizes(cluster);
     let row = |(name, topic): (&String, &client::metadata::Topic)| {
         let (mut size, mut records, mut written) = (0, 0, 0);

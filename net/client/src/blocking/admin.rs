@@ -178,7 +178,7 @@ impl<'a> Admin<'a> {
     }
 
     /// Tells offsets of partitions, each asked of its leader; `None` where no record is that
-    /// young.
+    /// young. A new leader that does not know its high watermark yet is not waited for.
     pub fn offsets(
         &mut self,
         places: &[Place],
@@ -190,7 +190,10 @@ impl<'a> Admin<'a> {
                 (self.cluster).despite_lost_nodes(|cluster| ask_leaders(cluster, places, query))?;
             let mut refused = results.values().filter_map(|result| result.as_ref().err());
             // Another node leads, and the metadata does not tell of it yet.
-            if !refused.any(BrokerError::is_retriable) || !self.cluster.may_recover(give_up) {
+            let has_moved = |refusal: &BrokerError| {
+                refusal.is_retriable() && refusal.known() != Some(ErrorCode::OffsetNotAvailable)
+            };
+            if !refused.any(has_moved) || !self.cluster.may_recover(give_up) {
                 return Ok(results);
             }
             self.cluster.pause();
