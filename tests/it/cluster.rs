@@ -322,6 +322,41 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
 }
 
+#[test]
+fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
+    let mut nodes = Nodes::start("cluster-damaged-end", 3);
+    nodes.printed("topic create t -p 1 -r 2 -c min.insync.replicas=2", b"");
+    nodes.printed("produce t", b"on both\n");
+    let replicas = nodes.partition("t")["replicas"].clone();
+    let [damaged, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
+    nodes.kill(other);
+    nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
+    let mut request = produce_request("t", b"on one");
+    request.acks = 1;
+    let taken = Caller::new(nodes.client_port(damaged).address(), "asker").call(&request, 9);
+    assert_eq!(taken.responses[0].partition_responses[0].error_code, 0);
+    nodes.stop(damaged);
+    // The length of the first batch: where the second begins, and the logs diverge, cannot be told.
+    flip_a_byte(&nodes.data(damaged).join("logs"), 10);
+    nodes.spawn(other, &[]);
+    nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
+    // Alone, it cannot know what is committed.
+    assert!(nodes.partition("t")["next_offset"].is_null());
+
+    nodes.spawn(damaged, &[]);
+    nodes.await_log(damaged, "a replica cannot follow its leader");
+    let removed = nodes.data(damaged).join("removed");
+    assert!(!removed.exists(), "it is eligible");
+    nodes.printed("topic reassign t --replication 3", b"");
+    nodes.await_health();
+    assert_eq!(std::fs::read_dir(removed).unwrap().count(), 1);
+    nodes.printed("produce t", b"after\n");
+    nodes.kill(other);
+    nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, "on both\nafter\n");
+}
+
 /// Changes a byte of the largest segment.
 fn flip_a_byte(logs: &Path, position: usize) {
     let directories = std::fs::read_dir(logs).unwrap();
