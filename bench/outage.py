@@ -149,7 +149,8 @@ class Load:
             self.due += PERIOD_S
             self.producer.poll(0)
             while (left := self.due - time.monotonic()) > 0:
-                self.producer.poll(left)
+                # librdkafka counts whole milliseconds: with less, this loop would spin.
+                self.producer.poll(max(left, 0.001))
             sent = time.monotonic()
             self.producer.produce(
                 TOPIC,
@@ -161,6 +162,11 @@ class Load:
     def run_steadily(self):
         count = len(self.acknowledged) + STEADY
         self.run("acknowledgements", lambda: len(self.acknowledged) >= count)
+
+    def close(self):
+        """Ends the producer, whose threads would go on asking for metadata during all later trials."""
+        self.producer.purge()
+        self.producer.close()
 
     def _take(self, error, sent):
         if error is None:
@@ -200,7 +206,7 @@ def trial(cluster, case):
     # Whoever acknowledges what was sent from now on does so without the victim.
     load.run("an acknowledgement", lambda: load.sent_last > gone)
     load.run_steadily()
-    load.producer.purge()
+    load.close()
     times = load.acknowledged
     return victim, max(after - before for before, after in itertools.pairwise(times) if after > start)
 
