@@ -215,3 +215,25 @@ pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leader(epoch: i32) -> Role {
+        Role::Leader(LeaderEpoch::new(epoch).unwrap())
+    }
+
+    #[test]
+    fn a_leader_resigns_after_150_ms_and_three_times_at_most() {
+        let at = |millis| Monotonic::ZERO.after(Duration::from_millis(millis));
+        let mut attempts = Attempts::new(at(0));
+        assert!(!attempts.failed(leader(1), at(149)));
+        assert!(!attempts.failed(Role::Follower, at(150)));
+        for epoch in [1, 3, 5] {
+            assert!(attempts.failed(leader(epoch), at(150)));
+            assert!(attempts.failed(leader(epoch), at(150)), "it asks again");
+        }
+        assert!(!attempts.failed(leader(7), at(60_000)));
+    }
+}

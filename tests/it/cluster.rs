@@ -302,6 +302,33 @@ fn a_damaged_replica_is_made_whole_by_the_others() {
 }
 
 #[test]
+fn a_leader_that_cannot_repair_steps_aside_and_the_rest_is_served() {
+    let mut nodes = Nodes::start("cluster-shared-damage", 3);
+    nodes.printed("topic create t -p 1 -r 2", b"");
+    nodes.printed("produce t", b"damaged\n");
+    nodes.printed("produce t", b"sound\n");
+    let replicas = nodes.partition("t")["replicas"].clone();
+    let [first, second] = [0, 1].map(|at| node(&replicas[at]).unwrap());
+    for id in [second, first] {
+        nodes.stop(id);
+        // Behind the header of the first batch.
+        flip_a_byte(&nodes.data(id).join("logs"), 65);
+        nodes.spawn(id, &[]);
+        nodes.await_health();
+    }
+    let partition = nodes.partition("t");
+    let leader = node(&partition["leader"]).unwrap();
+    let mut reader = Caller::new(nodes.client_port(leader).address(), "asker");
+    let answer = reader.call(&fetch_request("t", 1_000), 12);
+    let code = answer.responses[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::CorruptMessage.code());
+    nodes.await_log(leader, "a damaged segment cannot be repaired yet");
+    let epoch = |partition: &serde_json::Value| partition["leader_epoch"].as_i64().unwrap();
+    nodes.await_partition("t", |it| epoch(it) > epoch(&partition));
+    assert_eq!(nodes.printed("consume t --offset 1 --exit", b""), "sound\n");
+}
+
+#[test]
 fn a_coordinator_waits_until_its_log_is_repaired() {
     let mut nodes = Nodes::reserve("cluster-coordinator", 3);
     let one = ["offsets.topic.num.partitions=1".to_owned()];
