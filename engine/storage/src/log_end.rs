@@ -152,8 +152,12 @@ impl LogEnd {
                 self.position = 0;
             }
             Entry::Epoch { epoch, first } => (self.epoch, self.epoch_start) = (epoch, first),
-            Entry::Compact { tombstones, .. } => {
-                self.has_gaps = true;
+            Entry::Compact {
+                tombstones,
+                has_gaps,
+                ..
+            } => {
+                self.has_gaps |= has_gaps;
                 self.tombstones_removed = self.tombstones_removed.max(tombstones);
             }
             Entry::Tombstones { removed } => {

@@ -32,6 +32,8 @@ pub(super) struct Compacted {
     pub(super) index: Vec<IndexEntry>,
     /// Tombstones below it may be gone.
     pub(super) tombstones: Offset,
+    /// Whether offsets may be missing from it.
+    pub(super) has_gaps: bool,
     /// How often the log had been truncated when the segments were read.
     pub(super) truncations: u32,
     /// If it is known, no segment may have been replaced since.
@@ -105,6 +107,7 @@ impl Compacted {
             next: self.next(),
             tombstones: self.tombstones,
             number: self.number,
+            has_gaps: self.has_gaps,
         };
         shared.enlist_entry(core, entry).await.map_err(|_| {
             let offline = core.check_online().err();

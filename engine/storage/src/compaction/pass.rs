@@ -292,6 +292,7 @@ impl Pass<'_> {
             length,
             index: index.pending,
             tombstones: removed,
+            has_gaps: true,
             truncations: self.truncations,
             edition: None,
         };

@@ -139,6 +139,7 @@ impl Log {
             mut index,
             length,
             producers,
+            offset_count,
             ..
         } = rewriting;
         output.finish().await.map_err(write_failed)?;
@@ -151,6 +152,8 @@ impl Log {
             length,
             index: index.pending,
             tombstones: Offset::ZERO,
+            // Without gaps, every damaged base offset is noticed.
+            has_gaps: offset_count < segment.next.get() - base.get(),
             truncations,
             edition: Some(edition),
         };
@@ -196,6 +199,8 @@ struct Rewriting {
     output: Output,
     index: IndexTail,
     length: u64,
+    /// How many offsets its batches cover.
+    offset_count: i64,
     next: Offset,
     epoch: LeaderEpoch,
     epoch_max: LeaderEpoch,
@@ -215,6 +220,7 @@ impl Rewriting {
             output,
             index: IndexTail::default(),
             length: 0,
+            offset_count: 0,
             next: segment.base,
             epoch: LeaderEpoch::ZERO,
             epoch_max: state.epochs.latest().0,
@@ -323,6 +329,7 @@ impl Rewriting {
             .note(&Indexed { position, ..batch }, self.interval);
         self.output.write(bytes).await.map_err(Stop::Write)?;
         self.length += ByteCount::of(bytes).0;
+        self.offset_count += next.get() - batch.offset.get();
         (self.next, self.epoch) = (next, batch.epoch);
         if let Ok(header) = BatchHeader::read(bytes)
             && let Some(producer) = Producer::of(header)

@@ -183,6 +183,7 @@ mod tests {
                 next: offset(90),
                 tombstones: offset(33),
                 number: 3 << 32 | 5,
+                has_gaps: true,
             },
             Entry::Begin {
                 first: offset(200),

@@ -29,6 +29,8 @@ const KIND_TOMBSTONES: u8 = 9;
 const FLAG_PRODUCERS: u8 = 1;
 /// Offsets are missing in front of a batch. Bits 1 and 2 are for transactions.
 const FLAG_GAPS: u8 = 1 << 3;
+/// Of a compact frame, which stands for gaps unless it says otherwise.
+const FLAG_GAPLESS: u8 = 1 << 4;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -136,6 +138,8 @@ pub(crate) enum Entry {
         tombstones: Offset,
         /// The number that the file has in its name until it is in its place.
         number: u64,
+        /// Whether offsets may be missing from the file; none are after most repairs.
+        has_gaps: bool,
     },
     /// `epoch` is the latest and starts at `first`, at or below the end of the log.
     Epoch { epoch: LeaderEpoch, first: Offset },
@@ -258,8 +262,10 @@ impl Frame {
                 next,
                 tombstones,
                 number,
+                has_gaps,
             } => {
                 raw.kind = KIND_COMPACT;
+                raw.flags = if has_gaps { 0 } else { FLAG_GAPLESS };
                 raw.segment = segment.get().into();
                 raw.position = number.into();
                 raw.first = tombstones.get().into();
@@ -309,6 +315,7 @@ impl Frame {
                 next: Offset::new(raw.next.get())?,
                 tombstones: first,
                 number: raw.position.get(),
+                has_gaps: raw.flags & FLAG_GAPLESS == 0,
             },
             KIND_EPOCH => Entry::Epoch { epoch, first },
             KIND_TOMBSTONES => Entry::Tombstones { removed: first },

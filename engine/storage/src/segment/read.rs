@@ -7,12 +7,13 @@
 //!
 //! A batch that is too large to be held is checked in pieces, and then sent by file.
 
-use record::Batches;
+use record::{BATCH_HEADER_SIZE, Batches};
 use runtime::Chunk;
 use types::{ByteCount, Offset};
 
 use super::open::{IndexedSegment, OpenSegment, is_on_disk, open_at};
 use super::scan::ScanError;
+use super::succession::Leap;
 use crate::error::ReadError;
 use crate::log_core::{LogCore, LogState, Place};
 use crate::shared::Shared;
@@ -126,6 +127,11 @@ pub(crate) async fn read_range(
         }
         _ => read_checked(core, &open, start, length).await?,
     };
+    if end.0 <= from {
+        // Index and batches disagree, which takes damage in several headers.
+        let position = start.1;
+        return Err(ReadError::Corrupt { segment, position });
+    }
     note(core, &open, |state| {
         let position = end.1;
         state.note_cursor(end.0, Place { segment, position });
@@ -280,29 +286,31 @@ async fn read_checked(
     length: u64,
 ) -> Result<(Chunk, (Offset, u64)), ReadError> {
     let file = &open.file.file;
-    let mut bytes = file
-        .read_at(start.1, ByteCount(length).as_usize())
-        .await?
-        .into_bytes();
+    // The header behind the range may refute a leap of its last batch.
+    let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
+    let wanted = ByteCount(with_header.min(open.index.end.1 - start.1));
+    let mut bytes = file.read_at(start.1, wanted.as_usize()).await?.into_bytes();
     let mut epoch = open.index.floor(start.0).epoch;
     let mut next = start.0;
     let mut size = 0;
-    let mut batches = Batches::new(&bytes);
+    let mut batches = Batches::new(&bytes[..bytes.len().min(ByteCount(length).as_usize())]);
     while let Some(Ok(batch)) = batches.next() {
         let Ok(checked) = record::check_stored(batch) else {
             break;
         };
-        let succession = open.index.succession;
-        let follows = succession.allows(next, checked.base_offset(), checked.end_offset())
-            && checked
-                .header()
-                .leader_epoch()
-                .is_some_and(|of_batch| (epoch..=open.index.epoch_max).contains(&of_batch));
-        if !follows {
+        let (first, end) = (checked.base_offset(), checked.end_offset());
+        let of_batch = checked.header().leader_epoch().filter(|of_batch| {
+            (epoch..=open.index.epoch_max).contains(of_batch)
+                && open.index.succession.allows(next, first, end)
+        });
+        let Some(of_batch) = of_batch else {
+            break;
+        };
+        let leap = Leap::of((next, epoch), (first, end), of_batch);
+        if leap.is_some_and(|leap| leap.is_refuted_by(&bytes[batches.position()..])) {
             break;
         }
-        epoch = checked.header().leader_epoch().unwrap_or(epoch);
-        next = checked.end_offset();
+        (next, epoch) = (end, of_batch);
         size = batches.position();
     }
     if size == 0 {

@@ -3,13 +3,16 @@
 use std::io;
 
 use bytes::Bytes;
-use record::{Batch, BatchHeader, CheckedBatch, Malformed, PieceCheck, Producer, check_stored};
+use record::{
+    BATCH_HEADER_SIZE, Batch, BatchHeader, CheckedBatch, Malformed, PieceCheck, Producer,
+    check_stored,
+};
 use runtime::{File, ReadBuffer};
 use thiserror::Error;
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
-use super::succession::Succession;
+use super::succession::{Leap, Succession};
 use crate::error::ReadError;
 use crate::index::Indexed;
 
@@ -183,6 +186,7 @@ impl<'a> Scanner<'a> {
         };
         let found = self.judge(checked.header(), checked.offset_count());
         let found = found.ok_or(damaged)?;
+        self.check_leap(&found, size).await?;
         let looked = look(&checked);
         self.pass(&found, size);
         runtime::yield_if_due().await;
@@ -210,6 +214,7 @@ impl<'a> Scanner<'a> {
         }
         let offset_count = check.finish().map_err(|_| damaged())?;
         let found = self.judge(&header, offset_count).ok_or_else(damaged)?;
+        self.check_leap(&found, size).await?;
         self.pass(&found, size);
         Ok(found)
     }
@@ -225,9 +230,7 @@ impl<'a> Scanner<'a> {
     fn judge(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
         let (first, epoch) = (header.base_offset(), header.leader_epoch()?);
         let next = first.advance(offset_count);
-        let continues = self.succession.allows(self.next, first, next)
-            && epoch >= self.epoch
-            && self.epoch_max.is_none_or(|latest| epoch <= latest);
+        let continues = self.succession.allows(self.next, first, next) && self.allows_epoch(epoch);
         continues.then(|| Found {
             position: self.position,
             first,
@@ -237,6 +240,33 @@ impl<'a> Scanner<'a> {
             producer: Producer::of(header),
             is_empty: header.record_count() == 0,
         })
+    }
+
+    fn allows_epoch(&self, epoch: LeaderEpoch) -> bool {
+        epoch >= self.epoch && self.epoch_max.is_none_or(|latest| epoch <= latest)
+    }
+
+    /// Checks a [`Leap`] of the batch of `size` bytes at the walk's place against the next one.
+    async fn check_leap(&self, found: &Found, size: u64) -> Result<(), ScanError> {
+        let (position, before) = (self.position, (self.next, self.epoch));
+        let leap = Leap::of(before, (found.first, found.next), found.epoch);
+        let Some(leap) = leap.filter(|_| position + size < self.end) else {
+            return Ok(());
+        };
+        let held = self.bytes().get(ByteCount(size).as_usize()..);
+        let is_damaged = match held.filter(|held| held.len() >= BATCH_HEADER_SIZE) {
+            Some(behind) => leap.is_refuted_by(behind),
+            None => leap.is_refuted_by(
+                &self
+                    .file
+                    .read_at(position + size, BATCH_HEADER_SIZE)
+                    .await?,
+            ),
+        };
+        if is_damaged {
+            return Err(ScanError::Damaged { position });
+        }
+        Ok(())
     }
 
     /// Goes on behind a batch.
@@ -251,8 +281,8 @@ impl<'a> Scanner<'a> {
         (self.next, self.position) = known;
     }
 
-    /// Goes on behind a damaged batch, if what its header says of its size and its records can be;
-    /// returns how large the batch is.
+    /// Goes on at the first sound batch behind damage, if what the damaged headers say of their sizes and records
+    /// can be; returns how large the damage is. A gap behind it counts as damaged: the records may belong there.
     ///
     /// `known` is an offset behind it, and where its batch starts or the segment ends: the walk has to
     /// come to just there. A damaged size may lead into a record, where a client may have put batches.
@@ -264,12 +294,18 @@ impl<'a> Scanner<'a> {
         let Some(end) = self.announced_end().await? else {
             return Ok(None);
         };
-        let ahead = Scanner::new(self.file, end.1, known.1, end.0, self.epoch);
+        // Batches that contradict the header are passed with it: it cannot be told which side is right.
+        let claimed = BatchHeader::read(self.bytes()).ok();
+        let claimed = claimed.and_then(BatchHeader::leader_epoch);
+        let claimed = claimed.filter(|&epoch| self.allows_epoch(epoch));
+        let epoch = claimed.unwrap_or(self.epoch);
+        let ahead = Scanner::new(self.file, end.1, known.1, end.0, epoch);
         let mut ahead = ahead.with_succession(self.succession);
         ahead.epoch_max = self.epoch_max;
+        let mut sound = None;
         loop {
             match ahead.next().await {
-                Ok(Some(_)) => {}
+                Ok(Some(found)) => sound = sound.or(Some((found.first, found.position))),
                 Ok(None) => break,
                 Err(ScanError::Damaged { .. }) => match ahead.announced_end().await? {
                     Some(end) => (ahead.next, ahead.position) = end,
@@ -281,8 +317,8 @@ impl<'a> Scanner<'a> {
         if ahead.position != known.1 || !self.succession.reaches(ahead.next, known.0) {
             return Ok(None);
         }
-        (self.next, self.position) = end;
-        Ok(Some(end.1 - start))
+        self.skip_to(sound.unwrap_or(known));
+        Ok(Some(self.position - start))
     }
 
     /// Returns where the batch at the walk's place ends, by its header; `None` if that cannot be.
@@ -306,7 +342,7 @@ impl<'a> Scanner<'a> {
 
     /// Returns the size of the batch at the walk's place, by its header; `None` if there is none.
     async fn batch_size(&mut self) -> Result<Option<u64>, ScanError> {
-        if !self.holds(ByteCount::from(record::BATCH_HEADER_SIZE).0) {
+        if !self.holds(ByteCount::from(BATCH_HEADER_SIZE).0) {
             self.read(self.piece_size).await?;
         }
         let size = match BatchHeader::read(self.bytes()) {

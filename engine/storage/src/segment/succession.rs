@@ -1,6 +1,7 @@
 //! How the batches of a log follow each other: without gaps, until compaction removes some.
 
-use types::Offset;
+use record::BatchHeader;
+use types::{LeaderEpoch, Offset};
 
 /// What a batch's first offset may be, seen from the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,5 +40,40 @@ impl Succession {
             Self::Gapless => after == end,
             Self::Gaps { .. } => after <= end,
         }
+    }
+}
+
+/// A batch that begins later than the one before it ends, or with a later epoch.
+///
+/// The checksum covers neither field, so damage to them looks the same. Only the next batch can tell.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leap {
+    /// Where the batch would end without the leap, and its epoch.
+    least: (Offset, LeaderEpoch),
+    claimed: (Offset, LeaderEpoch),
+}
+
+impl Leap {
+    /// Returns that of a batch from `first` to `next`, which follows one of `before`: an end and an epoch.
+    pub(crate) fn of(
+        before: (Offset, LeaderEpoch),
+        (first, next): (Offset, Offset),
+        epoch: LeaderEpoch,
+    ) -> Option<Self> {
+        let least = Offset::new(next.get() - (first.get() - before.0.get()))?;
+        let (least, claimed) = ((least, before.1), (next, epoch));
+        (least != claimed).then_some(Self { least, claimed })
+    }
+
+    /// Returns whether the batch that begins with these bytes can follow only a shorter leap.
+    ///
+    /// It may be that one that is damaged, so neither is to be trusted.
+    pub(crate) fn is_refuted_by(self, behind: &[u8]) -> bool {
+        let Self { least, claimed } = self;
+        BatchHeader::read(behind).is_ok_and(|behind| {
+            let is_older = |epoch| (least.1..claimed.1).contains(&epoch);
+            (least.0..claimed.0).contains(&behind.base_offset())
+                || behind.leader_epoch().is_some_and(is_older)
+        })
     }
 }

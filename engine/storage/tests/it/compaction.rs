@@ -585,8 +585,13 @@ both_arms!(
             "{refused}"
         );
         // What another replica has compacted alike is just what was there.
-        let repaired = log.repair(offset(0), async |_, _| Some(after.clone()));
-        repaired.await.unwrap();
+        let find = async |_, next| {
+            Some(FoundBatches {
+                next,
+                ..after.clone()
+            })
+        };
+        log.repair(offset(0), find).await.unwrap();
         assert!(consume(&log, 0, 10_000).await == want);
         node.close().await;
     }

@@ -36,6 +36,8 @@ mod holes;
 #[cfg(test)]
 mod large;
 #[cfg(test)]
+mod leaps;
+#[cfg(test)]
 mod metadata;
 #[cfg(test)]
 #[cfg(feature = "sim")]

@@ -1,0 +1,128 @@
+//! Damage that looks like a gap or a new epoch: no batch is served with a wrong offset or epoch, or passed over.
+
+use std::path::Path;
+
+use bytes::{Bytes, BytesMut};
+use record::stamp;
+use runtime::both_arms;
+use storage::{FirstBatch, Log, ReadError, ReadLimits};
+use types::ByteCount;
+
+use crate::damage::{found_in, only_segment};
+use crate::support::*;
+
+/// Where the fields of a batch are that the tests damage. A flip changes them by 64.
+const BASE_OFFSET: u64 = 7;
+const EPOCH: u64 = 15;
+const MAGIC: u64 = 16;
+const LAST_OFFSET_DELTA: u64 = 26;
+
+const BATCHES: u64 = 14;
+
+/// Batches of 65 records and equal size, not all of which get a place in the index. Every third follows a gap.
+fn batches(gap: i64) -> Vec<Bytes> {
+    let at = |number: u64| {
+        let before = i64::try_from(number).unwrap();
+        let mut bytes = BytesMut::from(&batch(65, 20, number)[..]);
+        stamp(&mut bytes, offset(before * 65 + before / 3 * gap), epoch(0));
+        bytes.freeze()
+    };
+    (0..BATCHES).map(at).collect()
+}
+
+async fn write(dir: &Path, logs: u64, batches: &[Bytes]) {
+    let node = Node::open(dir, logs).await;
+    for log in (0..logs).map(|number| node.log(number)) {
+        let end = log.copy(&batches.concat().into(), NOW).unwrap();
+        log.durable_to(end).await.unwrap();
+        log.start_epoch(epoch(100)).await.unwrap();
+    }
+    node.close().await;
+}
+
+/// Reads from both ends of each batch and from the gap behind it; returns how many reads met damage.
+async fn check_reads(log: &Log, want: &[Stored]) -> usize {
+    let until = log.positions().end;
+    let places = |it: &Stored| [it.first, offset(it.end.get() - 1), it.end];
+    let mut damaged = 0;
+    for from in want.iter().flat_map(places).filter(|&from| from < until) {
+        for size_max in [1, 5_000, 100_000].map(ByteCount) {
+            let limits = ReadLimits {
+                size_max,
+                until,
+                first_batch: FirstBatch::Whole,
+            };
+            match log.read(from, limits).await {
+                Ok(read) => {
+                    let read = stored(&bytes_of(read.chunks).await);
+                    let rest = &want[want.partition_point(|it| it.end <= from)..];
+                    let firsts: Vec<_> = read.iter().map(|it| it.first).collect();
+                    let is_right = !read.is_empty() && rest.starts_with(&read);
+                    assert!(is_right, "{size_max:?} from {from}: {firsts:?}");
+                }
+                Err(ReadError::Corrupt { .. }) => damaged += 1,
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+    damaged
+}
+
+async fn repair(log: &Log, sound: &Log) {
+    let segment = log.damaged_segment().expect("damage was met");
+    let find = async |from, until| found_in(sound, from, until).await;
+    log.repair(segment, find).await.unwrap();
+}
+
+/// Damages a field of each of the first `count` batches, one to a log.
+async fn damage_each(dir: &Path, field: u64, count: u64) {
+    let batches = batches(40);
+    let (want, size) = (stored(&batches.concat()), ByteCount::of(&batches[0]).0);
+    write(dir, BATCHES + 1, &batches).await;
+    for number in 0..count {
+        flip(&only_segment(dir, number), number * size + field).await;
+    }
+    let node = Node::open(dir, BATCHES + 1).await;
+    for log in (0..count).map(|number| node.log(number)) {
+        assert!(check_reads(&log, &want).await > 0);
+        repair(&log, &node.log(BATCHES)).await;
+        assert_eq!(check_reads(&log, &want).await, 0);
+    }
+    node.close().await;
+}
+
+both_arms!(a_damaged_base_offset_is_no_gap, |dir| async move {
+    damage_each(&dir, BASE_OFFSET, BATCHES).await;
+});
+
+both_arms!(a_damaged_count_of_offsets_is_no_gap, |dir| async move {
+    damage_each(&dir, LAST_OFFSET_DELTA, BATCHES).await;
+});
+
+both_arms!(a_damaged_epoch_is_no_new_one, |dir| async move {
+    // Nothing contradicts the last batch.
+    damage_each(&dir, EPOCH, BATCHES - 1).await;
+});
+
+both_arms!(
+    a_log_without_gaps_accepts_none_after_a_repair,
+    |dir| async move {
+        let batches = batches(0);
+        let (want, size) = (stored(&batches.concat()), ByteCount::of(&batches[0]).0);
+        write(&dir, 2, &batches).await;
+        flip(&only_segment(&dir, 0), 500).await;
+        let node = Node::open(&dir, 2).await;
+        assert!(check_reads(&node.log(0), &want).await > 0);
+        repair(&node.log(0), &node.log(1)).await;
+        // The next start has only the journal's frame to go by.
+        node.kill();
+        Node::open(&dir, 2).await.close().await;
+
+        // The batch that would contradict a gap cannot be read either.
+        flip(&only_segment(&dir, 0), BASE_OFFSET).await;
+        flip(&only_segment(&dir, 0), size + MAGIC).await;
+        let node = Node::open(&dir, 2).await;
+        assert!(check_reads(&node.log(0), &want).await > 0);
+        node.close().await;
+    }
+);
