@@ -189,7 +189,7 @@ pub(super) fn decide_code(error: &DecideError) -> ErrorCode {
         | DecideError::AssignmentRepeats { .. }
         | DecideError::AssignmentUnknownBroker { .. }
         | DecideError::AssignmentInactive
-        | DecideError::ReassignmentLosesRecords
+        | DecideError::ReassignmentLosesRecords { .. }
         | DecideError::TooManyReplicas { .. }
         | DecideError::AssignmentUneven { .. } => ErrorCode::InvalidReplicaAssignment,
         DecideError::TopicIdTaken { .. }

@@ -231,9 +231,11 @@ pub enum DecideError {
     LogEndUnknown { node: NodeId },
     #[error("no reassignment is in progress")]
     NoReassignmentInProgress,
-    /// The replicas that would remain may all lack committed records.
-    #[error("no replica with all committed records would remain")]
-    ReassignmentLosesRecords,
+    /// Too many of the replicas that would remain may lack committed records.
+    #[error(
+        "replicas with all committed records: {want} needed, {have} would remain; keep the added ones that are in sync, or wait for the others"
+    )]
+    ReassignmentLosesRecords { have: usize, want: usize },
     #[error("a partition can have at most {max} replicas, not {factor} at a time")]
     TooManyReplicas { factor: usize, max: usize },
     #[error("the partition has {have} replica(s), and the request does not allow {want}")]

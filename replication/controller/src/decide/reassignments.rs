@@ -111,8 +111,10 @@ fn alter_one(
     Ok((id, next, more))
 }
 
-/// Settles a change of replicas, unless only those that it drops are known to hold every record, or
-/// those that come and go are too many together.
+/// Settles a change of replicas, unless dropping some leaves fewer than `min.insync.replicas` that hold every
+/// record, or those that come and go are too many together.
+///
+/// A replica that is being added counts for acknowledgements as soon as it is in sync.
 fn keeping_records(
     present: &Partition,
     change: Change<'_>,
@@ -123,11 +125,16 @@ fn keeping_records(
     if factor > max {
         return Err(DecideError::TooManyReplicas { factor, max });
     }
-    let holds_all = |replica: &Replica| replica.state >= ReplicaState::Eligible;
-    let before = present.replicas.iter().any(holds_all);
-    let after = change.next.replicas.iter().any(holds_all);
-    if before && !after {
-        return Err(DecideError::ReassignmentLosesRecords);
+    let copies = |partition: &Partition| {
+        let states = partition.replicas.iter().map(|replica| replica.state);
+        states
+            .filter(|&state| state >= ReplicaState::Eligible)
+            .count()
+    };
+    let want = change.next.min_isr(min_isr).max(1).min(copies(present));
+    let have = copies(&change.next);
+    if have < want {
+        return Err(DecideError::ReassignmentLosesRecords { have, want });
     }
     Ok(change.settle(brokers, min_isr))
 }

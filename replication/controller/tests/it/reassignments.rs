@@ -118,13 +118,33 @@ fn the_last_copy_of_the_records_is_not_dropped() {
     machine.set_isr(0, &[1, 2]);
     machine.fence(&[1]);
     assert_eq!(machine.shown(0), "2@1 2i+ 3o+ 1o-");
-    let refusal = Err(DecideError::ReassignmentLosesRecords);
+    let refusal = Err(DecideError::ReassignmentLosesRecords { have: 0, want: 1 });
     assert_eq!(alter(&mut machine, None), refusal);
     assert_eq!(alter(&mut machine, Some(&[1, 3])), refusal);
     assert_eq!(machine.shown(0), "2@1 2i+ 3o+ 1o-");
     machine.unfence(1);
     machine.set_isr(0, &[1, 2]);
     assert_eq!(alter(&mut machine, None).unwrap(), "1@2 1i");
+}
+
+/// Records were acknowledged by an old and a new replica, while the other old one was away.
+#[test]
+fn a_copy_that_counted_for_the_minimum_is_not_dropped() {
+    let mut machine = cluster(4, &[&[1, 2]]);
+    machine.set_min_isr(2);
+    machine.fence(&[2]);
+    alter(&mut machine, Some(&[1, 2, 3])).unwrap();
+    machine.set_isr(0, &[1, 3]);
+    assert_eq!(machine.shown(0), "1@0 1i 2o 3i+");
+    let refusal = Err(DecideError::ReassignmentLosesRecords { have: 1, want: 2 });
+    for target in [None, Some(&[1, 2][..]), Some(&[1, 4])] {
+        assert_eq!(alter(&mut machine, target), refusal);
+    }
+    let kept = alter(&mut machine, Some(&[1, 3, 4]));
+    assert_eq!(kept.unwrap(), "1@0 1i 3i+ 4o+ 2o-");
+    machine.unfence(2);
+    machine.set_isr(0, &[1, 2, 3]);
+    assert_eq!(alter(&mut machine, None).unwrap(), "1@0 1i 2i");
 }
 
 #[test]
