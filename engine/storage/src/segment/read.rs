@@ -75,15 +75,7 @@ pub(crate) async fn read_range(
         Some(position) => (from, position),
         None => find(&open, from).await?.sound(segment)?,
     };
-    let stop = if limits.until >= file_end.0 {
-        file_end
-    } else {
-        match find(&open, limits.until).await? {
-            // What is before the damage is answered.
-            Reached::Damage(place) if place.1 > start.1 => place,
-            reached => reached.sound(segment)?,
-        }
-    };
+    let stop = find_stop(&open, start.1, limits.until).await?;
     if stop.1 <= start.1 {
         let is_behind_all = start.1 == file_end.1 && file_end.0 > from;
         return Ok(if is_behind_all {
@@ -137,6 +129,22 @@ pub(crate) async fn read_range(
         state.note_cursor(end.0, Place { segment, position });
     });
     Ok(RangeRead::Batches(chunk, end.0))
+}
+
+/// Returns the place that a read from `position` must not pass: that of `until`, of damage, or the file's end.
+async fn find_stop(
+    open: &OpenSegment,
+    position: u64,
+    until: Offset,
+) -> Result<(Offset, u64), ReadError> {
+    if until >= open.index.end.0 {
+        return Ok(open.index.end);
+    }
+    match find(open, until).await? {
+        // What is before the damage is answered.
+        Reached::Damage(place) if place.1 > position => Ok(place),
+        reached => reached.sound(open.index.segment),
+    }
 }
 
 /// Returns where a reader in order stopped in this segment.
@@ -293,7 +301,8 @@ async fn read_checked(
     let mut epoch = open.index.floor(start.0).epoch;
     let mut next = start.0;
     let mut size = 0;
-    let mut batches = Batches::new(&bytes[..bytes.len().min(ByteCount(length).as_usize())]);
+    let range = bytes.get(..ByteCount(length).as_usize());
+    let mut batches = Batches::new(range.unwrap_or(&bytes));
     while let Some(Ok(batch)) = batches.next() {
         let Ok(checked) = record::check_stored(batch) else {
             break;
@@ -307,7 +316,8 @@ async fn read_checked(
             break;
         };
         let leap = Leap::of((next, epoch), (first, end), of_batch);
-        if leap.is_some_and(|leap| leap.is_refuted_by(&bytes[batches.position()..])) {
+        let behind = bytes.get(batches.position()..).unwrap_or_default();
+        if leap.is_some_and(|leap| leap.is_refuted_by(behind)) {
             break;
         }
         (next, epoch) = (end, of_batch);
