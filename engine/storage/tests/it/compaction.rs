@@ -30,7 +30,7 @@ const RULES: Compaction = Compaction {
     delete_retention: Duration::from_secs(100),
 };
 
-fn compacted(segment_size: ByteCount) -> LogConfig {
+pub(crate) fn compacted(segment_size: ByteCount) -> LogConfig {
     LogConfig {
         compaction: Some(RULES),
         retention_age: None,

@@ -5,9 +5,10 @@ use std::path::Path;
 use bytes::{Bytes, BytesMut};
 use record::stamp;
 use runtime::both_arms;
-use storage::{FirstBatch, Log, ReadError, ReadLimits};
+use storage::{FirstBatch, Log, ReadError, ReadLimits, StoreOptions};
 use types::ByteCount;
 
+use crate::compaction::compacted;
 use crate::damage::{found_in, only_segment};
 use crate::support::*;
 
@@ -123,6 +124,55 @@ both_arms!(
         flip(&only_segment(&dir, 0), size + MAGIC).await;
         let node = Node::open(&dir, 2).await;
         assert!(check_reads(&node.log(0), &want).await > 0);
+        node.close().await;
+    }
+);
+
+both_arms!(
+    a_repair_from_a_compacted_log_leaves_a_gap_that_is_no_damage,
+    |dir| async move {
+        let config = || compacted(ByteCount::mib(1));
+        let open = || Node::open_with(&dir, StoreOptions::default(), 2, config());
+        let all = batches(0);
+        let kept = [&all[..3], &all[4..]].concat();
+        let node = open().await.unwrap();
+        for (log, batches) in [(node.log(0), &all), (node.log(1), &kept)] {
+            let end = log.copy(&batches.concat().into(), NOW).unwrap();
+            log.durable_to(end).await.unwrap();
+        }
+        node.close().await;
+        flip(&only_segment(&dir, 0), 3 * ByteCount::of(&all[0]).0 + 500).await;
+
+        let node = open().await.unwrap();
+        assert!(check_reads(&node.log(0), &stored(&all.concat())).await > 0);
+        repair(&node.log(0), &node.log(1)).await;
+        node.kill();
+        let node = open().await.unwrap();
+        assert_eq!(check_reads(&node.log(0), &stored(&kept.concat())).await, 0);
+        node.close().await;
+    }
+);
+
+both_arms!(
+    the_base_offset_of_a_batch_too_large_to_hold_is_checked_too,
+    |dir| async move {
+        let mut batches = batches(40);
+        let mut large = BytesMut::from(&batch(65, 17_000, 0)[..]);
+        stamp(&mut large, offset(0), epoch(0));
+        batches[0] = large.freeze();
+        let node = Node::open_with(&dir, StoreOptions::default(), 1, config());
+        let node = node.await.unwrap();
+        for bytes in &batches {
+            node.log(0).room().await.unwrap();
+            let end = node.log(0).copy(bytes, NOW).unwrap();
+            node.log(0).durable_to(end).await.unwrap();
+        }
+        node.close().await;
+        flip(&only_segment(&dir, 0), BASE_OFFSET).await;
+
+        let node = Node::open_with(&dir, StoreOptions::default(), 1, config());
+        let node = node.await.unwrap();
+        assert!(check_reads(&node.log(0), &stored(&batches.concat())).await > 0);
         node.close().await;
     }
 );
