@@ -152,7 +152,7 @@ impl Log {
             length,
             index: index.pending,
             tombstones: Offset::ZERO,
-            // Without gaps, every damaged base offset is noticed.
+            // Only if it has any: a log that accepts gaps notices fewer damaged base offsets.
             has_gaps: offset_count < segment.next.get() - base.get(),
             truncations,
             edition: Some(edition),

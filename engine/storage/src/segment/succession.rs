@@ -54,7 +54,8 @@ pub(crate) struct Leap {
 }
 
 impl Leap {
-    /// Returns that of a batch from `first` to `next`, which follows one of `before`: an end and an epoch.
+    /// Returns the leap of the batch from `first` to `next`, if it makes one. `before` is the end and the epoch of
+    /// the previous batch.
     pub(crate) fn of(
         before: (Offset, LeaderEpoch),
         (first, next): (Offset, Offset),
@@ -65,9 +66,9 @@ impl Leap {
         (least != claimed).then_some(Self { least, claimed })
     }
 
-    /// Returns whether the batch that begins with these bytes can follow only a shorter leap.
+    /// Returns whether the next batch, which begins with these bytes, contradicts the leap.
     ///
-    /// It may be that one that is damaged, so neither is to be trusted.
+    /// Either batch may be the damaged one, so neither is trusted.
     pub(crate) fn is_refuted_by(self, behind: &[u8]) -> bool {
         let Self { least, claimed } = self;
         BatchHeader::read(behind).is_ok_and(|behind| {

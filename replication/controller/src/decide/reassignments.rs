@@ -131,7 +131,7 @@ fn keeping_records(
             .filter(|&state| state >= ReplicaState::Eligible)
             .count()
     };
-    let want = change.next.min_isr(min_isr).max(1).min(copies(present));
+    let want = change.next.min_isr(min_isr).min(copies(present));
     let have = copies(&change.next);
     if have < want {
         return Err(DecideError::ReassignmentLosesRecords { have, want });
