@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use controller::request::Resignation;
 use controller::request::{CreatedTopic, NewTopic, ProducerIdBlock};
 use controller::{Reply, Request};
 use replica::Rivals;
@@ -16,9 +17,9 @@ use types::{
 };
 use wire::Message as _;
 use wire::cluster::calls::{
-    AllocateProducerIds, AlterPartitions, Forward, Heartbeat, LedPartition, LogEnd, PassOn,
-    Proposal, ReadTimestamps, RecordPlace, RegisterBroker, Resign, TakeOffline, TellLeader,
-    TellLogEnds,
+    AllocateProducerIds, AlterPartitions, Forward, Heartbeat, LogEnd, PassOn, Proposal,
+    ReadTimestamps, RecordPlace, RegisterBroker, Resign, ResignedPartition, TakeOffline,
+    TellLeader, TellLogEnds,
 };
 use wire::messages::create_topics;
 
@@ -237,19 +238,26 @@ impl Broker {
         }
     }
 
-    /// Has others lead partitions for which this node has no disk space.
-    pub async fn resign(&self, partitions: Vec<TopicPartition>) {
-        let led = |id: TopicPartition| LedPartition {
+    /// Gives up this node's part in partitions, because of its disk.
+    pub async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
+        let resigned = |(id, resignation): (TopicPartition, _)| ResignedPartition {
             topic_id: id.topic,
             partition: id.partition.get(),
+            successor: match resignation {
+                Resignation::Leadership {
+                    successor: Some(node),
+                } => node.0,
+                _ => -1,
+            },
+            is_follower: resignation == Resignation::Eligibility,
         };
         let call = Resign {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
-            partitions: partitions.into_iter().map(led).collect(),
+            partitions: partitions.into_iter().map(resigned).collect(),
         };
         if let Err(error) = self.ask(&call).await {
             let reason = with_causes(&error);
-            tracing::debug!(reason, "no other leaders could be asked for");
+            tracing::debug!(reason, "the controller was not told of a resignation");
         }
     }
 

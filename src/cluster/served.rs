@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use controller::image::{self, DirectoryId, LEVEL_CLUSTER, Run};
 use controller::request::{
-    FoundLogs, IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration,
+    FoundLogs, IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, Resignation,
 };
 use controller::{Heartbeat, LogEnd, Reply, Request};
 use types::{
@@ -190,8 +190,16 @@ impl Served for calls::AlterPartitions {
 
 impl Served for calls::Resign {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
-        let partitions = self.partitions.into_iter();
-        let partitions = partitions.filter_map(|it| partition_id(it.topic_id, it.partition));
+        let resigned = |it: calls::ResignedPartition| {
+            let resignation = if it.is_follower {
+                Resignation::Eligibility
+            } else {
+                let successor = (it.successor >= 0).then_some(NodeId(it.successor));
+                Resignation::Leadership { successor }
+            };
+            Some((partition_id(it.topic_id, it.partition)?, resignation))
+        };
+        let partitions = self.partitions.into_iter().filter_map(resigned);
         let request = Request::Resign {
             node: from,
             epoch: BrokerEpoch(self.broker_epoch),

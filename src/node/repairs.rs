@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::image::{Broker, Replica, ReplicaState};
+use controller::request::Resignation;
 use runtime::{Queue, race};
 use storage::{FoundBatches, RepairError, ShardStore};
 use types::{LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition};
@@ -13,7 +14,7 @@ use wire::cluster::calls::ReadBatches;
 
 use crate::causes::with_causes;
 use crate::cluster::Calls;
-use crate::partition::{Partition, Role};
+use crate::partition::{Partition, Role, Stall};
 use crate::shard::faults::GATHER_TIME;
 use crate::shard::{Shard, ShardRequest};
 
@@ -55,17 +56,22 @@ impl Attempts {
         }
     }
 
-    /// Notes a failure; returns whether another replica is to lead.
-    fn failed(&mut self, role: Role, now: Monotonic) -> bool {
+    /// Notes a failure, and a stall that was there before the attempt; returns what this replica gives up.
+    fn failed(&mut self, role: Role, stall: Option<Stall>, now: Monotonic) -> Option<Resignation> {
         let failing = now.since(self.began);
         self.next = now.after((failing / 4).clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX));
         let Role::Leader(epoch) = role else {
-            return false;
+            return (stall == Some(Stall::Follower)).then_some(Resignation::Eligibility);
         };
         if failing >= RESIGN_AFTER && self.resigned.len() < RESIGNATIONS_MAX {
             self.resigned.insert(epoch);
         }
-        self.resigned.contains(&epoch)
+        let successor = match stall {
+            Some(Stall::Leader { follower }) => Some(follower),
+            Some(Stall::Follower) | None => None,
+        };
+        let has_resigned = self.resigned.contains(&epoch);
+        has_resigned.then_some(Resignation::Leadership { successor })
     }
 }
 
@@ -83,7 +89,11 @@ pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
             let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
             if let Some(segment) = store.log(incarnation).and_then(|log| log.damaged_segment()) {
                 let attempts = earlier.remove(&incarnation);
-                let mut attempts = attempts.unwrap_or_else(|| Attempts::new(now));
+                let mut attempts = attempts.unwrap_or_else(|| {
+                    // It may be left from earlier damage.
+                    partition.take_stall();
+                    Attempts::new(now)
+                });
                 if now < attempts.next
                     || !repair(&shard, &calls, &partition, segment, &mut attempts).await
                 {
@@ -109,9 +119,11 @@ async fn repair(
     attempts: &mut Attempts,
 ) -> bool {
     let id = partition.id();
+    // Only an attempt that begins after a stall shows that a repair does not end it.
+    let stall = partition.take_stall();
     let others = others(shard, id);
     if others.is_empty() {
-        attempts.failed(Role::Follower, runtime::now());
+        attempts.failed(Role::Follower, None, runtime::now());
         return false;
     }
     let find = async |from, until| find(calls, &others, id, (from, until)).await;
@@ -135,16 +147,16 @@ async fn repair(
             }
         }
     }
-    if attempts.failed(partition.role(), runtime::now()) {
-        let resigning = resign(Rc::clone(shard), vec![id]);
+    if let Some(resignation) = attempts.failed(partition.role(), stall, runtime::now()) {
+        let resigning = resign(Rc::clone(shard), vec![(id, resignation)]);
         shard.tasks.spawn(Queue::Background, resigning);
     }
     false
 }
 
-/// Asks for other leaders. The callers ask again as long as they have a reason.
-async fn resign(shard: Rc<Shard>, led: Vec<TopicPartition>) {
-    let resign = ShardRequest::Resign(led);
+/// Tells the controller. The callers tell it again as long as they have a reason.
+async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
+    let resign = ShardRequest::Resign(partitions);
     let _gone = shard.mesh.call(ShardId(0), resign).await.await;
 }
 
@@ -209,7 +221,8 @@ pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
                 && store.log(log.id().incarnation).is_some()
         };
         let led = shard.partitions().into_iter().filter(is_led_here);
-        let led: Vec<TopicPartition> = led.map(|partition| partition.id()).collect();
+        let resignation = Resignation::Leadership { successor: None };
+        let led: Vec<_> = led.map(|partition| (partition.id(), resignation)).collect();
         if !led.is_empty() {
             resign(Rc::clone(&shard), led).await;
         }
@@ -224,16 +237,35 @@ mod tests {
         Role::Leader(LeaderEpoch::new(epoch).unwrap())
     }
 
+    fn at(millis: u64) -> Monotonic {
+        Monotonic::ZERO.after(Duration::from_millis(millis))
+    }
+
     #[test]
     fn a_leader_resigns_after_150_ms_and_three_times_at_most() {
-        let at = |millis| Monotonic::ZERO.after(Duration::from_millis(millis));
+        let resigns = Some(Resignation::Leadership { successor: None });
         let mut attempts = Attempts::new(at(0));
-        assert!(!attempts.failed(leader(1), at(149)));
-        assert!(!attempts.failed(Role::Follower, at(150)));
-        for epoch in [1, 3, 5] {
-            assert!(attempts.failed(leader(epoch), at(150)));
-            assert!(attempts.failed(leader(epoch), at(150)), "it asks again");
+        assert_eq!(attempts.failed(leader(1), None, at(149)), None);
+        assert_eq!(attempts.failed(Role::Follower, None, at(150)), None);
+        for epoch in [1, 1, 3, 3, 5, 5] {
+            assert_eq!(attempts.failed(leader(epoch), None, at(150)), resigns);
         }
-        assert!(!attempts.failed(leader(7), at(60_000)));
+        assert_eq!(attempts.failed(leader(7), None, at(60_000)), None);
+    }
+
+    #[test]
+    fn a_stall_counts_only_in_the_role_that_met_it() {
+        let follower = NodeId(3);
+        let (of_leader, of_follower) = (Some(Stall::Leader { follower }), Some(Stall::Follower));
+        let mut attempts = Attempts::new(at(0));
+        let mut failed = |role, stall| attempts.failed(role, stall, at(150));
+        let to = |successor| Some(Resignation::Leadership { successor });
+        assert_eq!(failed(leader(1), of_leader), to(Some(follower)));
+        assert_eq!(failed(leader(1), of_follower), to(None));
+        assert_eq!(failed(Role::Follower, of_leader), None);
+        assert_eq!(
+            failed(Role::Follower, of_follower),
+            Some(Resignation::Eligibility)
+        );
     }
 }

@@ -18,7 +18,7 @@ use storage::{
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
 use crate::config::TopicConfig;
-use crate::partition::{Intake, Role, Unfit};
+use crate::partition::{Intake, Role, Stall, Unfit};
 
 /// A replica whose log is damaged gets so much of a healthy one at a time, or one batch.
 const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -32,6 +32,8 @@ pub struct Partition {
     is_alone: Cell<bool>,
     /// Whether enough replicas are in sync for records to be committed.
     has_minimum: Cell<bool>,
+    /// What replication has met since the repair looked last.
+    stall: Cell<Option<Stall>>,
     /// A new leader knows everything that earlier ones committed once the high watermark is here.
     known_from: Cell<Offset>,
     /// Below it no replica of a running broker has records, as far as a leader knows.
@@ -237,6 +239,7 @@ impl Partition {
             long_work,
             role: Watch::new(Role::Follower),
             is_alone: Cell::new(true),
+            stall: Cell::new(None),
             has_minimum: Cell::new(true),
             known_from: Cell::new(Offset::ZERO),
             low_watermark: Watch::new(Offset::ZERO),
@@ -300,6 +303,15 @@ impl Partition {
     /// Notes whether enough replicas are in sync for records to be committed.
     pub fn set_enough_in_sync(&self, is_enough: bool) {
         self.has_minimum.set(is_enough);
+    }
+
+    pub fn note_stall(&self, stall: Stall) {
+        self.stall.set(Some(stall));
+    }
+
+    /// Returns the stall that was noted since the last call, if one was.
+    pub fn take_stall(&self) -> Option<Stall> {
+        self.stall.take()
     }
 
     /// Checks that enough replicas are in sync for records to be committed soon.

@@ -11,4 +11,4 @@ pub use handle::{
     Place, Traffic,
 };
 pub use intake::{Intake, Unfit};
-pub use role::Role;
+pub use role::{Role, Stall};

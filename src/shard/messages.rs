@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
+use controller::request::Resignation;
 use coordinator::GroupError;
 use peer::{Admitted, Identity};
 use replica::Rivals;
@@ -99,8 +100,8 @@ pub enum ShardRequest {
     Propose(Vec<Proposal>),
     /// Tell the controller how far logs reach whose partitions have no leader; the first shard does.
     TellLogEnds(Vec<LogEnd>),
-    /// Have others lead these partitions, for which there is no disk space here; the first shard does.
-    Resign(Vec<TopicPartition>),
+    /// Give up this node's part in partitions, because of its disk; the first shard does.
+    Resign(Vec<(TopicPartition, Resignation)>),
     /// Give records to a follower over this connection. Answered when it is over.
     Replicate(Box<Admitted>),
     /// The metadata changed: take it over.

@@ -349,20 +349,42 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
 }
 
-#[test]
-fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
-    let mut nodes = Nodes::start("cluster-damaged-end", 3);
+/// Stops both replicas of a partition that needs both; the first one returned has a record more.
+fn stopped_with_a_record_on_one(name: &str) -> (Nodes, [usize; 2]) {
+    let mut nodes = Nodes::start(name, 3);
     nodes.printed("topic create t -p 1 -r 2 -c min.insync.replicas=2", b"");
     nodes.printed("produce t", b"on both\n");
     let replicas = nodes.partition("t")["replicas"].clone();
-    let [damaged, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
+    let [longer, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
     nodes.kill(other);
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
     let mut request = produce_request("t", b"on one");
     request.acks = 1;
-    let taken = Caller::new(nodes.client_port(damaged).address(), "asker").call(&request, 9);
+    let taken = Caller::new(nodes.client_port(longer).address(), "asker").call(&request, 9);
     assert_eq!(taken.responses[0].partition_responses[0].error_code, 0);
-    nodes.stop(damaged);
+    nodes.stop(longer);
+    (nodes, [longer, other])
+}
+
+/// Checks that the damaged replica gets in sync, and keeps a copy of the record that only it had.
+fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
+    nodes.await_health();
+    let copies = files_below(&nodes.data(damaged).join("removed"));
+    let has_record = |path: PathBuf| std::fs::read(path).unwrap().ends_with(b"on one\0");
+    assert!(copies.into_iter().any(has_record));
+    nodes.printed("produce t", b"after\n");
+    nodes.kill(other);
+    // Without a second replica, the new leader may not learn what is committed.
+    nodes.spawn(other, &[]);
+    nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
+    nodes.await_health();
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, "on both\nafter\n");
+}
+
+#[test]
+fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
+    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-end");
     // The length of the first batch: where the second begins, and the logs diverge, cannot be told.
     flip_a_byte(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
@@ -371,25 +393,33 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
     assert!(nodes.partition("t")["next_offset"].is_null());
 
     nodes.spawn(damaged, &[]);
+    // It is eligible at first.
     nodes.await_log(damaged, "a replica cannot follow its leader");
-    let removed = nodes.data(damaged).join("removed");
-    assert!(!removed.exists(), "it is eligible");
-    nodes.printed("topic reassign t --replication 3", b"");
-    nodes.await_health();
-    assert_eq!(std::fs::read_dir(removed).unwrap().count(), 1);
-    nodes.printed("produce t", b"after\n");
-    nodes.kill(other);
+    assert_heals(nodes, [damaged, other]);
+}
+
+#[test]
+fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
+    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-leader");
+    // The first batch has 75 bytes; this is in the checksum of the second.
+    flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
+    nodes.spawn(damaged, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
-    let read = nodes.printed("consume t --offset beginning --exit", b"");
-    assert_eq!(read, "on both\nafter\n");
+    nodes.spawn(other, &[]);
+    assert_heals(nodes, [damaged, other]);
+}
+
+/// Lists the files in the subdirectories of a directory.
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let directories = std::fs::read_dir(directory).unwrap();
+    let files = directories.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap());
+    files.map(|it| it.unwrap().path()).collect()
 }
 
 /// Changes a byte of the largest segment.
 fn flip_a_byte(logs: &Path, position: usize) {
-    let directories = std::fs::read_dir(logs).unwrap();
-    let files = directories.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap());
-    let segments = files
-        .map(|it| it.unwrap().path())
+    let segments = files_below(logs)
+        .into_iter()
         .filter(|it| it.extension().is_some_and(|it| it == "log"));
     let size = |path: &PathBuf| std::fs::metadata(path).unwrap().len();
     let path = segments.max_by_key(size).unwrap();

@@ -17,7 +17,7 @@ use crate::record::Record;
 
 pub use cluster::{
     BrokerStep, Election, FoundLogs, IsrProposal, LogCondition, PartitionName, Registration,
-    ReplicaAssignment,
+    ReplicaAssignment, Resignation,
 };
 
 /// Whether a request is to be carried out, or only judged.
@@ -92,11 +92,11 @@ pub enum Request {
         epoch: BrokerEpoch,
         proposals: Vec<IsrProposal>,
     },
-    /// Has others lead partitions whose leader cannot take records; those that nobody else can lead stay.
+    /// Lets a broker give up its part in partitions; where nobody else can take it, nothing changes.
     Resign {
         node: NodeId,
         epoch: BrokerEpoch,
-        partitions: Vec<TopicPartition>,
+        partitions: Vec<(TopicPartition, Resignation)>,
     },
     /// Elects leaders, each partition judged by itself.
     ElectLeaders {
@@ -145,7 +145,7 @@ pub enum Reply {
     /// To [`Request::AlterPartitions`]: the partitions as they are from here on. Another leader than
     /// the one that asked means that the proposal completed a reassignment.
     AlterPartitions(Vec<Result<Partition, DecideError>>),
-    /// To [`Request::Resign`]: how many have another leader.
+    /// To [`Request::Resign`]: how many partitions have changed.
     Resign(usize),
     /// To [`Request::ElectLeaders`].
     ElectLeaders(Vec<(PartitionName, Result<(), DecideError>)>),

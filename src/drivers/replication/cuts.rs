@@ -12,6 +12,8 @@ pub(super) async fn carry_out(log: &Log, step: Step) -> Result<(), Error> {
         Step::Truncate { to, keeps_copy } => {
             if keeps_copy {
                 set_aside(log, to).await?;
+            } else if log.damaged_segment().is_some() {
+                return truncate_damaged(log, to).await;
             } else {
                 tracing::info!(%partition, %to, "records that were never committed are removed");
             }
@@ -32,6 +34,15 @@ async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());
     tracing::warn!(%partition, %from, %directory, "records are removed, and kept in a copy: a replica without them was elected by order");
+    Ok(())
+}
+
+/// Keeps a copy: the log may have taken records with acks=1 for long, and have lost its lead to the damage alone.
+async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
+    let directory = log.set_aside(from).await?;
+    log.truncate(from).await?;
+    let (partition, directory) = (log.id().partition, directory.display());
+    tracing::warn!(%partition, %from, %directory, "records of a damaged log are removed, and kept in a copy: they were never committed");
     Ok(())
 }
 

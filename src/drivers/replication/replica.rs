@@ -26,7 +26,7 @@ use super::fetches::{Asked, answer_message};
 use super::mailbox::{Mailbox, Ready};
 use super::{cuts, durability};
 use crate::causes::with_causes;
-use crate::partition::{Partition, Role};
+use crate::partition::{Partition, Role, Stall};
 
 /// The connection tells of a lost leader. This is for an answer that was lost in a leader.
 const PATIENCE: Patience = Patience {
@@ -444,7 +444,10 @@ impl ReplicaDriver {
             let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
             match driver.log().epoch_end(epoch).await {
                 Ok(known) => driver.compare(from, fetch, known, &mailbox),
-                Err(_) => driver.answer_now(&fetch, None, &mailbox),
+                Err(error) => {
+                    driver.cannot_serve(from.node, &error);
+                    driver.answer_now(&fetch, None, &mailbox);
+                }
             }
         });
     }
@@ -513,7 +516,7 @@ impl ReplicaDriver {
             Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => leader.marks(),
             _ => return Some((answer_message(self.id(), &fetch, None), Vec::new())),
         };
-        let Ok(read) = read else {
+        let Ok(read) = read.inspect_err(|error| self.cannot_serve(node, error)) else {
             return Some((answer_message(self.id(), &fetch, None), Vec::new()));
         };
         let now = runtime::now();
@@ -523,6 +526,14 @@ impl ReplicaDriver {
         let mut message = answer_message(self.id(), &fetch, Some(&answer));
         message.size = i32::try_from(read.size.0).ok()?;
         Some((message, read.chunks))
+    }
+
+    /// Notes that damage holds up an eligible follower, which may have to lead then.
+    fn cannot_serve(&self, follower: NodeId, error: &ReadError) {
+        let is_eligible = matches!(self.state_of(follower), Some((_, ReplicaState::Eligible)));
+        if is_eligible && matches!(error, ReadError::Corrupt { .. }) {
+            self.partition.note_stall(Stall::Leader { follower });
+        }
     }
 
     /// A follower's connection is gone.
@@ -598,7 +609,12 @@ impl ReplicaDriver {
         let Ok(Some(from)) = self.log().start_of_damage(segment, position).await else {
             return false;
         };
-        if !self.is_dispensable(epoch) || self.is_busy.replace(true) {
+        let state = self.state_of(self.node).filter(|&(now, _)| now == epoch);
+        let state = state.map(|(_, state)| state);
+        if state == Some(ReplicaState::Eligible) {
+            self.partition.note_stall(Stall::Follower);
+        }
+        if state.is_none_or(|it| it >= ReplicaState::Eligible) || self.is_busy.replace(true) {
             return false;
         }
         // Answers that are under way are for the longer log.
@@ -612,13 +628,11 @@ impl ReplicaDriver {
         true
     }
 
-    /// Returns whether the partition is in an epoch, and no election counts on the records of this replica.
-    fn is_dispensable(&self, epoch: LeaderEpoch) -> bool {
+    /// Returns the partition's leader epoch, and what the replica of a node is known to hold.
+    fn state_of(&self, node: NodeId) -> Option<(LeaderEpoch, ReplicaState)> {
         let image = self.image.borrow();
-        let partition = image.partition(self.id());
-        let partition = partition.filter(|it| it.leader_epoch == epoch);
-        let replica = partition.and_then(|it| it.replica(self.node));
-        replica.is_some_and(|it| it.state < ReplicaState::Eligible)
+        let partition = image.partition(self.id())?;
+        Some((partition.leader_epoch, partition.replica(node)?.state))
     }
 
     /// The leader refuses a fetch, or cannot be reached.

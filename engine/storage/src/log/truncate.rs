@@ -60,7 +60,8 @@ impl Log {
         }
         // Drained: no round and no waiting batch has anything behind the cut.
         self.durable_to(end).await?;
-        let cut = self.cut_at(to).await?;
+        let note = |error: &ReadError| health::note_read(&self.shared, &self.core, error);
+        let cut = self.cut_at(to).await.inspect_err(note)?;
         let (epoch, epoch_start) = cut.epochs.latest();
         let entry = Entry::Truncate {
             segment: cut.place.segment,

@@ -431,16 +431,20 @@ message! {
 }
 
 message! {
-    /// A leader cannot take records; another in-sync replica is to lead.
+    /// A node gives up its part in partitions, because of its disk.
     pub struct Resign {
         pub broker_epoch: i64 [0+],
-        pub partitions: Vec<LedPartition> [0+],
+        pub partitions: Vec<ResignedPartition> [0+],
     }
 }
 
 message! {
-    pub struct LedPartition {
+    pub struct ResignedPartition {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
+        /// An eligible replica that is to lead if no other is in sync; -1: none.
+        pub successor: i32 [0+ tag 0] default (-1),
+        /// The node does not lead, and gives up being eligible.
+        pub is_follower: bool [0+ tag 1],
     }
 }

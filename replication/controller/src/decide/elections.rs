@@ -10,7 +10,7 @@ use crate::decide::settle::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
-use crate::request::{Decision, Election, Mode, PartitionName, Reply};
+use crate::request::{Decision, Election, Mode, PartitionName, Reply, Resignation};
 
 /// How many leaders one decision moves to keep the balance.
 ///
@@ -143,33 +143,74 @@ fn led_uncleanly_by(
     change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
-/// Lets the next in-sync replica lead, in the order of the replicas: if that one asks for the same, all get
-/// their turn.
 pub(crate) fn resign(
     context: &Context<'_>,
     (node, epoch): (NodeId, BrokerEpoch),
-    partitions: &[TopicPartition],
+    partitions: &[(TopicPartition, Resignation)],
 ) -> Result<Decision, DecideError> {
     let image = context.image;
     check_epoch(image, node, epoch)?;
     let mut changes = Changes::new(image);
-    for &id in partitions {
+    for &(id, resignation) in partitions {
         let Some((topic, present)) = image.topic(id.topic).zip(image.partition(id)) else {
             continue;
         };
-        let (before, behind) = match present.replicas.iter().position(|it| it.node == node) {
-            Some(place) if present.leader == Some(node) => present.replicas.split_at(place),
-            _ => continue,
+        let next = match resignation {
+            Resignation::Leadership { successor } => {
+                handed_over(image, topic, present, node, successor)
+            }
+            Resignation::Eligibility => not_eligible(image, topic, present, node),
         };
-        let mut others = behind.iter().chain(before).filter(|it| it.node != node);
-        if let Some(next) = others.find(|it| it.state == ReplicaState::InSync) {
-            changes.put(id, led_by(image, topic, present, next.node));
-        }
+        changes.put(id, next);
     }
     let count = changes.len();
     let mut draft = Draft::new(context);
     draft.push_apart(changes.into_records());
     Ok(draft.finish(Mode::Commit, Reply::Resign(count)))
+}
+
+/// Lets the next in-sync replica lead, in the order of the replicas: if that one asks for the same, all get
+/// their turn. If there is none, an eligible `successor` and the leader change places.
+fn handed_over(
+    image: &Image,
+    topic: &Topic,
+    present: &Partition,
+    leader: NodeId,
+    successor: Option<NodeId>,
+) -> Option<Partition> {
+    let place = present.replicas.iter().position(|it| it.node == leader);
+    let place = place.filter(|_| present.leader == Some(leader))?;
+    let (before, behind) = present.replicas.split_at(place);
+    let mut others = behind.iter().chain(before).filter(|it| it.node != leader);
+    if let Some(next) = others.find(|it| it.state == ReplicaState::InSync) {
+        return led_by(image, topic, present, next.node);
+    }
+    let brokers = ActiveBrokers::of(image);
+    let next = present.replica(successor?)?;
+    if next.state != ReplicaState::Eligible || !brokers.can_lead(next) {
+        return None;
+    }
+    let mut change = Change::of(present);
+    change.set_state(leader, ReplicaState::Eligible);
+    change.set_state(next.node, ReplicaState::InSync);
+    change.next.leader = Some(next.node);
+    change.settle(brokers, image.min_insync_replicas(topic))
+}
+
+/// Returns a partition in which a follower is no longer eligible. Only while it has a leader, which has all
+/// that is committed.
+fn not_eligible(
+    image: &Image,
+    topic: &Topic,
+    present: &Partition,
+    node: NodeId,
+) -> Option<Partition> {
+    if present.leader.is_none() || present.replica(node)?.state != ReplicaState::Eligible {
+        return None;
+    }
+    let mut change = Change::of(present);
+    change.set_state(node, ReplicaState::LastKnownEligible);
+    change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
 /// Returns a partition with another leader, who is in sync.

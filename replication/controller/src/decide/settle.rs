@@ -93,6 +93,12 @@ impl<'a> Change<'a> {
         }
     }
 
+    pub(crate) fn set_state(&mut self, node: NodeId, state: ReplicaState) {
+        if let Some(replica) = self.next.replicas.iter_mut().find(|it| it.node == node) {
+            replica.state = state;
+        }
+    }
+
     /// Makes one replica lead, whatever it lacks; all others copy from it.
     pub(crate) fn elect_unclean(&mut self, node: NodeId) {
         for replica in &mut self.next.replicas {

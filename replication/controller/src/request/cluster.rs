@@ -134,3 +134,15 @@ pub struct ReplicaAssignment {
     /// The brokers, the preferred leader first; `None` calls off the reassignment under way.
     pub replicas: Option<Vec<NodeId>>,
 }
+
+/// What a replica gives up, because its disk is full, stuck or damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resignation {
+    /// Another in-sync replica is to lead.
+    Leadership {
+        /// An eligible replica that leads if there is none: it cannot get in sync with this leader.
+        successor: Option<NodeId>,
+    },
+    /// An eligible follower has to remove records that may be committed, so no election may count on it.
+    Eligibility,
+}

@@ -1,6 +1,6 @@
 //! Elections that somebody asks for.
 
-use controller::request::{ConfigOperation, ConfigResource, Election, PartitionName};
+use controller::request::{ConfigOperation, ConfigResource, Election, PartitionName, Resignation};
 use controller::{DecideError, LogEnd, LogEnds, Reply, Request};
 use types::{LeaderEpoch, NodeId, Offset};
 
@@ -95,15 +95,66 @@ fn leaderships_return_to_the_preferred_leaders() {
     assert_eq!(machine.log.len(), length);
 }
 
+/// Returns whether the first partition has changed, and how it stands.
+fn resigned(machine: &mut Machine, node: i32, resignation: Resignation) -> (bool, String) {
+    let request = Request::Resign {
+        node: NodeId(node),
+        epoch: machine.epoch(node),
+        partitions: vec![(P0, resignation)],
+    };
+    let has_changed = machine.commit(&request).unwrap() == Reply::Resign(1);
+    (has_changed, machine.shown(0))
+}
+
+fn in_favor_of(node: i32) -> Resignation {
+    let successor = Some(NodeId(node));
+    Resignation::Leadership { successor }
+}
+
+#[test]
+fn a_leader_alone_in_sync_changes_places_only_with_an_eligible_replica_that_runs() {
+    let mut machine = cluster(4, &[&[1, 2, 3, 4]]);
+    machine.set_min_isr(3);
+    machine.set_isr(0, &[1, 3, 4]);
+    machine.set_isr(0, &[1]);
+    machine.fence(&[4]);
+    let unchanged = (false, "1@0 1i 2o 3e 4e".to_owned());
+    let unnamed = Resignation::Leadership { successor: None };
+    assert_eq!(resigned(&mut machine, 1, unnamed), unchanged);
+    for successor in [1, 2, 4, 5] {
+        assert_eq!(resigned(&mut machine, 1, in_favor_of(successor)), unchanged);
+    }
+    assert_eq!(resigned(&mut machine, 2, in_favor_of(3)), unchanged);
+    let changed = (true, "3@1 1e 2o 3i 4e".to_owned());
+    assert_eq!(resigned(&mut machine, 1, in_favor_of(3)), changed);
+    // One that is in sync comes first.
+    machine.set_isr(0, &[2, 3]);
+    let changed = (true, "2@2 1e 2i 3i 4e".to_owned());
+    assert_eq!(resigned(&mut machine, 3, in_favor_of(1)), changed);
+}
+
+#[test]
+fn a_follower_gives_up_being_eligible_only_while_there_is_a_leader() {
+    let mut machine = cluster(3, &[&[1, 2, 3]]);
+    machine.set_min_isr(3);
+    machine.set_isr(0, &[1]);
+    let give_up = |machine: &mut Machine, node| resigned(machine, node, Resignation::Eligibility);
+    assert_eq!(give_up(&mut machine, 1), (false, "1@0 1i 2e 3e".to_owned()));
+    assert_eq!(give_up(&mut machine, 2), (true, "1@0 1i 2k 3e".to_owned()));
+    machine.fence(&[3, 1]);
+    assert_eq!(give_up(&mut machine, 3), (false, "-@1 1e 2k 3e".to_owned()));
+}
+
 #[test]
 fn a_leader_that_resigns_is_followed_by_each_in_turn() {
     let mut machine = cluster(4, &[&[1, 2, 3, 4], &[1]]);
     machine.set_isr(0, &[1, 3, 4]);
+    let resignation = Resignation::Leadership { successor: None };
     let mut resign = |node| {
         let request = Request::Resign {
             node: NodeId(node),
             epoch: machine.epoch(node),
-            partitions: vec![P0, partition(1)],
+            partitions: vec![(P0, resignation), (partition(1), resignation)],
         };
         (machine.commit(&request), machine.shown(0))
     };

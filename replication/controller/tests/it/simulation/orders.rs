@@ -3,7 +3,7 @@
 use controller::image::{Broker, Partition, ReplicaState};
 use controller::request::{
     ConfigOperation, ConfigResource, Election, Mode, MorePartitions, NewTopic, PartitionName,
-    ReplicaAssignment,
+    ReplicaAssignment, Resignation,
 };
 use controller::{Reply, Request};
 use types::{NodeId, TopicPartition};
@@ -16,7 +16,7 @@ const TOPICS: [&str; 2] = ["a", "b"];
 
 impl World {
     pub(crate) fn order(&mut self) {
-        match self.chance.below(10) {
+        match self.chance.below(11) {
             0 | 1 => self.create(),
             2 => self.grow(),
             3 => self.set_min_isr_somewhere(),
@@ -24,6 +24,7 @@ impl World {
             6 => drop(self.commit(&Request::BalanceLeaders)),
             7 => (0..3).for_each(|_| self.elect()),
             8 => self.raise_level(),
+            9 => self.resign(),
             _ => self.unregister(),
         }
     }
@@ -109,6 +110,28 @@ impl World {
             allow_replication_factor_change: true,
         };
         drop(self.commit(&request));
+    }
+
+    /// Has a replica give up its part, as it does when its disk is damaged.
+    fn resign(&mut self) {
+        let Some((id, _, partition)) = self.some_partition() else {
+            return;
+        };
+        let nodes: Vec<NodeId> = partition.replicas.iter().map(|it| it.node).collect();
+        let any = self.chance.pick(&nodes);
+        let (node, resignation) = if self.chance.percent(70) {
+            (partition.leader, Resignation::Leadership { successor: any })
+        } else {
+            (any, Resignation::Eligibility)
+        };
+        let broker = node.and_then(|node| self.image().broker(node));
+        if let Some((node, epoch)) = node.zip(broker.map(|it| it.epoch)) {
+            drop(self.commit(&Request::Resign {
+                node,
+                epoch,
+                partitions: vec![(id, resignation)],
+            }));
+        }
     }
 
     /// Orders an election. One outside the eligible replicas loses what only others had.
