@@ -15,8 +15,8 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use record::{Batch, BatchBuilder, Compression, NewRecord};
 use runtime::{LaunchOptions, LongWork, Mesh, Queue, TaskGroup};
 use storage::{
-    AppendContext, AppendError, DataDir, FirstBatch, KnownLogs, Log, LogConfig, LogId, OpenLog,
-    ReadLimits, ShardStore, StoreOptions, replay_journals,
+    AppendContext, AppendError, DataDir, FirstBatch, FirstSequence, KnownLogs, Log, LogConfig,
+    LogId, OpenLog, ReadLimits, ShardStore, StoreOptions, replay_journals,
 };
 use types::{
     ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs,
@@ -91,6 +91,7 @@ async fn client(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
     let context = AppendContext {
         now: NOW,
         leader_epoch: LeaderEpoch::ZERO,
+        first_sequence: FirstSequence::Any,
     };
     loop {
         let number = left.get();

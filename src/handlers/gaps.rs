@@ -1,12 +1,42 @@
-//! The codes of a Produce response, corrected for batches that were refused before ([`server::RefusedBatches`]).
+//! What becomes of a producer's batches behind one that was refused ([`server::FirstBatches`],
+//! [`server::RefusedBatches`]).
 
+use record::{BatchHeader, Producer};
 use server::Session;
-use types::{ErrorCode, PartitionIndex, TopicPartition};
-use wire::messages::produce::{PartitionResponse, RequestView};
+use storage::FirstSequence;
+use types::{ErrorCode, Monotonic, PartitionIndex, Sequence, TopicPartition};
+use wire::messages::produce::{Partition, PartitionResponse, RequestView};
+use wire::messages::topic::TopicRef;
 
 use crate::handlers::resolve::resolve;
 use crate::shard::Shard;
 
+/// Returns what to ask of a batch if the log does not know its producer. Must see the requests of a connection in
+/// their order, also those for partitions that are not here.
+pub(super) fn first_sequence(
+    session: &Session,
+    topic: &TopicRef<'_>,
+    data: &Partition,
+    received: Monotonic,
+) -> FirstSequence {
+    let header = data
+        .records
+        .as_ref()
+        .and_then(|it| BatchHeader::read(it).ok());
+    let Some(producer) = header.and_then(Producer::of) else {
+        return FirstSequence::Any;
+    };
+    let mut first_batches = session.first_batches();
+    if producer.base_sequence == Sequence::ZERO {
+        first_batches.note(topic, data.index, received);
+    } else if first_batches.is_open(topic, data.index, received) {
+        return FirstSequence::Zero;
+    }
+    FirstSequence::Any
+}
+
+/// Corrects the codes of a response.
+///
 /// Must see the responses of a connection in their order, so it belongs in a [`server::Reply::Later`].
 pub(super) fn explain<'a>(
     shard: &Shard,
@@ -16,12 +46,16 @@ pub(super) fn explain<'a>(
 ) {
     let image = shard.image();
     let mut refused = session.refused_batches();
+    let mut first_batches = session.first_batches();
     for topic in view.topics() {
         let id = resolve(&image, &topic.topic).map(|topic| topic.id);
         for (asked, outcome) in topic.partitions.zip(&mut outcomes) {
+            let Some(code) = ErrorCode::from_wire(outcome.error_code) else {
+                continue;
+            };
+            first_batches.answered(&topic.topic, asked.index, code);
             if let Ok(topic) = id
                 && let Some(partition) = PartitionIndex::new(asked.index)
-                && let Some(code) = ErrorCode::from_wire(outcome.error_code)
             {
                 let answered = refused.answer(TopicPartition { topic, partition }, code);
                 if answered != code {

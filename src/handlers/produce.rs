@@ -55,7 +55,7 @@ pub(super) async fn produce(
         Ok(view) => view,
         Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
     };
-    let (mut outcomes, sorted) = match plan(shard, &view) {
+    let (mut outcomes, sorted) = match plan(shard, session, &view, request.received) {
         Ok(planned) => planned,
         Err(refusal) => return Reply::Close(refusal),
     };
@@ -105,6 +105,7 @@ pub(super) async fn produce(
                 let wait = wait.max(meter.time().await);
                 if outcomes.iter().any(|it| it.error_code != 0)
                     || !session.refused_batches().is_empty()
+                    || !session.first_batches().is_empty()
                 {
                     gaps::explain(&shard, &session, &view, outcomes.iter_mut());
                 }
@@ -128,7 +129,9 @@ fn deadline(shard: &Shard, view: &RequestView, received: Monotonic) -> Option<Mo
 /// *Errors*: more partitions than a cluster has.
 fn plan(
     shard: &Shard,
+    session: &Session,
     view: &RequestView,
+    received: Monotonic,
 ) -> Result<(Vec<PartitionResponse>, ByOwner<AppendPart>), Refusal> {
     let refused = refusal_of_all(view);
     let mut outcomes = Vec::new();
@@ -160,6 +163,7 @@ fn plan(
                 outcome.error_code = code.code();
                 continue;
             }
+            let first_sequence = gaps::first_sequence(session, &topic.topic, &partition, received);
             let known = match &resolved {
                 Ok(topic) => locate(topic, partition.index, shard.node()),
                 Err(code) => Err(*code),
@@ -175,7 +179,11 @@ fn plan(
                 .and_then(|id| Ok((id, checked_records(shard, view, id, partition.records)?)))
             {
                 Ok((partition, records)) => {
-                    let part = AppendPart { partition, records };
+                    let part = AppendPart {
+                        partition,
+                        records,
+                        first_sequence,
+                    };
                     sorted.push(shard.router.owner(partition), slot, part);
                 }
                 Err(code) => outcome.error_code = code.code(),

@@ -12,8 +12,8 @@ use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
 use runtime::{Chunk, Either, LongWork, Watch, race};
 use storage::{
-    ActiveProducer, AppendContext, AppendError, Appended, EpochEnd, FirstBatch, FoundBatches, Log,
-    Offline, ReadError, ReadLimits, Repeated, TimestampOffset, Watermark,
+    ActiveProducer, AppendContext, AppendError, Appended, EpochEnd, FirstBatch, FirstSequence,
+    FoundBatches, Log, Offline, ReadError, ReadLimits, Repeated, TimestampOffset, Watermark,
 };
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
@@ -364,6 +364,7 @@ impl Partition {
         &self,
         records: &Bytes,
         now: TimestampMs,
+        first_sequence: FirstSequence,
     ) -> Result<AppendedBatch, AppendRefused> {
         let config = Rc::clone(&self.config.borrow());
         let rules = Rules {
@@ -386,7 +387,11 @@ impl Partition {
             let Role::Leader(leader_epoch) = self.role.get() else {
                 return Err(AppendRefused::NotLeader);
             };
-            let context = AppendContext { now, leader_epoch };
+            let context = AppendContext {
+                now,
+                leader_epoch,
+                first_sequence,
+            };
             match self.log.append(&batch, context) {
                 Ok(appended) => {
                     self.count(ByteCount::from(records.len()), ByteCount::ZERO);

@@ -9,7 +9,7 @@ use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, To
 use record::{BatchBuilder, Compression, NewRecord};
 use runtime::LongWork;
 use runtime::testing::on_uring;
-use storage::{DataDir, LogId, OpenLog, Replayed, ShardStore, StoreOptions};
+use storage::{DataDir, FirstSequence, LogId, OpenLog, Replayed, ShardStore, StoreOptions};
 use types::{
     Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicId,
     TopicPartition,
@@ -87,12 +87,15 @@ fn a_partition_takes_appends_while_its_node_leads() {
     on_uring("roles", |path| async {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
-        let refused = partition.append(&batch(), NOW).await;
+        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
         assert!(matches!(refused, Err(AppendRefused::NotLeader)));
 
         for epoch in [0, 3] {
             partition.follow(&entry(Some(1), epoch, &[1]), node);
-            let placed = partition.append(&batch(), NOW).await.unwrap();
+            let placed = partition
+                .append(&batch(), NOW, FirstSequence::Any)
+                .await
+                .unwrap();
             partition.acknowledged(placed, Acks::InSync).await.unwrap();
             assert_eq!(partition.high_watermark(), placed.end);
             assert_eq!(partition.log().latest_epoch().get(), epoch);
@@ -100,7 +103,7 @@ fn a_partition_takes_appends_while_its_node_leads() {
 
         partition.follow(&entry(Some(2), 4, &[1, 2]), node);
         assert_eq!(partition.role(), Role::Follower);
-        let refused = partition.append(&batch(), NOW).await;
+        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
         assert!(matches!(refused, Err(AppendRefused::NotLeader)));
         let refused = partition.inquire(Inquiry::DeleteBelow(None)).await;
         assert!(matches!(refused, Err(PartitionError::NotLeader)));
@@ -114,7 +117,10 @@ fn what_others_do_not_have_is_not_committed() {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
         partition.follow(&entry(Some(1), 0, &[1, 2]), node);
-        let placed = partition.append(&batch(), NOW).await.unwrap();
+        let placed = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
         partition.acknowledged(placed, Acks::Leader).await.unwrap();
         assert_eq!(partition.high_watermark(), Offset::ZERO);
 
@@ -140,7 +146,10 @@ fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
         let (_directory, store, partition) = open(path).await;
         let node = NodeId(1);
         partition.follow(&entry(Some(1), 0, &[1, 2]), node);
-        let placed = partition.append(&batch(), NOW).await.unwrap();
+        let placed = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
 
         // By the time that its answer is due, others have led, and committed as much.
         for (leader, epoch) in [(2, 1), (1, 2)] {
@@ -151,7 +160,10 @@ fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
                 assert!(matches!(answer, Err(AppendRefused::NotLeader)), "{acks:?}");
             }
         }
-        let again = partition.append(&batch(), NOW).await.unwrap();
+        let again = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
         partition.log().advance_high_watermark(again.end);
         partition.acknowledged(again, Acks::InSync).await.unwrap();
         store.close().await.unwrap();

@@ -16,7 +16,11 @@ pub async fn append_each(
     let mut outcomes = Vec::with_capacity(parts.len());
     for part in parts {
         outcomes.push(match shard.partition(part.partition) {
-            Some(partition) => partition.append(&part.records, now).await,
+            Some(partition) => {
+                partition
+                    .append(&part.records, now, part.first_sequence)
+                    .await
+            }
             None if shard.is_elsewhere(part.partition) => Err(AppendRefused::NotLeader),
             None => Err(AppendRefused::Gone),
         });

@@ -14,7 +14,7 @@ use coordinator::GroupError;
 use peer::{Admitted, Identity};
 use replica::Rivals;
 use server::Arrival;
-use storage::{KnownLogs, Layout, Replayed, Shutdown};
+use storage::{FirstSequence, KnownLogs, Layout, Replayed, Shutdown};
 use types::{ByteCount, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicPartition};
 use wire::cluster::calls::{Forward, LogEnd, Proposal};
 
@@ -194,6 +194,7 @@ pub struct AppendPart {
     pub partition: TopicPartition,
     /// What the client sent for it, unchecked, sharing the memory of its frame.
     pub records: Bytes,
+    pub first_sequence: FirstSequence,
 }
 
 /// One partition to read from.

@@ -19,9 +19,15 @@ fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
     (1..=3).for_each(|id| nodes.spawn(id, &[format!("rack=rack-{id}"), setting.to_owned()]));
     (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
     nodes.await_health();
+    create(&nodes, "t", replicas);
+    nodes
+}
+
+/// Creates a topic of one partition, with one record.
+fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
     let request = create_topics::Request {
         topics: vec![create_topics::Topic {
-            name: "t".to_owned(),
+            name: topic.to_owned(),
             num_partitions: -1,
             replication_factor: -1,
             assignments: vec![create_topics::Assignment {
@@ -32,9 +38,8 @@ fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
         }],
         ..create_topics::Request::default()
     };
-    assert_eq!(caller(&nodes, 1).call(&request, 5).topics[0].error_code, 0);
-    nodes.printed("produce t", b"first\n");
-    nodes
+    assert_eq!(caller(nodes, 1).call(&request, 5).topics[0].error_code, 0);
+    nodes.printed(&format!("produce {topic}"), b"first\n");
 }
 
 fn caller(nodes: &Nodes, id: usize) -> Caller {
@@ -152,6 +157,34 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
     assert_eq!(send(numbered(1, 1)), None);
     let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send(numbered(1, 3)), gap);
+}
+
+#[test]
+fn the_second_batch_of_a_producer_is_not_stored_before_its_refused_first() {
+    let mut nodes = start("replicas-first", &[1, 2], "broker.session.timeout.ms=60000");
+    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    let (mut producer, mut other) = (caller(&nodes, 1), caller(&nodes, 1));
+    let mut send = |request| code(&producer.call(&request, 9));
+    let early = |sequence| {
+        let mut request = numbered(1, sequence);
+        request.topic_data[0].name = "new".to_owned();
+        request
+    };
+    assert_eq!(send(early(0)), Some(ErrorCode::UnknownTopicOrPartition));
+    create(&nodes, "new", &[1]);
+    assert_eq!(send(early(1)), Some(ErrorCode::OutOfOrderSequenceNumber));
+    // Where no first batch was seen, the log may have forgotten the producer.
+    assert_eq!(code(&other.call(&early(7), 9)), None);
+
+    nodes.kill(2);
+    let refused = Some(ErrorCode::NotEnoughReplicas);
+    assert!((0..300).any(|_| send(record(-1, 100)) == refused));
+    assert_eq!(send(numbered(-1, 0)), refused);
+    // With acks=1 the reason is gone, as if the follower had just returned.
+    assert_eq!(send(numbered(1, 1)), refused);
+    assert_eq!(send(numbered(1, 2)), refused);
+    assert_eq!(send(numbered(1, 0)), None);
+    assert_eq!(send(numbered(1, 1)), None);
 }
 
 #[test]

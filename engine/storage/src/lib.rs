@@ -106,7 +106,9 @@ pub use log_end::LogEnd;
 pub use log_id::LogId;
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, StoreMetrics};
-pub use positions::{AppendContext, Appended, Positions, Progress, Repeated, Watermark};
+pub use positions::{
+    AppendContext, Appended, FirstSequence, Positions, Progress, Repeated, Watermark,
+};
 pub use producers::ActiveProducer;
 pub use recovery::{Replayed, Shutdown, replay_journals};
 pub use segment::FirstBatch;

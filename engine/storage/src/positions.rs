@@ -57,6 +57,16 @@ pub struct AppendContext {
     pub now: TimestampMs,
     /// The epoch of the leader that appends; see [`crate::Log::start_epoch`].
     pub leader_epoch: LeaderEpoch,
+    pub first_sequence: FirstSequence,
+}
+
+/// The sequence number with which a producer may begin that the log does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstSequence {
+    /// The log may have forgotten it.
+    Any,
+    /// The caller knows that its first batch is still to come.
+    Zero,
 }
 
 /// Where a batch stands.

@@ -9,6 +9,7 @@ use types::limits::PRODUCER_BATCHES_MAX;
 use types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::error::AppendError;
+use crate::positions::FirstSequence;
 
 /// How many producers one log remembers; beyond, the longest silent ones are forgotten.
 pub(crate) const LOG_PRODUCERS_MAX: usize = 50_000;
@@ -92,9 +93,17 @@ impl Producers {
     /// Judges a batch of `count` records before it is appended.
     ///
     /// *Errors*: [`AppendError::InvalidProducerEpoch`], [`AppendError::OutOfOrderSequence`].
-    pub(crate) fn check(&self, producer: &Producer, count: u32) -> Result<Judgement, AppendError> {
+    pub(crate) fn check(
+        &self,
+        producer: &Producer,
+        count: u32,
+        first: FirstSequence,
+    ) -> Result<Judgement, AppendError> {
         let Some(state) = self.states.get(&producer.id) else {
-            return Ok(Judgement::New);
+            return match first {
+                FirstSequence::Any => Ok(Judgement::New),
+                FirstSequence::Zero => expect(producer, Sequence::ZERO),
+            };
         };
         if producer.epoch < state.epoch {
             return Err(AppendError::InvalidProducerEpoch {
@@ -119,14 +128,7 @@ impl Producers {
                 None => return Ok(Judgement::New),
             }
         };
-        if producer.base_sequence == want {
-            return Ok(Judgement::New);
-        }
-        Err(AppendError::OutOfOrderSequence {
-            producer: producer.id,
-            got: producer.base_sequence.get(),
-            want: want.get(),
-        })
+        expect(producer, want)
     }
 
     /// Notes a batch that was appended, or that recovery found.
@@ -255,6 +257,17 @@ impl Producers {
     }
 }
 
+fn expect(producer: &Producer, want: Sequence) -> Result<Judgement, AppendError> {
+    if producer.base_sequence == want {
+        return Ok(Judgement::New);
+    }
+    Err(AppendError::OutOfOrderSequence {
+        producer: producer.id,
+        got: producer.base_sequence.get(),
+        want: want.get(),
+    })
+}
+
 impl ProducerState {
     fn note(&mut self, epoch: ProducerEpoch, batch: ProducerBatch, seen: TimestampMs) {
         if epoch > self.epoch {
@@ -292,7 +305,7 @@ mod tests {
         count: u32,
         at: i64,
     ) -> Result<Judgement, AppendError> {
-        let judgement = producers.check(&producer, count)?;
+        let judgement = producers.check(&producer, count, FirstSequence::Any)?;
         if judgement == Judgement::New {
             let first = Offset::new(at).unwrap();
             let batch = ProducerBatch {

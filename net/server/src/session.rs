@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use types::{ClientId, Monotonic, ShardId};
 
+use crate::first_batches::FirstBatches;
 use crate::refusals::RefusedBatches;
 
 /// What a client says it is made of.
@@ -35,6 +36,7 @@ pub struct Session {
     moves_to: Cell<Option<ShardId>>,
     moves: Cell<u32>,
     refused_batches: RefCell<RefusedBatches>,
+    first_batches: RefCell<FirstBatches>,
 }
 
 /// A run of requests that one other shard did the work of.
@@ -61,6 +63,7 @@ impl Session {
             moves_to: Cell::new(None),
             moves: Cell::new(0),
             refused_batches: RefCell::default(),
+            first_batches: RefCell::default(),
         }
     }
 
@@ -109,6 +112,10 @@ impl Session {
     /// Do not hold it across an `await`.
     pub fn refused_batches(&self) -> RefMut<'_, RefusedBatches> {
         self.refused_batches.borrow_mut()
+    }
+
+    pub fn first_batches(&self) -> RefMut<'_, FirstBatches> {
+        self.first_batches.borrow_mut()
     }
 
     /// Reads nothing more from the client before `until`; never shortens an earlier mute.

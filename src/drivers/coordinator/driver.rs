@@ -24,7 +24,7 @@ use coordinator::{
 };
 use record::Invalid;
 use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
-use storage::{AppendError, CompactionPause};
+use storage::{AppendError, CompactionPause, FirstSequence};
 use types::{Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
 use super::batch::batch;
@@ -405,7 +405,7 @@ impl CoordinatorDriver {
         let batch = batch(records, now).map_err(|_| AppendFailure::TooLarge)?;
         let enough = self.partition.check_in_sync();
         enough.map_err(|refused| failure(&refused))?;
-        let appended = self.partition.append(&batch, now).await;
+        let appended = self.partition.append(&batch, now, FirstSequence::Any).await;
         appended.map_err(|refused| failure(&refused))
     }
 

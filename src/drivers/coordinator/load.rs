@@ -18,7 +18,7 @@ use std::time::Duration;
 use coordinator::{Coordinator, Logged, RecordBytes, Settings, SnapshotError};
 use record::BuildError;
 use runtime::Seldom;
-use storage::{AppendError, Log};
+use storage::{AppendError, FirstSequence, Log};
 use types::Offset;
 
 use super::batch::batch;
@@ -122,7 +122,10 @@ async fn append_piece(partition: &Partition, piece: &[RecordBytes]) -> Result<()
     let told = Seldom::default();
     loop {
         let now = runtime::wall_clock();
-        match partition.append(&batch(piece, now)?, now).await {
+        match partition
+            .append(&batch(piece, now)?, now, FirstSequence::Any)
+            .await
+        {
             Ok(_) => return Ok(()),
             Err(refused) if !partition.is_in_service() => return Err(refused.into()),
             Err(refused) => wait(partition, &told, &refused).await,

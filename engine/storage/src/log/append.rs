@@ -24,7 +24,7 @@ impl Log {
         context: AppendContext,
     ) -> Result<Appended, AppendError> {
         self.admit(batch, context)?;
-        if let Some(repeated) = self.judge(batch)? {
+        if let Some(repeated) = self.judge(batch, context)? {
             return Ok(repeated);
         }
         let (first, next, log_append_time) = self.store(batch, context);
@@ -68,7 +68,11 @@ impl Log {
     }
 
     /// Tells a repeated batch of an idempotent producer from a new one.
-    fn judge(&self, batch: &CheckedBatch<'_>) -> Result<Option<Appended>, AppendError> {
+    fn judge(
+        &self,
+        batch: &CheckedBatch<'_>,
+        context: AppendContext,
+    ) -> Result<Option<Appended>, AppendError> {
         let Some(producer) = batch.producer() else {
             return Ok(None);
         };
@@ -79,7 +83,8 @@ impl Log {
         if state.lacks_producers() {
             return Err(AppendError::Repairing);
         }
-        let judgement = state.producers.check(&producer, batch.offset_count())?;
+        let (count, first) = (batch.offset_count(), context.first_sequence);
+        let judgement = state.producers.check(&producer, count, first)?;
         let Judgement::Repeat(known) = judgement else {
             return Ok(None);
         };

@@ -336,6 +336,7 @@ mod tests {
         let context = AppendContext {
             now: TimestampMs(0),
             leader_epoch: LeaderEpoch::ZERO,
+            first_sequence: crate::FirstSequence::Any,
         };
         for _ in 0..count {
             let mut builder = BatchBuilder::new(Compression::None);

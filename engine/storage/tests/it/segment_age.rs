@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use record::TimestampType;
 use runtime::both_arms;
-use storage::{AppendContext, AppendError, Log, LogConfig};
+use storage::{AppendContext, AppendError, FirstSequence, Log, LogConfig};
 use types::TimestampMs;
 
 use crate::support::*;
@@ -31,6 +31,7 @@ async fn append_at(log: &Log, timestamp: i64, now: i64) {
     let context = AppendContext {
         now: TimestampMs(now),
         leader_epoch: log.latest_epoch(),
+        first_sequence: FirstSequence::Any,
     };
     let bytes = batch_of(&[timestamp], 100, 1, None);
     loop {

@@ -12,8 +12,9 @@ use record::{
 };
 use runtime::{AlignedBuffer, Chunk, File, LongWork, OpenMode};
 use storage::{
-    AppendContext, AppendError, Appended, DataDir, Error, FirstBatch, KnownLogs, Log, LogConfig,
-    LogId, OpenLog, ReadError, ReadLimits, ShardStore, StoreOptions, replay_journals,
+    AppendContext, AppendError, Appended, DataDir, Error, FirstBatch, FirstSequence, KnownLogs,
+    Log, LogConfig, LogId, OpenLog, ReadError, ReadLimits, ShardStore, StoreOptions,
+    replay_journals,
 };
 use types::{
     ByteCount, Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs,
@@ -196,6 +197,7 @@ pub(crate) fn context(log: &Log) -> AppendContext {
     AppendContext {
         now: NOW,
         leader_epoch: log.latest_epoch(),
+        first_sequence: FirstSequence::Any,
     }
 }
 

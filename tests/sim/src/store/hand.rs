@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use record::{Batch, BatchBuilder, Compression, NewRecord};
-use storage::{AppendContext, AppendError, Log};
+use storage::{AppendContext, AppendError, FirstSequence, Log};
 
 use super::forgery;
 use super::keyed;
@@ -145,6 +145,7 @@ pub(super) async fn append(
         let context = AppendContext {
             now: runtime::wall_clock(),
             leader_epoch: epoch,
+            first_sequence: FirstSequence::Any,
         };
         match log.append(&batch, context) {
             Ok(appended) => {

@@ -1,0 +1,112 @@
+//! A producer's first batch to a partition must not be overtaken by those that are in flight behind it.
+//!
+//! A log accepts any sequence number from a producer that it does not know, because it may have forgotten it. If it
+//! refused the first batch and stored the second, every retry of the first would be out of order (KAFKA-15591).
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use types::{ErrorCode, Monotonic};
+use wire::messages::topic::TopicRef;
+
+/// Bounds the memory of a connection.
+const PARTITIONS_MAX: usize = 4_096;
+
+/// After so long, nothing that was sent behind a batch is still on its way. Another broker may have stored it.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
+
+/// The partitions to which one connection has sent a batch with sequence number 0 that may have to be sent again.
+///
+/// The key is a hash of what the request names: the topic may not exist yet, and its name may be long.
+#[derive(Clone, Debug, Default)]
+pub struct FirstBatches(BTreeMap<u64, Monotonic>);
+
+impl FirstBatches {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Notes a batch with sequence number 0, when its request is read.
+    pub fn note(&mut self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) {
+        self.0.insert(key(topic, partition), received);
+        if self.0.len() > PARTITIONS_MAX {
+            self.0.pop_first();
+        }
+    }
+
+    /// Returns whether a batch that was received at a time follows a first one whose fate is open.
+    pub fn is_open(&self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) -> bool {
+        let is_recent = |&first: &Monotonic| received.since(first) < IN_FLIGHT_MAX;
+        !self.is_empty() && self.0.get(&key(topic, partition)).is_some_and(is_recent)
+    }
+
+    /// Notes the result of a partition's next batch.
+    pub fn answered(&mut self, topic: &TopicRef<'_>, partition: i32, code: ErrorCode) {
+        let is_sent_again = matches!(
+            code,
+            ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::NotEnoughReplicas
+                | ErrorCode::NotEnoughReplicasAfterAppend
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::RequestTimedOut
+                | ErrorCode::OutOfOrderSequenceNumber
+        );
+        if !is_sent_again && !self.is_empty() {
+            self.0.remove(&key(topic, partition));
+        }
+    }
+}
+
+fn key(topic: &TopicRef<'_>, partition: i32) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (topic, partition).hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Monotonic = Monotonic::ZERO;
+
+    fn topic(name: &str) -> TopicRef<'_> {
+        TopicRef::Name(name.into())
+    }
+
+    #[test]
+    fn a_first_batch_is_open_until_it_is_stored_or_refused_for_good() {
+        for last in [ErrorCode::None, ErrorCode::MessageTooLarge] {
+            let mut batches = FirstBatches::default();
+            batches.note(&topic("a"), 0, NOW);
+            assert!(!batches.is_open(&topic("a"), 1, NOW));
+            assert!(!batches.is_open(&topic("b"), 0, NOW));
+            batches.answered(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
+            batches.answered(&topic("a"), 0, ErrorCode::OutOfOrderSequenceNumber);
+            batches.answered(&topic("b"), 0, last);
+            assert!(batches.is_open(&topic("a"), 0, NOW));
+            batches.answered(&topic("a"), 0, last);
+            assert!(batches.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_first_batch_is_open_for_30_seconds_at_most() {
+        let mut batches = FirstBatches::default();
+        batches.note(&topic("a"), 0, NOW);
+        let after = |millis| NOW.after(Duration::from_millis(millis));
+        assert!(batches.is_open(&topic("a"), 0, after(29_999)));
+        assert!(!batches.is_open(&topic("a"), 0, after(30_000)));
+    }
+
+    #[test]
+    fn a_connection_remembers_4096_partitions() {
+        let mut batches = FirstBatches::default();
+        for partition in 0..5_000 {
+            batches.note(&topic("a"), partition, NOW);
+        }
+        assert_eq!(batches.0.len(), 4_096);
+    }
+}
