@@ -1,9 +1,11 @@
 """Runs a tool of Apache Kafka by its name, as its shell script would, and judges what it prints."""
 
+import contextlib
 import itertools
 import json
 import re
 import subprocess
+import sys
 import threading
 import time
 from dataclasses import dataclass
@@ -42,15 +44,18 @@ TOOLS = {
 }
 # Those that take no --bootstrap-server.
 OWN_BOOTSTRAP = {"connect-distributed", "connect-standalone", "streams-smoke-test"}
-# Standard output is the tool's own.
+# Standard output is the tool's own. Log4j's shutdown hook would silence a tool while it stops.
 LOG_CONFIGURATION = """
-<Configuration><Appenders>
+<Configuration shutdownHook="disable"><Appenders>
 <Console name="E" target="SYSTEM_ERR"><PatternLayout pattern="%p %m (%c)%n"/></Console>
 </Appenders>
 <Loggers><Root level="ERROR"><AppenderRef ref="E"/></Root></Loggers></Configuration>
 """
 SUBCOMMAND_FIRST = {"kafka-cluster"}
 SECONDS = 90
+STOP_SECONDS = 40
+# Whatever the broker does, Connect allows its REST server 60 s to stop, and its herder 60 s more.
+CONNECT_STOP_SECONDS = 160
 
 
 @dataclass(frozen=True)
@@ -187,10 +192,13 @@ class Running:
             time.sleep(0.05)
 
     def stop(self):
-        """SIGTERM, then the exit."""
+        """SIGTERM, then the exit. Where that takes long, the tool's threads show what it waits for."""
         self.process.terminate()
-        try:
-            return self.process.wait(40)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            raise Failed(f"{self.tool} did not end within 40 s of SIGTERM:\n{self.text()[-2000:]}") from None
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return self.process.wait(STOP_SECONDS)
+        subprocess.run(["jstack", str(self.process.pid)], stdout=sys.stderr, timeout=SECONDS)
+        seconds = CONNECT_STOP_SECONDS if self.tool.startswith("connect-") else STOP_SECONDS
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return self.process.wait(seconds - STOP_SECONDS)
+        self.process.kill()
+        raise Failed(f"{self.tool} did not end within {seconds} s of SIGTERM:\n{self.text()[-2000:]}")
