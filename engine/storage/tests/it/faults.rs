@@ -410,20 +410,26 @@ both_arms!(
         let taken = node.log(0);
         let files = dir.join("data/logs").join(log_id(0).directory_name());
         let elsewhere = dir.join("elsewhere");
-        let mut is_taken = false;
         let mut rounds = 0;
-        let refused = loop {
-            assert!(rounds < 1_000, "no file of the log was opened again");
-            if !is_taken && runtime::exists(&files).await.unwrap() {
-                runtime::rename(&files, &elsewhere).await.unwrap();
-                is_taken = true;
-            }
-            // More logs than files may be open: none stays so.
+        // More logs than files may be open: none stays so.
+        let mut write_to_others = async || {
+            assert!(rounds < 1_000, "the log is not written to its files");
             for number in 1..LOGS {
                 append_durably(&node.log(number), &batch(1, 3_000, rounds)).await;
             }
-            match append(&taken, &batch(1, 3_000, rounds)).await {
-                Ok(at) if taken.durable_to(at.end).await.is_ok() => rounds += 1,
+            rounds += 1;
+        };
+        // Not while a segment is being created, which would make the directory again.
+        append_durably(&taken, &batch(1, 3_000, 0)).await;
+        while taken.positions().written < taken.positions().end {
+            write_to_others().await;
+        }
+        runtime::rename(&files, &elsewhere).await.unwrap();
+        let mut acknowledged = 1;
+        let refused = loop {
+            write_to_others().await;
+            match append(&taken, &batch(1, 3_000, acknowledged)).await {
+                Ok(at) if taken.durable_to(at.end).await.is_ok() => acknowledged += 1,
                 Ok(_) => break Offline::Failed,
                 Err(AppendError::Offline(why)) => break why,
                 Err(other) => unreachable!("{other}"),
@@ -431,7 +437,7 @@ both_arms!(
         };
         assert_eq!(refused, Offline::Failed);
         assert_eq!(node.store.offline(), None);
-        assert_eq!(read_all(&node.log(2)).await.len() as u64, rounds + 1);
+        assert_eq!(read_all(&node.log(2)).await.len() as u64, rounds);
         // What it acknowledged is needed by the next start: a close does not let go of it.
         node.store.close().await.unwrap_err();
         node.kill();
@@ -440,8 +446,8 @@ both_arms!(
         let node = Node::open_with(&dir, options, LOGS, config())
             .await
             .unwrap();
-        assert!(read_all(&node.log(0)).await.len() as u64 >= rounds);
-        assert_eq!(read_all(&node.log(1)).await.len() as u64, rounds + 1);
+        assert!(read_all(&node.log(0)).await.len() as u64 >= acknowledged);
+        assert_eq!(read_all(&node.log(1)).await.len() as u64, rounds);
         node.close().await;
     }
 );
