@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use types::{ErrorCode, TopicId};
 use wire::api::ApiKey;
-use wire::messages::produce;
+use wire::messages::{delete_records, produce};
 
 use crate::support::librdkafka::{Producer, read_partition};
 use crate::support::nodes::Nodes;
@@ -349,10 +349,11 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
     assert_eq!(nodes.printed("consume t -g group -n 1", b""), "2\n");
 }
 
-/// Stops both replicas of a partition that needs both; the first one returned has a record more.
-fn stopped_with_a_record_on_one(name: &str) -> (Nodes, [usize; 2]) {
+/// Stops both replicas of a partition; the first one returned has a record more.
+fn stopped_with_a_record_on_one(name: &str, min_isr: usize) -> (Nodes, [usize; 2]) {
     let mut nodes = Nodes::start(name, 3);
-    nodes.printed("topic create t -p 1 -r 2 -c min.insync.replicas=2", b"");
+    let create = format!("topic create t -p 1 -r 2 -c min.insync.replicas={min_isr}");
+    nodes.printed(&create, b"");
     nodes.printed("produce t", b"on both\n");
     let replicas = nodes.partition("t")["replicas"].clone();
     let [longer, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
@@ -384,7 +385,7 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
 
 #[test]
 fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
-    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-end");
+    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-end", 2);
     // The length of the first batch: where the second begins, and the logs diverge, cannot be told.
     flip_a_byte(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
@@ -400,13 +401,45 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
 
 #[test]
 fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
-    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-leader");
+    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-leader", 2);
     // The first batch has 75 bytes; this is in the checksum of the second.
     flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(damaged));
     nodes.spawn(other, &[]);
     assert_heals(nodes, [damaged, other]);
+}
+
+#[test]
+fn a_follower_gets_past_damage_in_the_only_copy_once_that_is_deleted() {
+    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-only-copy", 1);
+    flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
+    nodes.spawn(damaged, &[]);
+    nodes.spawn(other, &[]);
+    nodes.await_log(damaged, "a damaged segment cannot be repaired yet");
+    nodes.await_partition("t", |it| it["next_offset"] == 2);
+    let mut admin = Caller::new(nodes.client_port(damaged).address(), "asker");
+    let taken = admin.call(&produce_request("t", b"after"), 9);
+    assert_eq!(taken.responses[0].partition_responses[0].base_offset, 2);
+    assert_eq!(nodes.partition("t")["in_sync"], json!([damaged]));
+
+    let request = delete_records::Request {
+        topics: vec![delete_records::Topic {
+            name: "t".to_owned(),
+            partitions: vec![delete_records::Partition {
+                partition_index: 0,
+                offset: 2,
+            }],
+        }],
+        timeout_ms: 20_000,
+    };
+    let deleted = admin.call(&request, 2);
+    assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
+    nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 2);
+    nodes.kill(damaged);
+    nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, "after\n");
 }
 
 /// Lists the files in the subdirectories of a directory.
