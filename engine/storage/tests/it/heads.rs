@@ -21,6 +21,10 @@ async fn newest_file(dir: &Path) -> PathBuf {
         }
         let path = shard.join(&entry.name);
         let bytes = runtime::read_file(&path, ByteCount::mib(64)).await.unwrap();
+        if bytes.is_empty() {
+            // The process was killed when it had just created the file.
+            continue;
+        }
         let generation = u32::from_le_bytes(bytes[16..20].try_into().unwrap());
         let counter = u64::from_le_bytes(bytes[24..32].try_into().unwrap());
         newest = newest.max(Some((generation, counter, path)));
