@@ -364,12 +364,25 @@ impl Member {
             Role::Follower { leader } => Some(leader),
             Role::Undecided => None,
         };
+        // Until a change is complete the quorum still needs a majority of the former voters.
+        let Membership {
+            voters,
+            outgoing,
+            learners,
+            ..
+        } = &self.membership;
+        let present = if outgoing.is_empty() {
+            voters
+        } else {
+            outgoing
+        };
+        let observers = learners.iter().chain(voters.difference(present));
         Status {
             leader,
             term: self.raw.raft.term,
             high_watermark: self.raw.raft.raft_log.committed,
-            voters: self.membership.voters.iter().map(replica).collect(),
-            observers: self.membership.learners.iter().map(replica).collect(),
+            voters: present.iter().map(replica).collect(),
+            observers: observers.map(replica).collect(),
         }
     }
 }

@@ -22,6 +22,7 @@ pub struct Status {
     pub term: u64,
     /// The index of the last entry that is known to be committed.
     pub high_watermark: u64,
+    /// While the voters change: the former ones. Those that are being added count as observers.
     pub voters: Vec<Replica>,
     pub observers: Vec<Replica>,
 }

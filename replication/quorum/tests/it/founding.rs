@@ -1,5 +1,7 @@
 //! How a quorum begins, and how one voter becomes three.
 
+use std::collections::BTreeSet;
+
 use quorum::{Change, Member, Output, ProposeError, Role, Write};
 use types::quorum::{EntryId, LogContent, Membership};
 
@@ -150,6 +152,34 @@ fn one_voter_becomes_three_in_one_change_once_the_others_have_its_log() {
     member.propose(b"after".to_vec()).unwrap();
     cluster.settle(leader);
     assert_eq!(cluster.committed[&leader].last().unwrap(), b"after");
+}
+
+#[test]
+fn a_status_names_the_former_voters_until_a_change_is_complete() {
+    let members = Membership {
+        voters: voters([1, 2, 3]),
+        learners: voters([4]),
+        ..Membership::default()
+    };
+    let replace = [Change::Remove(voter(3)), Change::AddVoter(voter(4))];
+    let told = |member: &Member| -> [BTreeSet<_>; 2] {
+        let status = member.status();
+        [status.voters, status.observers].map(|all| all.iter().map(|it| it.id).collect())
+    };
+    let mut cluster = Cluster::new(&members);
+    cluster.members.remove(&voter(3));
+    cluster.tick(40);
+    let leader = cluster.leader();
+    let member = cluster.members.get_mut(&leader).unwrap();
+    member.change(&replace).unwrap();
+    cluster.settle(leader);
+    // The entry that completes the change leaves with the next heartbeat.
+    let halfway = &cluster.members[&leader];
+    assert_eq!(halfway.membership().voters, voters([1, 2, 4]));
+    assert_eq!(told(halfway), [voters([1, 2, 3]), voters([4])]);
+    cluster.tick(10);
+    let complete = &cluster.members[&leader];
+    assert_eq!(told(complete), [voters([1, 2, 4]), voters([])]);
 }
 
 #[test]
