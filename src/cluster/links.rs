@@ -50,6 +50,10 @@ impl Links {
     /// Sends what the quorum driver wants sent, for ever.
     pub async fn carry(self: Rc<Self>, outbox: Rc<Messages>) {
         while let Some((to, message)) = outbox.pop().await {
+            // This node's former disk is asked for its vote until it has been replaced.
+            if to.node() == self.own.node() {
+                continue;
+            }
             let link = self.link(to.node());
             let _lost = link.try_push((to, message));
         }
