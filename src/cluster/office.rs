@@ -404,19 +404,26 @@ pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
 /// wait become three in one step, and a node with a new disk takes the place of its former self.
 fn next_voters(status: &Status, wanted: &[NodeId]) -> Vec<Change> {
     let is_ready = |it: &&quorum::Replica| it.caught_up.is_some_and(|ago| ago <= CAUGHT_UP_TICKS);
-    let mut changes = Vec::new();
-    for &node in wanted {
-        let voter = status.voters.iter().find(|it| it.id.node() == node);
+    let waiting = |node: NodeId| {
         let mut waiting = status.observers.iter().filter(is_ready);
-        let waiting = waiting.rfind(|it| it.id.node() == node);
-        match (voter, waiting) {
-            (None, None) => return Vec::new(),
-            (Some(_), None) => {}
-            (former, Some(waiting)) => {
-                changes.extend(former.map(|it| Change::Remove(it.id)));
-                changes.push(Change::AddVoter(waiting.id));
-            }
+        waiting.rfind(|it| it.id.node() == node).map(|it| it.id)
+    };
+    let mut changes = Vec::new();
+    for former in status.voters.iter().map(|it| it.id) {
+        if let Some(successor) = waiting(former.node()) {
+            changes.extend([Change::Remove(former), Change::AddVoter(successor)]);
         }
+    }
+    // Such a node does not start before it votes, so this waits for no other change.
+    if !changes.is_empty() {
+        return changes;
+    }
+    let votes = |node: NodeId| status.voters.iter().any(|it| it.id.node() == node);
+    for &node in wanted.iter().filter(|&&node| !votes(node)) {
+        let Some(member) = waiting(node) else {
+            return Vec::new();
+        };
+        changes.push(Change::AddVoter(member));
     }
     let others = status.voters.iter().map(|it| it.id);
     let others = others.filter(|id| !wanted.contains(&id.node()));
@@ -484,6 +491,10 @@ mod tests {
         );
         let want = [Change::Remove(three), Change::AddVoter(again)];
         assert_eq!(next_voters(&present, &listed), want);
+        // Also while another change waits for a node that does not run.
+        for listed in [[1, 3, 4], [1, 2, 4]] {
+            assert_eq!(next_voters(&present, &listed.map(NodeId)), want);
+        }
     }
 
     #[test]

@@ -123,6 +123,7 @@ pub(super) async fn join(
     });
     let reminder = runtime::spawn(Queue::Background, remind(settings.voter_ids()));
     controller.catch_up().await?;
+    await_own_vote(&controller, id).await;
     drop(reminder);
     let broker = Broker::new(
         ways.calls,
@@ -140,6 +141,15 @@ pub(super) async fn join(
         addresses,
         is_new: is_blank,
     })
+}
+
+/// Waits until a new disk has the vote of the lost one. Until then the quorum counts this node as down, so it must not
+/// look healthy to whoever is about to stop the next one.
+async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
+    let is_lost = |it: &quorum::Replica| it.id.node() == own.node() && it.id != own;
+    while controller.status().voters.iter().any(is_lost) {
+        runtime::sleep(FORMING_INTERVAL).await;
+    }
 }
 
 /// Says from time to time for whom a node waits that belongs to a cluster.

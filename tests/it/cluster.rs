@@ -531,6 +531,25 @@ fn a_cluster_goes_on_with_the_last_disk_that_is_left() {
     assert_eq!(read, "on all\n");
 }
 
+#[test]
+fn one_disk_after_another_is_replaced_as_soon_as_the_cluster_is_healthy() {
+    let mut nodes = Nodes::start("cluster-all-disks", 3);
+    nodes.printed("topic create t -p 1", b"");
+    nodes.printed("produce t", b"on the first disks\n");
+    for id in 1..=3 {
+        nodes.await_health();
+        nodes.kill(id);
+        std::fs::remove_dir_all(nodes.data(id)).unwrap();
+        nodes.spawn(id, &[]);
+        nodes.await_log(id, " ready");
+        let quorum = nodes.printed("cluster quorum", b"");
+        assert!(!quorum.contains("observer"), "{quorum}");
+    }
+    nodes.await_health();
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, "on the first disks\n");
+}
+
 fn node(id: &serde_json::Value) -> Option<usize> {
     usize::try_from(id.as_u64()?).ok()
 }

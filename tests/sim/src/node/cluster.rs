@@ -499,10 +499,6 @@ impl Life<'_> {
         finished.map_err(|_| Cut::ClientsDoNotFinish)?;
         self.heal()?;
         self.audit()?;
-        if !self.may_harm {
-            // A new disk gets its vote when the controller looks next.
-            self.simulation.run_for(Duration::from_millis(600));
-        }
         if let Some(leader) = self.view.leader.get() {
             self.context.note(Event::Failed(Fault::Kill));
             self.nodes[leader].crash(Crash::Process);
