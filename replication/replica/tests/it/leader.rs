@@ -77,6 +77,20 @@ fn the_high_watermark_waits_for_every_in_sync_replica() {
 }
 
 #[test]
+fn the_high_watermark_does_not_fall_when_an_in_sync_replica_promises_less() {
+    let mut leader = leader(&Committed::new(3, 3, 2));
+    fetched(&mut leader, 1, 100, 100, 1);
+    fetched(&mut leader, 2, 100, 100, 1);
+    assert_eq!(leader.high_watermark(), offset(100));
+    fetched(&mut leader, 2, 95, 95, 2);
+    assert_eq!(leader.high_watermark(), offset(100));
+    assert_eq!(
+        leader.acknowledgement(offset(100)),
+        Acknowledgement::Committed
+    );
+}
+
+#[test]
 fn below_the_minimum_nothing_is_taken_or_committed() {
     let mut committed = Committed::new(3, 2, 2);
     let mut leader = leader(&committed);
