@@ -29,6 +29,7 @@ pub mod drivers;
 pub mod handlers;
 pub mod listeners;
 pub mod metrics;
+pub mod mutants;
 pub mod node;
 pub mod partition;
 pub mod quotas;
