@@ -38,9 +38,14 @@ macro_rules! both_arms {
     };
 }
 
-/// How many seeds each test runs with on the simulator.
-#[cfg(feature = "sim")]
-const SEEDS: u64 = 8;
+/// Returns how many seeds a test runs: `full` if `RIVERRUN_FULL` is set, as in `.ci/run --full`, and otherwise a fifth.
+pub fn seeds(full: u64) -> u64 {
+    if std::env::var_os("RIVERRUN_FULL").is_some() {
+        full
+    } else {
+        full.div_ceil(5)
+    }
+}
 
 /// Runs a test body on simulated nodes, one per seed; a failure names its seed.
 ///
@@ -51,7 +56,7 @@ where
     M: Fn(PathBuf) -> F + Clone + 'static,
     F: Future<Output = ()> + 'static,
 {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds(8) {
         let simulation = crate::sim::Simulation::new(seed);
         let body = body.clone();
         let node = simulation.spawn_node(name, 1, move |_mesh: crate::Mesh<(), ()>| {

@@ -265,7 +265,7 @@ fn nothing_acknowledged_is_lost_and_nothing_cut_comes_back() {
     // More of them for a longer look: RIVERRUN_CRASH_SEEDS=from..to.
     let asked = std::env::var("RIVERRUN_CRASH_SEEDS").ok();
     let range = asked.as_deref().and_then(|range| range.split_once(".."));
-    let (from, to) = range.map_or((0, 20), |(from, to)| {
+    let (from, to) = range.map_or((0, runtime::testing::seeds(20)), |(from, to)| {
         (from.parse().unwrap(), to.parse().unwrap())
     });
     for seed in REGRESSIONS.into_iter().chain(from..to) {
@@ -308,7 +308,7 @@ fn a_first_start_that_was_killed_leaves_no_name_to_lose() {
 
 #[test]
 fn appends_that_all_wait_for_memory_are_given_some_whatever_the_disk_does() {
-    for seed in 0..60 {
+    for seed in 0..runtime::testing::seeds(60) {
         let simulation = Simulation::new(seed);
         let over = Rc::new(Cell::new(false));
         let told = Rc::clone(&over);

@@ -117,7 +117,7 @@ fn a_crash_at_any_operation_keeps_what_was_synced() {
 
 #[test]
 fn what_a_killed_first_start_left_is_durable_once_it_is_used() {
-    for seed in 0..100 {
+    for seed in 0..runtime::testing::seeds(100) {
         let simulation = Simulation::new(seed);
         let written = Rc::new(Written::default());
         let main = {
@@ -186,7 +186,7 @@ fn a_crash_at_any_operation_costs_nothing_of_an_earlier_release() {
 /// Of a write that no sync has covered, a power failure leaves any of its sectors.
 #[test]
 fn writes_of_one_sync_may_be_torn_anywhere() {
-    for seed in 0..1_000 {
+    for seed in 0..runtime::testing::seeds(1_000) {
         let simulation = Simulation::new(seed);
         let written = Rc::new(Written::default());
         let main = {
