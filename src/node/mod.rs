@@ -34,6 +34,6 @@ mod worker;
 
 pub use plan::{Milestone, Plan};
 pub use quorum_recovery::recover_quorum;
-pub use run::run_shard;
+pub use run::{run, run_shard};
 pub use start_error::StartError;
 pub use worker::Worker;

@@ -52,7 +52,11 @@ const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
 
 /// Runs one shard of a node from start to stop.
 pub async fn run_shard(mesh: Mesh<ShardRequest, ShardResponse>, plan: Arc<Plan>) {
-    let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+    run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
+}
+
+/// Runs a new shard from start to stop. The simulator creates its shards itself, to check their state while they run.
+pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     node.start_background();
     let peers = runtime::spawn(Queue::Latency, peers::serve(Rc::clone(&node)));
