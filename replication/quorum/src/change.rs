@@ -1,8 +1,10 @@
 //! Changes of the members, and their bytes in entries.
 
+use std::collections::BTreeSet;
+
 use types::VoterId;
 use types::limits::QUORUM_MEMBERS_MAX;
-use types::quorum::Membership;
+use types::quorum::{EntryKind, LogContent, Membership};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -30,6 +32,19 @@ pub(crate) fn is_allowed(membership: &Membership, changes: &[Change]) -> bool {
     let count = voters.len() + learners.len();
     let is_any = !changes.is_empty() && changes.len() <= QUORUM_MEMBERS_MAX;
     is_any && is_each_possible && !voters.is_empty() && count <= QUORUM_MEMBERS_MAX
+}
+
+/// Returns the voters after the last entry of a log, committed or not.
+pub fn last_voters(content: &LogContent) -> BTreeSet<VoterId> {
+    let mut voters = content.snapshot.membership.voters.clone();
+    let entries = (content.entries.iter()).filter(|entry| entry.kind == EntryKind::Membership);
+    for change in entries.filter_map(|it| decode_changes(&it.data)).flatten() {
+        match change {
+            Change::AddVoter(member) => voters.insert(member),
+            Change::AddLearner(member) | Change::Remove(member) => voters.remove(&member),
+        };
+    }
+    voters
 }
 
 const ADD_VOTER: u8 = 0;

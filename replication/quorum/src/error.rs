@@ -17,6 +17,12 @@ pub enum MessageError {
     Misdirected { wanted: VoterId, found: VoterId },
     #[error("message does not fit the log: {0}")]
     Implausible(&'static str),
+    /// The log is an older copy, or damaged at its end. The member catches up after the next election.
+    #[error("the log lacks entries up to index {committed}, which this member had acknowledged")]
+    EntriesLost { committed: u64 },
+    /// The member cannot follow this leader, and must not go on.
+    #[error("the leader lacks entry {index}, which is committed here")]
+    Diverged { index: u64 },
 }
 
 /// Why nothing was proposed.

@@ -17,6 +17,7 @@
 //! | module | what |
 //! |---|---|
 //! | `member` | the machine: inputs, and `ready`, what they lead to |
+//! | `member::history`, `vote_guard` | logs that are an older copy: how they are detected, and kept from deciding elections |
 //! | `output` | what is to be done |
 //! | `message`, `plausible` | messages as bytes, and which of them are believed |
 //! | `log` | the entries, as the library reads them |
@@ -38,8 +39,9 @@ mod reads;
 mod snapshots;
 mod status;
 mod timing;
+mod vote_guard;
 
-pub use change::Change;
+pub use change::{Change, last_voters};
 pub use error::{MessageError, ProposeError};
 pub use member::Member;
 pub use message::MESSAGE_SIZE_MAX;

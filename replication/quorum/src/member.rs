@@ -22,8 +22,10 @@ use crate::plausible;
 use crate::reads::Reads;
 use crate::snapshots::Snapshots;
 use crate::status::{Contact, Contacts, Replica, Role, Status};
-use crate::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, election_timeout};
+use crate::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout};
+use crate::vote_guard::VoteGuard;
 
+mod history;
 mod ready;
 
 /// One append carries so many bytes, or a single entry.
@@ -59,6 +61,7 @@ pub struct Member {
     reads: Reads,
     snapshots: Snapshots,
     contacts: Contacts,
+    votes: VoteGuard,
     /// When it stands for election because its leader's host refuses connections.
     early_election: Option<u64>,
     /// The last entry when the members changed, while it is not sure that a majority knows of it.
@@ -113,6 +116,7 @@ impl Member {
             reads: Reads::default(),
             snapshots: Snapshots::default(),
             contacts: Contacts::default(),
+            votes: VoteGuard::new(),
             early_election: None,
             members_told_behind: Some(0),
         }
@@ -125,6 +129,9 @@ impl Member {
             return;
         }
         self.now += 1;
+        if self.now >= STARTUP_WAIT {
+            self.votes.end_startup();
+        }
         // A sole voter does not wait to be elected, see `elect_itself`.
         if self.leads_unsynced() || !self.membership.is_sole_voter(self.id) {
             // The library draws its timeout at random: equal inputs are to make equal outputs.
@@ -147,7 +154,8 @@ impl Member {
 
     /// Takes a message of another member; one that is late or lost means nothing.
     ///
-    /// *Errors*: it is none that a member sends, or was for another.
+    /// *Errors*: it is none that a member sends, or was for another. After [`MessageError::Diverged`] the member
+    /// must not go on.
     pub fn receive(&mut self, from: VoterId, message: &[u8]) -> Result<(), MessageError> {
         let message = message::decode(from, self.id, message)?;
         let kind = message.get_msg_type();
@@ -160,7 +168,11 @@ impl Member {
             return Ok(());
         }
         plausible::check(&self.raw.raft, &message, !self.unsynced.is_empty())?;
-        let _stale = self.raw.step(message);
+        self.check_history(&message)?;
+        self.votes.observe(&message);
+        if let Some(message) = self.guard_vote(message) {
+            let _stale = self.raw.step(message);
+        }
         let is_answer = matches!(
             kind,
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
@@ -258,6 +270,9 @@ impl Member {
             let ready = self.raw.ready();
             self.take(ready);
         }
+        if self.raw.raft.leader_id != NOBODY {
+            self.votes.end_startup();
+        }
         if self.leads_unsynced() {
             self.tell_members();
             let applied = self.raw.raft.raft_log.applied;
@@ -317,8 +332,21 @@ impl Member {
         let is_told = is_member
             && self.raw.raft.leader_id != NOBODY
             && log.applied == log.last_index()
+            && log.applied >= self.leader_commit()
             && log.last_term() == self.raw.raft.term;
         self.has_applied_former_terms() || (is_told && !self.leads_unsynced())
+    }
+
+    /// Returns the highest commit index that the present leader has sent. The log here may not reach it yet.
+    pub fn leader_commit(&self) -> u64 {
+        self.votes.leader_commit(self.raw.raft.term)
+    }
+
+    /// Returns whether this member can commit without any other, also after the entries that are not applied yet.
+    pub fn is_self_sufficient(&self) -> bool {
+        let pending = self.raw.store().entries_behind(self.applied().index);
+        self.membership.is_sole_voter(self.id)
+            && pending.iter().all(|entry| entry.kind == EntryKind::Data)
     }
 
     /// Returns whether time matters: a member that is alone needs no [`Member::tick`].

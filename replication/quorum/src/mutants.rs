@@ -15,5 +15,9 @@ types::mutants! {
         LostSnapshotNotNoticed,
         /// The former voters are let go as soon as a change is committed.
         FormerVotersLetGoEarly,
+        /// A member that has lost acknowledged entries drops the leader's heartbeats and never catches up.
+        LostEntriesNotReported,
+        /// A voter compares a candidate only with its own log, which may be an older copy.
+        RestoredVoterVotesFreely,
     }
 }

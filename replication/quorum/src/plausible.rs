@@ -33,8 +33,6 @@ pub(crate) fn check(
         {
             "an answer to more than there is"
         }
-        // A leader tells as committed only what this member has confirmed.
-        MessageType::MsgHeartbeat if message.commit > last => "a commit of what is not here",
         // A vote is asked for once all is synced.
         MessageType::MsgRequestVoteResponse
             if raft.state == StateRole::Candidate && message.term == raft.term && has_unsynced =>

@@ -28,6 +28,9 @@ pub(crate) fn election_timeout(number: u64) -> usize {
     ELECTION[place % ELECTION.len()]
 }
 
+/// A member that starts without a leader waits this long for all other voters before it votes.
+pub(crate) const STARTUP_WAIT: u64 = 60;
+
 /// After this a snapshot on its way counts as lost, and one that nobody asked for is forgotten.
 pub(crate) const SNAPSHOT_PATIENCE: u64 = 48;
 

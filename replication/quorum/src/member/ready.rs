@@ -123,7 +123,8 @@ impl Member {
     }
 
     pub(super) fn send(&mut self, messages: Vec<Message>) {
-        for message in messages {
+        for mut message in messages {
+            self.add_commit(&mut message);
             let to = message.to;
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.snapshots.note_sent(to, self.now);

@@ -168,7 +168,7 @@ fn a_status_names_the_former_voters_until_a_change_is_complete() {
     };
     let mut cluster = Cluster::new(&members);
     cluster.members.remove(&voter(3));
-    cluster.tick(40);
+    cluster.tick(100);
     let leader = cluster.leader();
     let member = cluster.members.get_mut(&leader).unwrap();
     member.change(&replace).unwrap();

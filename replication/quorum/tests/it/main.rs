@@ -7,5 +7,6 @@
 
 mod founding;
 mod hostile;
+mod restored;
 mod simulation;
 mod support;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorum::{Member, Output, Role, Write};
+use quorum::{Member, MessageError, Output, Role, Write};
 use types::VoterId;
 use types::quorum::{LogContent, Membership};
 
@@ -36,6 +36,9 @@ pub(crate) fn founded_by(members: Membership) -> LogContent {
 pub(crate) struct Cluster {
     pub(crate) members: BTreeMap<VoterId, Member>,
     pub(crate) committed: BTreeMap<VoterId, Vec<Vec<u8>>>,
+    pub(crate) disks: BTreeMap<VoterId, LogContent>,
+    /// The messages that were refused, each with its receiver.
+    pub(crate) errors: Vec<(VoterId, MessageError)>,
     /// The members as their leader told them last.
     pub(crate) told: Option<Membership>,
     /// Every message, from and to whom.
@@ -45,13 +48,25 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(membership: &Membership) -> Self {
         let ids = membership.voters.union(&membership.learners);
-        let open = |&id| (id, Member::open(id, founded_by(membership.clone())));
-        Self {
-            members: ids.map(open).collect(),
+        let mut cluster = Self {
+            members: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            errors: Vec::new(),
             committed: BTreeMap::new(),
             told: None,
             sent: Vec::new(),
+        };
+        for &id in ids {
+            cluster.start(id, founded_by(membership.clone()));
         }
+        cluster
+    }
+
+    /// Starts a member on a disk, in place of the one that runs.
+    pub(crate) fn start(&mut self, id: VoterId, disk: LogContent) {
+        self.members.insert(id, Member::open(id, disk.clone()));
+        self.disks.insert(id, disk);
+        self.committed.remove(&id);
     }
 
     pub(crate) fn leader(&self) -> VoterId {
@@ -68,6 +83,12 @@ impl Cluster {
             };
             let mut outputs = VecDeque::from(member.outputs());
             while let Some(output) = outputs.pop_front() {
+                let disk = self.disks.entry(id).or_default();
+                match &output {
+                    Output::Write(unit) => write(disk, unit),
+                    Output::Install(_, content) => disk.clone_from(content),
+                    _ => {}
+                }
                 match output {
                     Output::Write(Write { mark, .. }) | Output::Install(mark, _) => {
                         let member = self.members.get_mut(&id).unwrap();
@@ -77,7 +98,8 @@ impl Cluster {
                     Output::Send(to, message) => {
                         self.sent.push((id, to, message.clone()));
                         if let Some(receiver) = self.members.get_mut(&to) {
-                            receiver.receive(id, &message).unwrap();
+                            let refused = receiver.receive(id, &message).err();
+                            self.errors.extend(refused.map(|error| (to, error)));
                             queue.push_back(to);
                         }
                     }

@@ -66,6 +66,12 @@ mod mutants {
     /// A mutant is noticed within this many lives.
     const SEEDS_MAX: u64 = 400;
 
+    /// These need a restored disk, which only the simulator of whole clusters has.
+    const CLUSTER_ONLY: [Mutant; 2] = [
+        Mutant::LostEntriesNotReported,
+        Mutant::RestoredVoterVotesFreely,
+    ];
+
     fn notice(mutant: Mutant) {
         // The mutant is this thread's alone.
         choose(Some(mutant));
@@ -80,6 +86,7 @@ mod mutants {
 
     #[test]
     fn every_mutant_is_noticed() {
-        Mutant::ALL.iter().copied().for_each(notice);
+        let all = Mutant::ALL.iter().copied();
+        all.filter(|it| !CLUSTER_ONLY.contains(it)).for_each(notice);
     }
 }

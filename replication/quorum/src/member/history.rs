@@ -1,0 +1,131 @@
+//! Detects that the log of this member, or that of its leader, has gone back in time.
+
+use raft::eraftpb::{Message, MessageType};
+use types::quorum::EntryId;
+
+use super::Member;
+use crate::convert::{NOBODY, entry_id};
+use crate::error::MessageError;
+use crate::mutants::{Mutant, is_on};
+use crate::vote_guard::log_end;
+
+impl Member {
+    /// Compares a leader's message with the log.
+    ///
+    /// *Errors*: the message must not reach the library, which would stop the process or commit the wrong entries.
+    pub(super) fn check_history(&mut self, message: &Message) -> Result<(), MessageError> {
+        let is_from_leader = matches!(
+            message.get_msg_type(),
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+        );
+        if !is_from_leader || message.term < self.raw.raft.term {
+            return Ok(());
+        }
+        let last = self.last().index;
+        if self.membership.is_sole_voter(self.id) && message.term > self.raw.raft.term {
+            // No leader is elected without the sole voter, so there are two quorums. The one that is behind gives way.
+            return Err(if message.commit > last {
+                MessageError::Diverged { index: last }
+            } else {
+                MessageError::Implausible("a leader of another quorum")
+            });
+        }
+        if let Some(index) = self.contradiction(message) {
+            return Err(MessageError::Diverged { index });
+        }
+        if self.has_lost_entries(message) {
+            self.depose_leader(message);
+            let committed = message.commit;
+            return Err(MessageError::EntriesLost { committed });
+        }
+        Ok(())
+    }
+
+    /// Returns the index of an entry that is committed here and that the leader does not have.
+    fn contradiction(&self, message: &Message) -> Option<u64> {
+        let log = &self.raw.raft.raft_log;
+        let (committed, committed_term) = log.commit_info();
+        let snapshot = message.get_snapshot().get_metadata();
+        let before = match message.get_msg_type() {
+            MessageType::MsgAppend => (message.log_term, message.index),
+            MessageType::MsgSnapshot => (snapshot.term, snapshot.index),
+            _ => return None,
+        };
+        let before = EntryId {
+            term: before.0,
+            index: before.1,
+        };
+        let differs = |id: &EntryId| {
+            // The library returns term 0 for an entry that a snapshot has replaced.
+            let own = log.term(id.index).unwrap_or(0);
+            id.term > committed_term || (own != 0 && own != id.term)
+        };
+        let sent = std::iter::once(before).chain(message.entries.iter().map(entry_id));
+        let mut sent = sent.take_while(|id| id.index <= committed);
+        sent.find(differs).map(|id| id.index)
+    }
+
+    /// A heartbeat commits only entries that this member has acknowledged. They are lost if the log is shorter, and
+    /// may be other entries if it has none of the leader's term.
+    fn has_lost_entries(&self, message: &Message) -> bool {
+        let last = self.last();
+        message.get_msg_type() == MessageType::MsgHeartbeat
+            && message.commit > self.raw.raft.raft_log.committed
+            && (message.commit > last.index || last.term < message.term)
+    }
+
+    /// Moves to the next term, which makes the leader step down at its next heartbeat. A leader never sends
+    /// acknowledged entries again, whereas a new one probes every log. It also rules out a second vote in a term
+    /// whose first vote was lost with the entries.
+    fn depose_leader(&mut self, heartbeat: &Message) {
+        if is_on(Mutant::LostEntriesNotReported) {
+            return;
+        }
+        self.votes.note_committed(EntryId {
+            term: heartbeat.term,
+            index: heartbeat.commit,
+        });
+        self.raw.raft.become_follower(heartbeat.term + 1, NOBODY);
+    }
+
+    /// Keeps a message from electing a candidate that may lack committed entries. Returns `None` to drop it.
+    pub(super) fn guard_vote(&self, mut message: Message) -> Option<Message> {
+        let supports = |last| self.votes.supports(last, self.id, &self.membership);
+        match message.get_msg_type() {
+            // The log of this member is gone, with its term and its vote.
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
+                if self.last().index == 0 =>
+            {
+                return None;
+            }
+            // The library rejects an empty log, and its response carries the term and the commit index.
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
+                if !supports(log_end(&message)) =>
+            {
+                (message.log_term, message.index) = (0, 0);
+            }
+            MessageType::MsgRequestPreVoteResponse | MessageType::MsgRequestVoteResponse
+                if !message.reject && !supports(self.last()) =>
+            {
+                return None;
+            }
+            _ => {}
+        }
+        Some(message)
+    }
+
+    /// Adds the last committed entry to a response that only reports a newer term. Otherwise voters that a recovery
+    /// has left behind would adopt that term and elect one of their outdated logs in the next one.
+    pub(super) fn add_commit(&self, message: &mut Message) {
+        let reports_term = match message.get_msg_type() {
+            MessageType::MsgRequestPreVoteResponse => message.reject,
+            MessageType::MsgAppendResponse => message.index == 0,
+            _ => false,
+        };
+        if reports_term && message.commit == 0 {
+            let (index, term) = self.raw.raft.raft_log.commit_info();
+            let committed = self.votes.committed().max(EntryId { term, index });
+            (message.commit, message.commit_term) = (committed.index, committed.term);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Members whose log is an older copy, or gone.
+
+use quorum::{MessageError, Role};
+use types::VoterId;
+use types::quorum::{Entry, EntryId, EntryKind, LogContent, Membership};
+
+use crate::support::{Cluster, voter, voters};
+
+/// Long enough for a start and several elections.
+const SETTLE: usize = 200;
+
+/// Returns three voters and a learner, with the leader and the two other voters.
+fn started() -> (Cluster, [VoterId; 3]) {
+    let mut cluster = Cluster::new(&Membership {
+        voters: voters([1, 2, 3]),
+        learners: voters([4]),
+        ..Membership::default()
+    });
+    cluster.tick(SETTLE);
+    let mut ids = [1, 2, 3].map(voter);
+    ids.sort_by_key(|&id| id != cluster.leader());
+    (cluster, ids)
+}
+
+fn commit(cluster: &mut Cluster, data: &[u8]) {
+    let leader = cluster.leader();
+    let member = cluster.members.get_mut(&leader).unwrap();
+    member.propose(data.to_vec()).unwrap();
+    cluster.settle(leader);
+    cluster.tick(5);
+}
+
+fn has_leader(cluster: &Cluster) -> bool {
+    cluster.members.values().any(|it| it.role() == Role::Leader)
+}
+
+/// Commits an entry without the third voter. Returns the second one's disk from before that.
+fn commit_on_two(cluster: &mut Cluster, [_, restored, lagging]: [VoterId; 3]) -> LogContent {
+    let copy = cluster.disks[&restored].clone();
+    cluster.members.remove(&lagging);
+    commit(cluster, b"kept");
+    copy
+}
+
+#[test]
+fn a_voter_or_learner_with_an_older_log_is_current_only_when_it_has_caught_up() {
+    for is_voter in [true, false] {
+        let (mut cluster, [_, follower, _]) = started();
+        let id = if is_voter { follower } else { voter(4) };
+        let copy = cluster.disks[&id].clone();
+        commit(&mut cluster, b"first");
+        cluster.members.remove(&id);
+        cluster.sent.clear();
+        commit(&mut cluster, b"second");
+        cluster.start(id, copy);
+        // An append reaches it before the first heartbeat.
+        let (from, _, append) = cluster.sent.iter().find(|it| it.1 == id).unwrap();
+        let member = cluster.members.get_mut(&id).unwrap();
+        member.receive(*from, append).unwrap();
+        cluster.settle(id);
+        assert!(!cluster.members[&id].is_current());
+        cluster.tick(SETTLE);
+        assert!(cluster.members[&id].is_current());
+        assert_eq!(cluster.committed[&id], [&b"first"[..], b"second"]);
+    }
+}
+
+#[test]
+fn a_voter_without_its_log_gets_a_snapshot() {
+    let (mut cluster, [_, id, _]) = started();
+    commit(&mut cluster, b"first");
+    cluster.start(id, LogContent::default());
+    cluster.tick(SETTLE);
+    assert!(cluster.members[&id].is_current());
+    assert_eq!(cluster.disks[&id].snapshot.state, b"state");
+}
+
+#[test]
+fn a_heartbeat_does_not_commit_entries_that_a_later_leader_replaced() {
+    let (mut cluster, [first, ..]) = started();
+    let mut copy = cluster.disks[&first].clone();
+    for _ in 0..5 {
+        let EntryId { term, index } = copy.last();
+        let index = index + 1;
+        copy.entries.push(Entry {
+            id: EntryId { term, index },
+            kind: EntryKind::Data,
+            data: b"never committed".to_vec(),
+        });
+    }
+    cluster.members.remove(&first);
+    cluster.tick(SETTLE);
+    cluster.start(first, cluster.disks[&first].clone());
+    commit(&mut cluster, b"kept");
+    cluster.start(first, copy);
+    cluster.tick(SETTLE);
+    assert_eq!(cluster.committed[&first], [b"kept"]);
+}
+
+#[test]
+fn a_restored_voter_that_has_heard_the_leader_elects_no_log_without_its_commits() {
+    let (mut cluster, ids @ [leader, restored, lagging]) = started();
+    let copy = commit_on_two(&mut cluster, ids);
+    cluster.start(restored, copy);
+    cluster.tick(2);
+    cluster.members.remove(&leader);
+    cluster.start(lagging, cluster.disks[&lagging].clone());
+    cluster.tick(SETTLE);
+    assert!(!has_leader(&cluster));
+    cluster.start(leader, cluster.disks[&leader].clone());
+    cluster.tick(SETTLE);
+    for id in ids {
+        assert_eq!(cluster.committed[&id], [b"kept"]);
+    }
+}
+
+#[test]
+fn voters_that_restart_together_elect_the_most_complete_log() {
+    let (mut cluster, ids @ [leader, restored, lagging]) = started();
+    let copy = commit_on_two(&mut cluster, ids);
+    cluster.members.clear();
+    cluster.start(restored, copy);
+    cluster.start(lagging, cluster.disks[&lagging].clone());
+    cluster.tick(35);
+    cluster.start(leader, cluster.disks[&leader].clone());
+    cluster.tick(SETTLE);
+    for id in ids {
+        assert_eq!(cluster.committed[&id], [b"kept"]);
+    }
+}
+
+#[test]
+fn a_member_reports_committed_entries_that_the_quorum_has_lost() {
+    let (mut cluster, ids @ [leader, restored, lagging]) = started();
+    let copy = commit_on_two(&mut cluster, ids);
+    let index = cluster.disks[&leader].last().index;
+    cluster.members.clear();
+    cluster.start(restored, copy);
+    cluster.start(lagging, cluster.disks[&lagging].clone());
+    cluster.tick(SETTLE);
+    cluster.start(leader, cluster.disks[&leader].clone());
+    cluster.tick(10);
+    let diverged = (leader, MessageError::Diverged { index });
+    assert_eq!(cluster.errors.first(), Some(&diverged));
+}
+
+#[test]
+fn former_voters_do_not_depose_a_recovered_one() {
+    let (mut cluster, [recovered, second, third]) = started();
+    cluster.members.clear();
+    let (term, index) = (1_000, 1 << 32);
+    let content = LogContent::with_sole_voter(recovered, EntryId { term, index }, Vec::new());
+    cluster.start(recovered, content);
+    for id in [second, third] {
+        cluster.start(id, cluster.disks[&id].clone());
+    }
+    cluster.tick(SETTLE);
+    let roles = [recovered, second, third].map(|id| cluster.members[&id].role());
+    assert_eq!(roles, [Role::Leader, Role::Undecided, Role::Undecided]);
+}
