@@ -20,6 +20,9 @@ use crate::start_room::{with_reserves, with_room};
 pub const HOW_TO_READ: &str = "no record is lost and nothing deletes these files; print the records \
      with Kafka's kafka-dump-log.sh --print-data-log --files FILE.log";
 
+/// The file with the ID of the run that shut the directory down cleanly.
+const STOPPED_RUN: &str = "stopped";
+
 /// A locked data directory; the first shard holds it.
 #[derive(Debug)]
 pub struct DataDir {
@@ -148,6 +151,36 @@ impl DataDir {
     /// Returns how often a node has started on the directory, this run included.
     pub fn generation(&self) -> u32 {
         self.meta.generation
+    }
+
+    /// Counts the runs on from above `generation`, durably: the directory is an older copy, and a later run has
+    /// used that number.
+    ///
+    /// *Errors*: [`Error::Io`].
+    pub(super) async fn skip_generations(&mut self, generation: u32) -> Result<(), Error> {
+        let meta = Meta {
+            generation: self.meta.generation.max(generation.saturating_add(1)),
+            ..self.meta
+        };
+        let path = self.layout.path();
+        with_room(path, async || meta.write(path).await).await?;
+        self.meta = meta;
+        Ok(())
+    }
+
+    /// Returns the ID of the last run that shut the directory down cleanly as one of a cluster; `None` if it is not known.
+    ///
+    /// The directory has everything that this run wrote. A damaged ID matches no run, so it needs no checksum.
+    pub async fn stopped_run(&self) -> Option<[u8; 16]> {
+        let path = self.layout.path().join(STOPPED_RUN);
+        let content = runtime::read_file(&path, ByteCount::kib(4)).await.ok()?;
+        content[..].try_into().ok()
+    }
+
+    /// Records the ID of this run, once everything that it wrote is durable.
+    pub(super) async fn note_stopped(&self, run: [u8; 16]) -> Result<(), Error> {
+        let path = self.layout.path().join(STOPPED_RUN);
+        with_room(self.layout.path(), async || write(&path, &run).await).await
     }
 
     /// Returns how the last run ended.

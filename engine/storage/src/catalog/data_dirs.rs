@@ -27,6 +27,8 @@ pub struct DataDirs {
     first: DataDir,
     others: Vec<Beside>,
     missing: usize,
+    /// The ID with which this run has registered in a cluster.
+    run: Option<[u8; 16]>,
 }
 
 /// A directory beside the first.
@@ -107,6 +109,7 @@ impl DataDirs {
                 .map(|(path, opened)| Beside { path, opened })
                 .collect(),
             missing,
+            run: None,
         })
     }
 
@@ -196,10 +199,36 @@ impl DataDirs {
         Ok(())
     }
 
+    /// Counts the runs of the first directory on from above `generation`, which a later copy of it has reached.
+    ///
+    /// *Errors*: [`Error::Io`].
+    pub async fn skip_generations(&mut self, generation: u32) -> Result<(), Error> {
+        self.first.skip_generations(generation).await
+    }
+
+    /// Has a clean shutdown record the ID with which this run has registered ([`DataDir::stopped_run`]).
+    pub fn note_registered(&mut self, run: [u8; 16]) {
+        self.run = Some(run);
+    }
+
+    async fn note_stopped(&self, is_clean: &[bool]) {
+        for ((path, opened), &is_clean) in self.all().zip(is_clean) {
+            if is_clean
+                && let Some(run) = self.run
+                && let Ok(dir) = opened
+                && let Err(error) = dir.note_stopped(run).await
+            {
+                let (directory, error): (_, &dyn std::error::Error) = (path.display(), &error);
+                tracing::warn!(%directory, error, "the next start will treat the directory as after a crash");
+            }
+        }
+    }
+
     /// Notes that everything was closed in order, in the directories of which that is true.
     ///
     /// *Errors*: those of the first directory; another one counts as not closed in order.
     pub async fn close_clean(self, is_clean: &[bool]) -> Result<(), Error> {
+        self.note_stopped(is_clean).await;
         let mut is_clean = is_clean.iter().copied();
         if is_clean.next() == Some(true) {
             self.first.close_clean().await?;

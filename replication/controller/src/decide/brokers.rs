@@ -156,6 +156,10 @@ fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
     let conditions = Conditions::new(image.broker(node), registration);
     Changes::of_broker(image, (node, !registration.is_fenced), |change, replica| {
         change.end_leadership(node);
+        // Left in the ISR, they would be taken to go on committing, and this replica would not count any more.
+        for &other in &registration.restarting {
+            change.distrust(other);
+        }
         change.found(node, conditions.of(replica.incarnation));
     })
 }
@@ -166,6 +170,7 @@ struct Conditions<'a> {
     others: LogCondition,
     /// Nothing is left of the directories before.
     is_replaced: bool,
+    may_be_restored: bool,
 }
 
 impl<'a> Conditions<'a> {
@@ -183,6 +188,7 @@ impl<'a> Conditions<'a> {
             found,
             others,
             is_replaced: is_known && before.is_disjoint(&after),
+            may_be_restored: registration.may_be_restored(present),
         }
     }
 
@@ -190,6 +196,7 @@ impl<'a> Conditions<'a> {
         let listed = self.found.listed.get(&log);
         match listed.copied().unwrap_or(self.others) {
             LogCondition::Intact | LogCondition::Unsynced if self.is_replaced => LogCondition::Lost,
+            LogCondition::Intact if self.may_be_restored => LogCondition::Unsynced,
             condition => condition,
         }
     }

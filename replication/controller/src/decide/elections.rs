@@ -8,7 +8,7 @@ use crate::decide::changes::{Changes, partitions};
 use crate::decide::draft::{Context, Draft};
 use crate::decide::settle::{ActiveBrokers, Change};
 use crate::error::DecideError;
-use crate::image::{BrokerEpoch, Image, Partition, ReplicaState, Topic};
+use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
 use crate::request::{Decision, Election, Mode, PartitionName, Reply, Resignation};
 
@@ -118,8 +118,23 @@ fn greatest_log(
     ends: &LogEnds,
 ) -> Result<NodeId, DecideError> {
     let brokers = ActiveBrokers::of(image);
+    let candidates = present.replicas.iter().filter(|it| brokers.can_lead(it));
+    greatest_of(image, id, &candidates.collect::<Vec<_>>(), ends)
+}
+
+/// Finds the candidate with the greatest log; the first of equal ones.
+fn greatest_of(
+    image: &Image,
+    id: TopicPartition,
+    candidates: &[&Replica],
+    ends: &LogEnds,
+) -> Result<NodeId, DecideError> {
+    // The only replica of a partition reports no end.
+    if let [only] = candidates {
+        return Ok(only.node);
+    }
     let mut greatest = None;
-    for replica in present.replicas.iter().filter(|it| brokers.can_lead(it)) {
+    for replica in candidates {
         let node = replica.node;
         let end = ends.get(image, id, replica);
         let end = end.ok_or(DecideError::LogEndUnknown { node })?;
@@ -187,7 +202,7 @@ fn handed_over(
     }
     let brokers = ActiveBrokers::of(image);
     let next = present.replica(successor?)?;
-    if next.state != ReplicaState::Eligible || !brokers.can_lead(next) {
+    if next.state == ReplicaState::OutOfSync || !brokers.can_lead(next) {
         return None;
     }
     let mut change = Change::of(present);
@@ -205,11 +220,11 @@ fn not_eligible(
     present: &Partition,
     node: NodeId,
 ) -> Option<Partition> {
-    if present.leader.is_none() || present.replica(node)?.state != ReplicaState::Eligible {
+    if present.leader.is_none() || present.replica(node)?.state == ReplicaState::InSync {
         return None;
     }
     let mut change = Change::of(present);
-    change.set_state(node, ReplicaState::LastKnownEligible);
+    change.set_state(node, ReplicaState::OutOfSync);
     change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
@@ -241,9 +256,7 @@ pub(crate) fn balance(context: &Context<'_>) -> Decision {
     draft.finish(Mode::Commit, Reply::BalanceLeaders { more })
 }
 
-/// Elects the greatest log of partitions that no replica can lead otherwise, if their topic takes it
-/// that a power failure loses records. All replicas must have told their ends: the one that is missing
-/// may have the most.
+/// Elects the greatest log of partitions without a leader, where the reported log ends allow it.
 pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
     let image = context.image;
     let mut changes = Changes::new(image);
@@ -251,19 +264,59 @@ pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
         let Some((topic, present)) = image.topic(id.topic).zip(image.partition(id)) else {
             continue;
         };
-        let brokers = ActiveBrokers::of(image);
-        let mut replicas = present.replicas.iter();
-        let is_lost = present.leader.is_none()
-            && replicas.all(|it| it.state != ReplicaState::Eligible && brokers.can_lead(it));
-        if !is_lost || context.schema.survives_power_loss(image, topic) {
-            continue;
-        }
-        if let Ok(leader) = greatest_log(image, id, present, ends) {
-            changes.put(id, led_uncleanly_by(image, topic, present, leader));
+        if present.leader.is_none() {
+            changes.put(id, recovered(context, topic, (id, present), ends));
         }
     }
     let count = changes.len();
     let mut draft = Draft::new(context);
     draft.push_apart(changes.into_records());
     draft.finish(Mode::Commit, Reply::RecoverPartitions(count))
+}
+
+/// Returns a partition that is led by its greatest log; `None` while a replica that has not reported its end may
+/// have committed records that the others lack.
+fn recovered(
+    context: &Context<'_>,
+    topic: &Topic,
+    (id, present): (TopicPartition, &Partition),
+    ends: &LogEnds,
+) -> Option<Partition> {
+    let image = context.image;
+    let brokers = ActiveBrokers::of(image);
+    let has_reported = |it: &&Replica| brokers.can_lead(it) && ends.get(image, id, it).is_some();
+    let replicas = present.replicas.iter();
+    let all: Vec<&Replica> = replicas
+        .filter(|it| image.broker(it.node).is_some())
+        .collect();
+    // These had every committed record when their brokers ran last.
+    let holders = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
+    let holders: Vec<&Replica> = holders.copied().collect();
+    let witnesses: Vec<&Replica> = holders.iter().copied().filter(has_reported).collect();
+    let is_synced = context.schema.survives_power_loss(image, topic);
+    let has_every_holder = !holders.is_empty() && witnesses.len() == holders.len();
+    if present.unclean_epoch == Some(present.leader_epoch) {
+        // The quorum was recovered, so the states may be outdated. The operator has accepted a loss.
+        let leader = greatest_log(image, id, present, ends).ok();
+        let leader = leader.filter(|_| has_every_holder)?;
+        return led_uncleanly_by(image, topic, present, leader);
+    }
+    // If one disk is an older copy, the other of two is not. A power failure may have shortened any number of
+    // logs that are not synced.
+    let candidates = if witnesses.len() >= 2 && (is_synced || has_every_holder) {
+        &witnesses
+    } else if all.iter().all(has_reported) {
+        &all
+    } else {
+        return None;
+    };
+    let leader = greatest_of(image, id, candidates, ends).ok()?;
+    if holders.is_empty() {
+        // Committed records may be lost. For a topic that syncs them, that takes an operator's order.
+        return (!is_synced).then(|| led_uncleanly_by(image, topic, present, leader))?;
+    }
+    let mut change = Change::of(present);
+    change.set_state(leader, ReplicaState::InSync);
+    change.next.leader = Some(leader);
+    change.settle(brokers, image.min_insync_replicas(topic))
 }

@@ -6,8 +6,8 @@
 //! 2. A reassignment is complete when all replicas that stay are in sync; then the others go.
 //! 3. Replicas are eligible only while the in-sync set is below `min.insync.replicas`, because then
 //!    nothing is committed without them (KIP-966).
-//! 4. A leader comes from the in-sync set; if that is empty, from the eligible replicas. Never from
-//!    elsewhere.
+//! 4. A leader comes from the in-sync set; if that is empty, from the eligible replicas. Any other is
+//!    elected only by comparing logs (`elections`).
 
 use types::NodeId;
 
@@ -76,20 +76,27 @@ impl<'a> Change<'a> {
 
     /// Notes in what condition a broker found its log.
     pub(crate) fn found(&mut self, node: NodeId, condition: LogCondition) {
-        let holds_all = |replica: &Replica| replica.state >= ReplicaState::Eligible;
-        let mut others = self.next.replicas.iter().filter(|it| it.node != node);
-        let is_lost = match condition {
-            LogCondition::Intact | LogCondition::Offline => false,
-            LogCondition::Lost => !mutants::is_on(Mutant::LostLogCounts),
-            LogCondition::Unsynced => others.any(holds_all),
-        };
         let mut replicas = self.next.replicas.iter_mut();
         let Some(replica) = replicas.find(|replica| replica.node == node) else {
             return;
         };
         replica.is_offline = condition == LogCondition::Offline;
-        if is_lost && holds_all(replica) {
-            replica.state = ReplicaState::LastKnownEligible;
+        match condition {
+            LogCondition::Lost if !mutants::is_on(Mutant::LostLogCounts) => {
+                replica.state = ReplicaState::OutOfSync;
+            }
+            LogCondition::Unsynced => self.distrust(node),
+            LogCondition::Intact | LogCondition::Offline | LogCondition::Lost => {}
+        }
+    }
+
+    /// Keeps a replica from leading until it has caught up or its log has been compared with others. The only
+    /// replica of a partition has nothing to be compared with.
+    pub(crate) fn distrust(&mut self, node: NodeId) {
+        let has_others = self.next.replicas.len() > 1;
+        let state = self.next.replica(node).map(|replica| replica.state);
+        if has_others && state >= Some(ReplicaState::Eligible) {
+            self.set_state(node, ReplicaState::LastKnownEligible);
         }
     }
 

@@ -1,10 +1,10 @@
 //! What is asked about brokers, and about who holds and leads partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Incarnation, LeaderEpoch, NodeId, TopicName, TopicPartition};
 
-use crate::image::{BrokerEpoch, DirectoryId, Endpoint, LEVEL_NEWEST, PartitionEpoch, Run};
+use crate::image::{Broker, BrokerEpoch, DirectoryId, Endpoint, LEVEL_NEWEST, PartitionEpoch, Run};
 use crate::log_ends::LogEnds;
 
 /// A broker that has started.
@@ -24,6 +24,11 @@ pub struct Registration {
     /// Its data directories that are there, the first one first.
     pub directories: Vec<DirectoryId>,
     pub logs: FoundLogs,
+    /// For each data directory, the ID of the run that shut it down cleanly; zeros if none did. Empty from a
+    /// release that does not record it.
+    pub stopped_runs: Vec<[u8; 16]>,
+    /// Other brokers that wait to register after an unclean shutdown, though the image still has them active.
+    pub restarting: BTreeSet<NodeId>,
     /// The highest incarnation of any log on its disks.
     pub newest_log: Option<Incarnation>,
     /// The highest metadata level that it reads.
@@ -46,10 +51,18 @@ impl Registration {
             internal_endpoints: Vec::new(),
             directories: Vec::new(),
             logs: FoundLogs::ALL_INTACT,
+            stopped_runs: Vec::new(),
+            restarting: BTreeSet::new(),
             newest_log: None,
             level_max: LEVEL_NEWEST,
             is_fenced: false,
         }
+    }
+
+    /// Returns whether a data directory may be an older copy: it was not shut down cleanly by the run that
+    /// registered last. A copy of a running node cannot be told from a disk after a crash.
+    pub fn may_be_restored(&self, present: Option<&Broker>) -> bool {
+        present.is_some_and(|present| self.stopped_runs.iter().any(|run| *run != present.run.id))
     }
 }
 
@@ -81,8 +94,8 @@ pub enum LogCondition {
     Offline,
     /// It may lack records that it had.
     Lost,
-    /// It may lack records that were not synced before a power failure. The last replica that can lead
-    /// stays one: nobody has more.
+    /// It shows no loss, but may lack its last records: a power failure may have taken those that were not synced,
+    /// or its directory may be an older copy. Only a comparison with other replicas can tell.
     Unsynced,
 }
 

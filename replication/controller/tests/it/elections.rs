@@ -1,11 +1,13 @@
 //! Elections that somebody asks for.
 
-use controller::request::{ConfigOperation, ConfigResource, Election, PartitionName, Resignation};
+use controller::request::{
+    ConfigOperation, ConfigResource, Election, PartitionName, Registration, Resignation,
+};
 use controller::{DecideError, LogEnd, LogEnds, Reply, Request};
 use types::{LeaderEpoch, NodeId, Offset};
 
 use crate::cluster::{P0, cluster, partition};
-use crate::support::{Machine, name};
+use crate::support::{Machine, name, registration};
 
 fn named(number: u8) -> PartitionName {
     let topic = name(&format!("t{number}"));
@@ -140,9 +142,9 @@ fn a_follower_gives_up_being_eligible_only_while_there_is_a_leader() {
     machine.set_isr(0, &[1]);
     let give_up = |machine: &mut Machine, node| resigned(machine, node, Resignation::Eligibility);
     assert_eq!(give_up(&mut machine, 1), (false, "1@0 1i 2e 3e".to_owned()));
-    assert_eq!(give_up(&mut machine, 2), (true, "1@0 1i 2k 3e".to_owned()));
+    assert_eq!(give_up(&mut machine, 2), (true, "1@0 1i 2o 3e".to_owned()));
     machine.fence(&[3, 1]);
-    assert_eq!(give_up(&mut machine, 3), (false, "-@1 1e 2k 3e".to_owned()));
+    assert_eq!(give_up(&mut machine, 3), (false, "-@1 1e 2o 3e".to_owned()));
 }
 
 #[test]
@@ -210,7 +212,7 @@ fn no_order_elects_a_replica_that_is_not_there() {
 
 /// Three brokers of a topic with `durability=os` lose power at once, and what was not synced.
 fn after_power_loss(durability: &str) -> Machine {
-    use controller::request::{FoundLogs, LogCondition, Registration};
+    use controller::request::{FoundLogs, LogCondition};
 
     let mut machine = cluster(3, &[&[1, 2, 3]]);
     let value = ConfigOperation::Set(durability.to_owned());
@@ -222,11 +224,11 @@ fn after_power_loss(durability: &str) -> Machine {
                 others: LogCondition::Lost,
                 ..FoundLogs::ALL_INTACT
             },
-            ..crate::support::registration(node)
+            ..registration(node)
         };
         machine.register(again).unwrap();
     }
-    assert_eq!(machine.shown(0), "-@3 1o 2o 3k");
+    assert_eq!(machine.shown(0), "-@3 1o 2o 3o");
     machine
 }
 
@@ -278,4 +280,83 @@ fn log_ends_count_only_for_the_present_epochs() {
         "of an earlier epoch"
     );
     assert!(ends.tell(machine.image(), P0, end(&machine, 2, 0, 1)));
+}
+
+/// Registers a broker whose data directory was not shut down cleanly by its last run.
+fn restart_uncleanly(machine: &mut Machine, node: i32, restarting: &[i32]) {
+    let again = Registration {
+        stopped_runs: vec![[0xEE; 16]],
+        restarting: restarting.iter().copied().map(NodeId).collect(),
+        ..registration(node)
+    };
+    machine.register(again).unwrap();
+}
+
+/// Reports the log ends of brokers, all in epoch 0, and returns the partition after that.
+fn report(machine: &mut Machine, offsets: &[(i32, i64)]) -> String {
+    let mut ends = LogEnds::default();
+    for &(node, offset) in offsets {
+        assert!(ends.tell(machine.image(), P0, end(machine, node, 0, offset)));
+    }
+    machine.commit(&Request::RecoverPartitions(ends)).unwrap();
+    machine.shown(0)
+}
+
+#[test]
+fn a_replica_keeps_its_place_only_if_its_last_run_shut_down_every_directory() {
+    for (other_directory, shown) in [(None, "1@2 1i 2e"), (Some([0xEE; 16]), "-@1 1k 2e")] {
+        let mut machine = cluster(2, &[&[1, 2]]);
+        machine.set_min_isr(2);
+        machine.fence(&[2, 1]);
+        let last_run = machine.image().broker(NodeId(1)).unwrap().run.id;
+        let again = Registration {
+            stopped_runs: vec![last_run, other_directory.unwrap_or(last_run)],
+            ..registration(1)
+        };
+        machine.register(again).unwrap();
+        assert_eq!(machine.shown(0), shown);
+    }
+}
+
+#[test]
+fn after_a_crash_of_all_nodes_the_longer_of_two_logs_is_elected() {
+    for min_isr in [1, 2] {
+        let mut machine = cluster(3, &[&[1, 2, 3]]);
+        machine.set_min_isr(min_isr);
+        machine.fence(&[1]);
+        restart_uncleanly(&mut machine, 2, &[3]);
+        assert_eq!(report(&mut machine, &[(2, 500)]), "-@2 1o 2k 3k");
+        // Starting the restored node again, also after a clean shutdown, does not make it electable.
+        machine.restart(2);
+        restart_uncleanly(&mut machine, 3, &[]);
+        assert_eq!(report(&mut machine, &[(2, 500)]), "-@2 1o 2k 3k");
+        assert!(report(&mut machine, &[(2, 500), (3, 600)]).starts_with("3@3"));
+        assert_eq!(machine.partition(P0).unclean_epoch, None);
+    }
+}
+
+#[test]
+fn the_last_in_sync_replica_is_compared_with_all_others_after_a_crash() {
+    for (own_end, shown) in [(500, "2@2 1o 2i 3o"), (600, "1@2 1i 2o 3o")] {
+        let mut machine = cluster(3, &[&[1, 2, 3]]);
+        machine.set_isr(0, &[1]);
+        restart_uncleanly(&mut machine, 1, &[]);
+        let waiting = report(&mut machine, &[(1, own_end), (3, 400)]);
+        assert_eq!(waiting, "-@1 1k 2o 3o");
+        let all = [(1, own_end), (2, 550), (3, 400)];
+        assert_eq!(report(&mut machine, &all), shown);
+    }
+}
+
+#[test]
+fn an_order_elects_the_only_replica_after_its_disk_was_lost() {
+    let mut machine = cluster(2, &[&[1]]);
+    machine.fence(&[1]);
+    let unregister = Request::UnregisterBroker(NodeId(1));
+    machine.commit(&unregister).unwrap();
+    machine.restart(1);
+    assert_eq!(machine.shown(0), "-@1 1o");
+    let unclean = Election::Unclean(LogEnds::default());
+    assert_eq!(elect(&mut machine, unclean, 0), Ok(()));
+    assert_eq!(machine.shown(0), "1@2 1i");
 }
