@@ -30,7 +30,7 @@ pub(super) fn answer_later<M: Message>(message: &M, version: i16, outcome: Outco
 }
 
 fn written<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Response, Refusal> {
-    match message.encode(version) {
+    match message.encode_response(version) {
         Ok(body) => {
             let response = Response::from(body.into_bytes()).with_outcome(outcome);
             Ok(if M::begins_with_throttle(version) {

@@ -31,6 +31,7 @@ pub mod api;
 pub mod cluster;
 pub mod consumer_protocol;
 mod error;
+mod error_codes;
 pub mod frame;
 pub mod header;
 pub mod messages;

@@ -3,6 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::Unencodable;
+use crate::api::ApiKey;
+use crate::error_codes::known_error_code;
 
 /// Byte strings up to this size are copied into the buffer rather than sent as a part: copying
 /// them costs less than one more entry of a vectored write.
@@ -22,6 +24,8 @@ const COUNT_MAX: usize = 2_147_483_647;
 pub struct Writer {
     buffer: Vec<u8>,
     insertions: Vec<Insertion>,
+    /// The API of a response that a broker sends; any other message is written as it is.
+    response_of: Option<ApiKey>,
 }
 
 /// Bytes that stand before the byte `at_bytes` of the buffer, and are not copied into it.
@@ -41,7 +45,24 @@ impl Writer {
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             buffer: Vec::with_capacity(capacity),
-            insertions: Vec::new(),
+            ..Self::default()
+        }
+    }
+
+    /// Makes the message a broker's response, which has only error codes that its version knows.
+    pub(crate) fn response_of(self, key: ApiKey) -> Self {
+        Self {
+            response_of: Some(key),
+            ..self
+        }
+    }
+
+    /// Replaces the error code that was written last, if the version of the response does not know it.
+    pub(crate) fn adapt_error_code(&mut self, version: i16) {
+        if let Some(key) = self.response_of
+            && let Some(code) = self.buffer.last_chunk_mut::<2>()
+        {
+            *code = known_error_code(key, version, i16::from_be_bytes(*code)).to_be_bytes();
         }
     }
 

@@ -66,15 +66,14 @@ pub trait Message: Structure {
     ///
     /// *Errors*: [`Unencodable`] if the version cannot say it, or a frame cannot hold it.
     fn encode(&self, version: i16) -> Result<Writer, Unencodable> {
-        let mut writer = Writer::new();
-        self.encode_into(&mut writer, version)?;
-        if writer.size() > BODY_SIZE_MAX {
-            return Err(Unencodable::TooLong {
-                size: writer.size(),
-                size_max: BODY_SIZE_MAX,
-            });
-        }
-        Ok(writer)
+        encode_body(self, Writer::new(), version)
+    }
+
+    /// Writes a whole body as a broker sends it: error codes that the version does not know are replaced.
+    ///
+    /// *Errors*: as [`Self::encode`].
+    fn encode_response(&self, version: i16) -> Result<Writer, Unencodable> {
+        encode_body(self, Writer::new().response_of(Self::KEY), version)
     }
 
     /// Writes a whole body behind what the writer already holds.
@@ -88,6 +87,21 @@ pub trait Message: Structure {
         })?;
         self.encode_fields(writer, layout)
     }
+}
+
+fn encode_body<M: Message>(
+    message: &M,
+    mut writer: Writer,
+    version: i16,
+) -> Result<Writer, Unencodable> {
+    message.encode_into(&mut writer, version)?;
+    if writer.size() > BODY_SIZE_MAX {
+        return Err(Unencodable::TooLong {
+            size: writer.size(),
+            size_max: BODY_SIZE_MAX,
+        });
+    }
+    Ok(writer)
 }
 
 /// A request, and the response that answers it.

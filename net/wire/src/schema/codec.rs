@@ -1,7 +1,7 @@
 //! The rules of reading and writing one field: when it is there, and when it may be left out.
 
 use crate::primitive::{Layout, Reader, Writer};
-use crate::schema::field::Field;
+use crate::schema::field::{Field, Kind};
 use crate::schema::value::Value;
 use crate::{Malformed, Unencodable};
 
@@ -55,7 +55,11 @@ pub(crate) fn encode_field<T: Value + PartialEq>(
         return left_out(value, default, field, layout);
     }
     refuse_null(value, field, layout)?;
-    value.encode(writer, layout)
+    value.encode(writer, layout)?;
+    if matches!(T::KIND, Kind::Int16) && field.name == "error_code" {
+        writer.adapt_error_code(layout.version);
+    }
+    Ok(())
 }
 
 /// Returns whether a tagged field is to be written: the version has it, and it is not at its

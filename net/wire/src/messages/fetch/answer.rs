@@ -94,7 +94,7 @@ impl<P> ResponseWriter<P> {
             message: api.name,
             version,
         })?;
-        let mut writer = Writer::with_capacity(256);
+        let mut writer = Writer::with_capacity(256).response_of(Request::KEY);
         writer.int32(head.throttle_time_ms);
         if version >= 7 {
             writer.int16(head.error_code);
@@ -198,6 +198,7 @@ impl<P> ResponseWriter<P> {
         let (writer, version) = (&mut self.writer, self.layout.version);
         writer.int32(head.index);
         writer.int16(head.error_code);
+        writer.adapt_error_code(version);
         writer.int64(head.high_watermark);
         writer.int64(head.last_stable_offset);
         if version >= 5 {

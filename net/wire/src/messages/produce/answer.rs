@@ -3,6 +3,7 @@
 use super::message::{LEADER_VERSION, PartitionResponse};
 use super::view::RequestView;
 use crate::Unencodable;
+use crate::api::ApiKey;
 use crate::messages::leader::{NodeEndpoint, end_with_endpoints};
 use crate::primitive::Writer;
 use crate::schema::Structure;
@@ -22,7 +23,8 @@ impl RequestView {
         node_endpoints: &[NodeEndpoint],
     ) -> Result<Writer, Unencodable> {
         let layout = self.layout();
-        let mut writer = Writer::with_capacity(64 + 48 * outcomes.len());
+        let mut writer =
+            Writer::with_capacity(64 + 48 * outcomes.len()).response_of(ApiKey::Produce);
         let mut left = outcomes.iter();
         let topics = self.topics();
         writer.nullable_count(Some(topics.len()), layout.flexible)?;
