@@ -77,6 +77,8 @@ enum State {
 /// 2. Within an epoch, a log that matched its leader's once matches it for ever.
 /// 3. A log that does not match is cut by the answer to its latest fetch only, and only if nothing was
 ///    written since.
+/// 4. A log that matches is emptied only if it lacks committed records, or if nobody relies on it: it is not
+///    electable, and has promised nothing by which its leader could add it to the ISR.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -87,6 +89,11 @@ pub struct Follower {
     high_watermark: Offset,
     /// What the leader said last; `None` until the log was found to match in this epoch.
     told: Option<LeaderMarks>,
+    is_electable: bool,
+    /// Whether the leader of this epoch was promised anything.
+    has_promised: bool,
+    /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
+    copied_with: Option<Offset>,
     fetch_count: u64,
     /// The start and the promised end that the leader was told last.
     reported: (Offset, Offset),
@@ -114,6 +121,9 @@ impl Follower {
             log,
             high_watermark: high_watermark.min(log.end).max(log.start),
             told: None,
+            is_electable: partition.is_electable,
+            has_promised: false,
+            copied_with: None,
             fetch_count: 0,
             reported: (Offset::ZERO, Offset::ZERO),
             retry_after: patience.refusal,
@@ -129,11 +139,12 @@ impl Follower {
         assert!(partition.leader_epoch >= self.epoch, "epochs rise");
         self.durability = partition.durability;
         self.unclean_epoch = partition.unclean_epoch;
+        self.is_electable = partition.is_electable;
         if partition.leader_epoch == self.epoch {
             return;
         }
         (self.epoch, self.leader) = (partition.leader_epoch, partition.leader);
-        self.told = None;
+        (self.told, self.has_promised, self.copied_with) = (None, false, None);
         self.retry_after = self.patience.refusal;
         if self.state != State::Writing {
             self.state = State::Idle(now);
@@ -147,6 +158,8 @@ impl Follower {
         self.leader?;
         let promised_end = if mutants::is_on(Mutant::FollowerPromisesWritten) {
             self.log.end
+        } else if self.copied_with.is_none() && self.may_start_lower() {
+            Offset::ZERO // invariant 4
         } else {
             self.log.promised_end
         };
@@ -160,6 +173,7 @@ impl Follower {
             self.state = State::Fetching(now.after(self.patience.answer));
         }
         self.reported = (self.log.start, promised_end);
+        self.has_promised |= promised_end > Offset::ZERO;
         Some(Fetch {
             number: self.fetch_count,
             leader_epoch: self.epoch,
@@ -208,10 +222,11 @@ impl Follower {
         let step = if is_cut_blindly && self.high_watermark < self.log.end {
             let (to, keeps_copy) = (self.high_watermark, false);
             Step::Truncate { to, keeps_copy }
-        } else if self.is_outdated(leader, is_first) {
+        } else if self.is_outdated(leader) {
             let (at, keeps_copy) = (leader.log_start, false);
             Step::Restart { at, keeps_copy }
         } else {
+            self.copied_with = Some(leader.tombstones_removed_to);
             Step::Append
         };
         self.state = State::Writing;
@@ -220,14 +235,24 @@ impl Follower {
 
     /// Returns whether the log must be copied from the leader's start although it matches.
     ///
-    /// A log that ends where compaction has removed tombstones since would keep the records that they
-    /// deleted. That is asked once an epoch, when the follower comes to the leader: tombstones stay for
-    /// `delete.retention.ms`, and a copy that began anew could else never end.
-    fn is_outdated(&self, leader: &LeaderMarks, is_first: bool) -> bool {
+    /// A log that ends below removed tombstones would keep the records that they deleted. Records that were copied
+    /// from this leader after the removal are safe, because the leader had removed the deleted records before.
+    fn is_outdated(&self, leader: &LeaderMarks) -> bool {
         if self.log.is_empty() {
-            return self.log.start > leader.log_start;
+            let may = self.may_start_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
+            return may && self.log.start > leader.log_start;
         }
-        is_first && self.log.end < leader.tombstones_removed_to
+        let removed_to = leader.tombstones_removed_to;
+        let is_new = self.copied_with.is_none_or(|known| {
+            known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
+        });
+        // The limit of the high watermark keeps invariant 4.
+        is_new && self.log.end < removed_to.min(leader.high_watermark)
+    }
+
+    /// Returns whether the log is empty and may give up its end for the lower log start of a leader (invariant 4).
+    fn may_start_lower(&self) -> bool {
+        self.log.is_empty() && !self.is_electable && !self.has_promised
     }
 
     /// The leader answered that the follower's last epoch ends at `theirs` in its log; in the log of the

@@ -78,9 +78,8 @@ impl InSyncReplicas {
                 leader = Some(replica.broker);
                 continue;
             }
-            let known = self.followers.iter();
-            let mut known = known.filter(|it| it.broker.node == replica.broker.node);
-            followers.push(match known.next() {
+            let known = self.followers.iter().find(|it| it.belongs_to(replica));
+            followers.push(match known {
                 Some(&(mut follower)) => {
                     follower.commit(replica, log_end, now);
                     follower
@@ -143,12 +142,13 @@ impl InSyncReplicas {
         self.followers[index].report(fetch, log_end, slow, now);
     }
 
-    /// Returns the least end that the maximal in-sync set promises, the leader `own`; `None` if a member
-    /// was not heard of.
+    /// Returns the least end that the maximal in-sync set and the followers about to join it promise, the leader
+    /// `own`; `None` if a member was not heard of.
     pub(crate) fn promised_end(&self, own: Offset) -> Option<Offset> {
         let has_proposal = self.pending.is_some();
         let mut least = own;
-        for follower in self.followers.iter().filter(|it| it.counts(has_proposal)) {
+        let counts = |it: &&RemoteReplica| it.counts(has_proposal) || it.awaited_until.is_some();
+        for follower in self.followers.iter().filter(counts) {
             match follower.reported {
                 Some(reported) => least = least.min(reported.promised_end),
                 None if mutants::is_on(Mutant::SilentReplicaIgnored) => {}
@@ -156,6 +156,24 @@ impl InSyncReplicas {
             }
         }
         Some(least)
+    }
+
+    /// Stops waiting for followers that have not joined in time; returns whether there were any.
+    pub(crate) fn stop_awaiting(&mut self, now: Monotonic) -> bool {
+        let mut is_any = false;
+        for follower in &mut self.followers {
+            is_any |= follower.awaited_until.take_if(|at| *at <= now).is_some();
+        }
+        is_any
+    }
+
+    /// Returns the least end of the followers that are catching up: outside the ISR, and still fetching.
+    pub(crate) fn catching_up_from(&self, now: Monotonic) -> Option<Offset> {
+        let live = self.followers.iter().filter(|it| it.may_join);
+        let outside = live.filter(|it| !it.is_in_sync);
+        let reports = outside.filter_map(|it| it.reported);
+        let recent = reports.filter(|it| now.since(it.at) < self.lag_time_max);
+        recent.map(|it| it.promised_end).min()
     }
 
     /// Returns the proposal that is to be sent now. A replica joins if it promises `joins_from`.
@@ -250,6 +268,11 @@ impl InSyncReplicas {
     }
 
     pub(crate) fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        let awaited = self.followers.iter().filter_map(|it| it.awaited_until);
+        awaited.chain(self.proposal_due(now)).min()
+    }
+
+    fn proposal_due(&self, now: Monotonic) -> Option<Monotonic> {
         if let Some(pending) = &self.pending {
             return Some(pending.due);
         }

@@ -26,6 +26,8 @@ pub(crate) struct Lag {
     last: Duration,
     /// Since when every measurement was slow.
     slow_since: Option<Monotonic>,
+    /// Whether the follower has requested records since the measurement began.
+    has_fetched: bool,
 }
 
 impl Lag {
@@ -36,18 +38,33 @@ impl Lag {
             since: now,
             last: Duration::ZERO,
             slow_since: None,
+            has_fetched: false,
         }
     }
 
     /// Waits for a follower anew, as if it had not been heard of.
     pub(crate) fn wait(&mut self, log_end: Offset, now: Monotonic) {
-        (self.target, self.since) = (Some(log_end), now);
+        self.begin(Some(log_end), now);
+    }
+
+    fn begin(&mut self, target: Option<Offset>, now: Monotonic) {
+        (self.target, self.since, self.has_fetched) = (target, now, false);
     }
 
     /// Measures anew, from what the follower promises now.
     pub(crate) fn heard(&mut self, promised_end: Offset, log_end: Offset, now: Monotonic) {
-        self.target = (promised_end < log_end).then_some(log_end);
-        self.since = now;
+        self.begin((promised_end < log_end).then_some(log_end), now);
+    }
+
+    /// The follower requests the records from `offset` on.
+    ///
+    /// A record waits up to one round trip for the next fetch, and then takes another to be promised. The wait is
+    /// not measured, up to [`SLOW_LEAST`], so that distance counts once.
+    pub(crate) fn fetched(&mut self, offset: Offset, now: Monotonic) {
+        let is_first = !std::mem::replace(&mut self.has_fetched, true);
+        if is_first && self.target.is_some_and(|target| offset < target) {
+            self.since = self.since.after(SLOW_LEAST).min(now);
+        }
     }
 
     /// The leader's log has grown.
@@ -58,19 +75,19 @@ impl Lag {
         if now.since(self.since) >= SLOW_FOR {
             (self.last, self.slow_since) = (Duration::ZERO, None);
         }
-        (self.target, self.since) = (Some(log_end), now);
+        self.begin(Some(log_end), now);
     }
 
-    /// The follower promises more. If that ends a measurement above `limit`, it was slow.
+    /// The follower promises more. Returns whether that ends a measurement within `limit`; above it, it was slow.
     pub(crate) fn promised(
         &mut self,
         promised_end: Offset,
         log_end: Offset,
         limit: Duration,
         now: Monotonic,
-    ) {
+    ) -> bool {
         if self.target.is_none_or(|target| promised_end < target) {
-            return;
+            return false;
         }
         self.last = now.since(self.since);
         if self.last > limit {
@@ -80,6 +97,7 @@ impl Lag {
             self.slow_since = None;
         }
         self.heard(promised_end, log_end, now);
+        self.slow_since.is_none()
     }
 
     /// Returns how long the follower takes at present.

@@ -208,6 +208,9 @@ impl Leader {
             self.replicas.forget_proposal(now);
             self.advance();
         }
+        if self.replicas.stop_awaiting(now) {
+            self.advance();
+        }
         self.replicas.poll(self.joins_from(), now)
     }
 
@@ -282,6 +285,12 @@ impl Leader {
         let live = self.replicas.followers().iter().filter(|it| it.may_join);
         let starts = live.map(|it| it.reported.map_or(Offset::ZERO, |said| said.log_start));
         starts.fold(self.log.start, Offset::min)
+    }
+
+    /// Returns the offset from which compaction has to keep tombstones for followers that are catching up. A
+    /// follower that misses one starts again, so without this a long copy might never end.
+    pub fn tombstones_needed_from(&self, now: Monotonic) -> Option<Offset> {
+        self.replicas.catching_up_from(now)
     }
 
     /// Returns whether a follower has to fetch again before it counts. Whoever holds a fetch of it back answers

@@ -1,6 +1,6 @@
 //! A partition as committed metadata has it.
 
-use types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
+use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
 
 /// A broker in one of its registrations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct Partition<'a> {
     /// The last leader epoch that began with an unclean election: committed records may be missing
     /// since.
     pub unclean_epoch: Option<LeaderEpoch>,
+    /// Whether an election may count on the replica of this node to have every committed record.
+    pub is_electable: bool,
     pub replicas: &'a [Replica],
 }
 
@@ -42,6 +44,8 @@ pub struct Partition<'a> {
 pub struct Replica {
     /// Its broker as registered last.
     pub broker: Broker,
+    /// Identifies its log. A replica that is removed and added again has another one.
+    pub incarnation: Incarnation,
     pub is_in_sync: bool,
     /// Its broker is active and its data directory online. The controller refuses others, and a leader
     /// that proposed them would do so again and again.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::{Monotonic, Offset};
+use types::{Incarnation, Monotonic, Offset};
 
 use crate::fetch::Fetch;
 use crate::lag::Lag;
@@ -14,11 +14,13 @@ use crate::partition::{Broker, Replica};
 pub(crate) struct Reported {
     pub(crate) promised_end: Offset,
     pub(crate) log_start: Offset,
+    pub(crate) at: Monotonic,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemoteReplica {
     pub(crate) broker: Broker,
+    incarnation: Incarnation,
     /// By committed metadata.
     pub(crate) is_in_sync: bool,
     /// Whether the last proposal has it in sync.
@@ -28,18 +30,30 @@ pub(crate) struct RemoteReplica {
     /// in-sync replicas: an old promise shows no life.
     pub(crate) reported: Option<Reported>,
     pub(crate) lag: Lag,
+    /// The high watermark waits until this time for a follower that keeps up but is not in the ISR yet. Under
+    /// steady load it would otherwise stay one round trip behind the high watermark, and never join.
+    pub(crate) awaited_until: Option<Monotonic>,
 }
 
 impl RemoteReplica {
     pub(crate) fn new(replica: &Replica, log_end: Offset, now: Monotonic) -> Self {
         Self {
             broker: replica.broker,
+            incarnation: replica.incarnation,
             is_in_sync: replica.is_in_sync,
             is_proposed: replica.is_in_sync,
             may_join: replica.may_join,
             reported: None,
             lag: Lag::new(log_end, now),
+            awaited_until: None,
         }
+    }
+
+    /// Returns whether this is the progress of `replica`, and not that of an earlier log on the same broker.
+    pub(crate) fn belongs_to(&self, replica: &Replica) -> bool {
+        let is_same_log = self.incarnation == replica.incarnation
+            || mutants::is_on(Mutant::ProgressOutlivesReplica);
+        self.broker.node == replica.broker.node && is_same_log
     }
 
     /// Takes over what was committed.
@@ -48,6 +62,9 @@ impl RemoteReplica {
         if has_left || replica.broker != self.broker {
             self.reported = None;
             self.lag.wait(log_end, now);
+        }
+        if self.reported.is_none() || replica.is_in_sync || !replica.may_join {
+            self.awaited_until = None;
         }
         self.broker = replica.broker;
         self.is_in_sync = replica.is_in_sync;
@@ -76,11 +93,19 @@ impl RemoteReplica {
         let reported = Reported {
             promised_end,
             log_start: fetch.log_start,
+            at: now,
         };
         if self.reported.replace(reported).is_none() {
             self.lag.heard(promised_end, log_end, now);
         } else {
-            self.lag.promised(promised_end, log_end, slow, now);
+            let keeps_up = self.lag.promised(promised_end, log_end, slow, now);
+            if keeps_up && self.may_join && !self.is_in_sync {
+                // Long enough for the wait for its next fetch, and for its promise.
+                self.awaited_until = Some(now.after(slow.saturating_mul(2)));
+            }
+        }
+        if fetch.wants_records {
+            self.lag.fetched(fetch.offset, now);
         }
     }
 }

@@ -14,7 +14,7 @@
 //! | file | noun |
 //! |---|---|
 //! | `replicas` | the replicas of one shard that are not alone |
-//! | `replica` | one of them: its log, and its leader or follower |
+//! | `replica` | one of them: its log, and its leader or follower; `replica/leading`: the fetches that it serves |
 //! | `cuts` | what a follower removes from its log |
 //! | `source` | a node that leads partitions which are followed here |
 //! | `mailbox` | what is to be answered to one shard of a follower |

@@ -4,6 +4,8 @@
 //! 1. The role changes only while nothing is being done to the log that must come to its end.
 //! 2. The log's high watermark is what the leader or the follower says.
 
+mod leading;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -13,17 +15,16 @@ use bytes::Bytes;
 use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
-    Answer, Broker, EpochEnd, Fetch, Follower, Leader, LeaderMarks, LogMarks, Patience, Proposal,
-    Relation, Rivals, Step,
+    Answer, Broker, Fetch, Follower, Leader, LeaderMarks, LogMarks, Patience, Proposal, Relation,
+    Step,
 };
-use runtime::{Chunk, Queue, TaskGroup};
-use storage::{CopyError, FirstBatch, Log, ReadError, ReadLimits};
-use types::{BrokerEpoch, ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
+use runtime::{Queue, TaskGroup};
+use storage::{CopyError, Log, ReadError};
+use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::LogEnd;
-use wire::cluster::replication::PartitionAnswer;
 
-use super::fetches::{Asked, answer_message};
-use super::mailbox::{Mailbox, Ready};
+use super::fetches::Asked;
+use super::mailbox::Mailbox;
 use super::{cuts, durability};
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
@@ -33,12 +34,6 @@ const PATIENCE: Patience = Patience {
     answer: Duration::from_mins(1),
     refusal: Duration::from_millis(2),
 };
-
-/// So long a follower waits for a new high watermark that comes without records: most often records follow.
-const NEWS_DELAY: Duration = Duration::from_millis(5);
-
-/// One answer has so many bytes of a partition, or one batch.
-const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// How long until a log is tried again that took nothing.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -157,6 +152,13 @@ impl ReplicaDriver {
     /// Ends what is under way: the replica is gone, or alone.
     pub(super) fn stop(&self) {
         self.tasks.cancel_all();
+    }
+
+    /// Takes no role any more. A change of the log that is under way goes on to its end.
+    pub(super) fn resign(&self) {
+        self.is_read.set(false);
+        self.machine.replace(Machine::Waiting);
+        self.partition.set_role(Role::Follower);
     }
 
     pub(super) fn partition(&self) -> &Rc<Partition> {
@@ -304,13 +306,14 @@ impl ReplicaDriver {
                     node: it.node,
                     epoch,
                 },
+                incarnation: it.incarnation,
                 is_in_sync: it.state == ReplicaState::InSync,
                 may_join: !it.is_offline && broker.is_some_and(image::Broker::is_active),
             }
         };
         let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();
         // It is about to be removed here.
-        entry.replica(self.node)?;
+        let own = entry.replica(self.node)?;
         Some(take(&replica::Partition {
             leader: entry.leader,
             leader_epoch: entry.leader_epoch,
@@ -318,6 +321,7 @@ impl ReplicaDriver {
             min_isr: entry.min_isr(image.min_insync_replicas(topic)),
             durability: durability(self.log().config().durability),
             unclean_epoch: entry.unclean_epoch,
+            is_electable: own.state >= ReplicaState::LastKnownEligible,
             replicas: &replicas,
         }))
     }
@@ -395,153 +399,6 @@ impl ReplicaDriver {
         self.drive();
     }
 
-    /// Says which fetches that wait can be answered; returns when the next can.
-    fn ring(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
-        let marks = leader.marks();
-        let end = self.log().positions().end;
-        let told = self.told.borrow();
-        let mut next = None;
-        for (node, parked) in &mut *self.parked.borrow_mut() {
-            let due = match told.get(node) {
-                None => Some(now),
-                Some(_) if parked.fetch.offset < end || leader.awaits(*node) => Some(now),
-                Some((last, at)) => (*last != marks).then(|| at.after(NEWS_DELAY)),
-            };
-            if parked.is_ready {
-                continue;
-            }
-            if due.is_some_and(|due| due <= now) {
-                parked.is_ready = true;
-                parked.mailbox.push(Ready::Parked(self.id()));
-            } else {
-                next = earliest(next, due);
-            }
-        }
-        next
-    }
-
-    /// Returns who has to be asked before it is sure that there is no newer leader; `None` if this node does
-    /// not lead.
-    pub(super) fn rivals(&self) -> Option<Rivals> {
-        match &*self.machine.borrow() {
-            Machine::Leader(leader) => Some(leader.rivals()),
-            Machine::Waiting | Machine::Follower(_) => None,
-        }
-    }
-
-    /// A follower asks.
-    pub(super) fn fetched(self: &Rc<Self>, from: Broker, fetch: Fetch, mailbox: &Rc<Mailbox>) {
-        let known = match fetch.last_epoch {
-            None => Some(None),
-            Some(epoch) => self.log().known_epoch_end(epoch),
-        };
-        if let Some(known) = known {
-            self.compare(from, fetch, known, mailbox);
-            return;
-        }
-        let (driver, mailbox) = (Rc::clone(self), Rc::clone(mailbox));
-        self.tasks.spawn(Queue::Latency, async move {
-            let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
-            match driver.log().epoch_end(epoch).await {
-                Ok(known) => driver.compare(from, fetch, known, &mailbox),
-                Err(error) => {
-                    driver.cannot_serve(from.node, &error);
-                    driver.answer_now(&fetch, None, &mailbox);
-                }
-            }
-        });
-    }
-
-    fn compare(
-        &self,
-        from: Broker,
-        fetch: Fetch,
-        known: Option<storage::EpochEnd>,
-        mailbox: &Rc<Mailbox>,
-    ) {
-        let known = known.map(|storage::EpochEnd { epoch, end }| EpochEnd { epoch, end });
-        let now = runtime::now();
-        let relation = match &mut *self.machine.borrow_mut() {
-            Machine::Leader(leader) => {
-                if leader.awaits(from.node) {
-                    // Another process, which knows nothing of what the former one was told.
-                    self.told.borrow_mut().remove(&from.node);
-                }
-                let relation = leader.fetched(from, &fetch, known, now);
-                relation.ok().map(|relation| (relation, leader.marks()))
-            }
-            Machine::Waiting | Machine::Follower(_) => None,
-        };
-        match relation {
-            Some((Relation::Matches, _)) => {
-                if fetch.wants_records {
-                    let parked = Parked {
-                        fetch,
-                        mailbox: Rc::clone(mailbox),
-                        is_ready: false,
-                    };
-                    self.parked.borrow_mut().insert(from.node, parked);
-                }
-            }
-            Some((relation, leader)) => {
-                self.answer_now(&fetch, Some(&Answer { relation, leader }), mailbox);
-            }
-            None => self.answer_now(&fetch, None, mailbox),
-        }
-        self.drive();
-    }
-
-    fn answer_now(&self, fetch: &Fetch, answer: Option<&Answer>, mailbox: &Mailbox) {
-        let message = answer_message(self.id(), fetch, answer);
-        mailbox.push(Ready::Answer(message, Vec::new()));
-    }
-
-    /// Returns whether the records that a follower waits for are in memory.
-    pub(super) fn is_in_memory(&self, node: NodeId) -> bool {
-        let parked = self.parked.borrow();
-        let parked = parked.get(&node);
-        parked.is_none_or(|parked| self.log().is_in_memory(parked.fetch.offset))
-    }
-
-    /// Answers the fetch of a follower that waits, with records; `None` if none does any more.
-    pub(super) async fn answer(&self, node: NodeId) -> Option<(PartitionAnswer, Vec<Chunk>)> {
-        let Parked { fetch, .. } = self.parked.borrow_mut().remove(&node)?;
-        let limits = ReadLimits {
-            size_max: ANSWER_SIZE_MAX,
-            until: self.log().positions().end,
-            first_batch: FirstBatch::Whole,
-        };
-        let read = self.log().read(fetch.offset, limits).await;
-        let leader = match &*self.machine.borrow() {
-            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => leader.marks(),
-            _ => return Some((answer_message(self.id(), &fetch, None), Vec::new())),
-        };
-        let Ok(read) = read.inspect_err(|error| self.cannot_serve(node, error)) else {
-            return Some((answer_message(self.id(), &fetch, None), Vec::new()));
-        };
-        let now = runtime::now();
-        self.told.borrow_mut().insert(node, (leader, now));
-        let relation = Relation::Matches;
-        let answer = Answer { relation, leader };
-        let mut message = answer_message(self.id(), &fetch, Some(&answer));
-        message.size = i32::try_from(read.size.0).ok()?;
-        Some((message, read.chunks))
-    }
-
-    /// Notes that damage holds up an eligible follower, which may have to lead then.
-    fn cannot_serve(&self, follower: NodeId, error: &ReadError) {
-        let is_eligible = matches!(self.state_of(follower), Some((_, ReplicaState::Eligible)));
-        if is_eligible && matches!(error, ReadError::Corrupt { .. }) {
-            self.partition.note_stall(Stall::Leader { follower });
-        }
-    }
-
-    /// A follower's connection is gone.
-    pub(super) fn hung_up(&self, mailbox: &Rc<Mailbox>) {
-        let mut parked = self.parked.borrow_mut();
-        parked.retain(|_, parked| !Rc::ptr_eq(&parked.mailbox, mailbox));
-    }
-
     /// The leader has answered.
     pub(super) fn answered(self: &Rc<Self>, fetch: &Fetch, answer: &Answer, records: Bytes) {
         let Answer { relation, leader } = answer;
@@ -611,10 +468,10 @@ impl ReplicaDriver {
         };
         let state = self.state_of(self.node).filter(|&(now, _)| now == epoch);
         let state = state.map(|(_, state)| state);
-        if state == Some(ReplicaState::Eligible) {
+        if state.is_some_and(is_eligible) {
             self.partition.note_stall(Stall::Follower);
         }
-        if state.is_none_or(|it| it >= ReplicaState::Eligible) || self.is_busy.replace(true) {
+        if state != Some(ReplicaState::OutOfSync) || self.is_busy.replace(true) {
             return false;
         }
         // Answers that are under way are for the longer log.
@@ -768,6 +625,14 @@ impl ReplicaDriver {
         self.settle();
         self.drive();
     }
+}
+
+/// Returns whether a replica outside the ISR may be elected.
+fn is_eligible(state: ReplicaState) -> bool {
+    matches!(
+        state,
+        ReplicaState::Eligible | ReplicaState::LastKnownEligible
+    )
 }
 
 fn earliest(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic> {

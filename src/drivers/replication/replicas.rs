@@ -9,7 +9,7 @@ use bytes::Bytes;
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
-use replica::{Answer, Broker, Fetch, Proposal, Rivals};
+use replica::{Answer, Broker, Proposal, Rivals};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
@@ -27,6 +27,9 @@ use crate::partition::Partition;
 /// A frame is sent when it has so many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
 
+/// One answer has so many bytes of a partition, or one batch.
+const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
 /// The largest frame with fetches.
 const FETCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
@@ -35,6 +38,9 @@ const DISK_READS_MAX: u64 = 2;
 
 /// How often a controller is told how far logs reach whose partitions have no leader.
 const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The delay of the first report. After a crash of all replicas, the election waits for it.
+const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
 
 /// Told that a partition has another role.
 pub(super) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
@@ -111,6 +117,12 @@ impl Replicas {
         self.drivers.borrow().values().map(Rc::clone).collect()
     }
 
+    /// Returns the replica that sent a fetch, unless another log has replaced it.
+    fn sender_of(&self, asked: &Asked) -> Option<Rc<ReplicaDriver>> {
+        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
+        driver.filter(|it| it.partition().log().id().incarnation == asked.incarnation)
+    }
+
     /// Lets a partition follow what metadata says of its replicas.
     pub fn follow(self: &Rc<Self>, partition: &Rc<Partition>) {
         let id = partition.id();
@@ -159,6 +171,13 @@ impl Replicas {
         self.drivers.borrow().get(&id)?.rivals()
     }
 
+    /// Stops leading, so that requests that wait for followers get an error: the node stops.
+    pub fn resign(&self) {
+        for driver in self.all() {
+            driver.resign();
+        }
+    }
+
     /// Takes in that brokers have changed.
     pub fn brokers_changed(&self) {
         for driver in self.all() {
@@ -185,9 +204,11 @@ impl Replicas {
             let noted = self.has_leaderless.changed();
             if self.leaderless.borrow().is_empty() {
                 noted.await;
+                // Most often another replica leads in a moment.
+                runtime::sleep(LOG_ENDS_DELAY).await;
+            } else {
+                runtime::sleep(LOG_ENDS_INTERVAL).await;
             }
-            // Most often another replica leads in a moment.
-            runtime::sleep(LOG_ENDS_INTERVAL).await;
             let (leaderless, drivers) = (self.leaderless.borrow(), self.drivers.borrow());
             let drivers = leaderless.iter().filter_map(|id| drivers.get(id));
             let ends: Vec<_> = drivers.filter_map(|it| it.log_end()).collect();
@@ -270,22 +291,11 @@ impl Replicas {
     }
 
     fn fetched(&self, from: Broker, asked: &Asked, mailbox: &Rc<Mailbox>) {
-        let Asked {
-            id,
-            incarnation,
-            fetch,
-        } = *asked;
-        // A log of the same node that was there before is another one.
-        let is_replica = {
-            let image = self.image.borrow();
-            let replica = image.partition(id).and_then(|it| it.replica(from.node));
-            replica.is_some_and(|replica| replica.incarnation == incarnation)
-        };
-        let driver = self.drivers.borrow().get(&id).map(Rc::clone);
-        if let Some(driver) = driver.filter(|_| is_replica) {
-            driver.fetched(from, fetch, mailbox);
+        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
+        if let Some(driver) = driver {
+            driver.fetched(from, *asked, mailbox);
         } else {
-            let refused = answer_message(id, &fetch, None);
+            let refused = answer_message(asked.id, &asked.fetch, None);
             mailbox.push(Ready::Answer(refused, Vec::new()));
         }
     }
@@ -346,7 +356,7 @@ impl Replicas {
     ) -> Option<(PartitionAnswer, Vec<Chunk>)> {
         let driver = self.drivers.borrow().get(&id).map(Rc::clone)?;
         if driver.is_in_memory(node) {
-            return driver.answer(node).await;
+            return driver.answer(node, ANSWER_SIZE_MAX).await;
         }
         let (place, mailbox) = (reads.acquire(1), Rc::clone(mailbox));
         let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
@@ -356,7 +366,7 @@ impl Replicas {
                 None => None,
             };
             let place = place.await;
-            if let Some((message, chunks)) = driver.answer(node).await {
+            if let Some((message, chunks)) = driver.answer(node, ANSWER_SIZE_MAX).await {
                 let size = chunks.iter().map(|chunk| chunk.size().0).sum();
                 mailbox.push(Ready::Answer(message, chunks));
                 if let Some(rate) = rate {
@@ -442,17 +452,15 @@ impl Followers for Replicas {
         image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
     }
 
-    fn answered(&self, id: TopicPartition, fetch: &Fetch, answer: &Answer, records: Bytes) {
-        let driver = self.drivers.borrow().get(&id).map(Rc::clone);
-        if let Some(driver) = driver {
-            driver.answered(fetch, answer, records);
+    fn answered(&self, asked: &Asked, answer: &Answer, records: Bytes) {
+        if let Some(driver) = self.sender_of(asked) {
+            driver.answered(&asked.fetch, answer, records);
         }
     }
 
-    fn refused(&self, id: TopicPartition, fetch: &Fetch) {
-        let driver = self.drivers.borrow().get(&id).map(Rc::clone);
-        if let Some(driver) = driver {
-            driver.refused(fetch);
+    fn refused(&self, asked: &Asked) {
+        if let Some(driver) = self.sender_of(asked) {
+            driver.refused(&asked.fetch);
         }
     }
 }

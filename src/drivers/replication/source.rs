@@ -31,10 +31,10 @@ pub(super) trait Followers {
     /// The broker's present registration.
     fn broker_epoch(&self) -> i64;
 
-    fn answered(&self, id: TopicPartition, fetch: &Fetch, answer: &Answer, records: Bytes);
+    fn answered(&self, asked: &Asked, answer: &Answer, records: Bytes);
 
     /// The leader refuses a fetch, or the connection was lost.
-    fn refused(&self, id: TopicPartition, fetch: &Fetch);
+    fn refused(&self, asked: &Asked);
 }
 
 /// One node that leads.
@@ -55,8 +55,11 @@ struct Link {
     waiting: RefCell<BTreeMap<TopicPartition, Asked>>,
     promises: RefCell<BTreeMap<TopicPartition, Asked>>,
     filled: Watch<()>,
-    /// The fetches that have no answer yet.
-    sent: RefCell<BTreeMap<TopicPartition, Fetch>>,
+    /// The fetches that have no answer yet, each with its number on the wire.
+    sent: RefCell<BTreeMap<TopicPartition, (u64, Asked)>>,
+    /// Numbers the fetches on the wire. Each follower counts its own from one, so with those numbers a late
+    /// response to an earlier replica of the partition would pass for one to the present replica.
+    sent_count: Cell<u64>,
 }
 
 impl Source {
@@ -125,9 +128,9 @@ impl Source {
             let sent = std::mem::take(&mut *link.sent.borrow_mut());
             let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
             link.promises.borrow_mut().clear();
-            let waiting = waiting.into_iter().map(|(id, asked)| (id, asked.fetch));
-            for (id, fetch) in sent.into_iter().chain(waiting) {
-                followers.refused(id, &fetch);
+            let sent = sent.into_values().map(|(_, asked)| asked);
+            for asked in sent.chain(waiting.into_values()) {
+                followers.refused(&asked);
             }
         }
     }
@@ -171,16 +174,12 @@ impl Source {
                     return;
                 }
                 let of_partition = records.split_to(size);
-                let number = message.number.cast_unsigned();
-                let is_asked = |fetch: &Fetch| fetch.number == number;
-                let fetch = link.sent.borrow().get(&id).copied().filter(is_asked);
-                let Some(fetch) = fetch else {
+                let Some(asked) = link.complete(id, message.number.cast_unsigned()) else {
                     continue;
                 };
-                link.sent.borrow_mut().remove(&id);
                 match read_answer(message) {
-                    Some(answer) => followers.answered(id, &fetch, &answer, of_partition),
-                    None => followers.refused(id, &fetch),
+                    Some(answer) => followers.answered(&asked, &answer, of_partition),
+                    None => followers.refused(&asked),
                 }
             }
             drop(followers);
@@ -204,6 +203,7 @@ impl Link {
             promises: RefCell::default(),
             filled: Watch::new(()),
             sent: RefCell::default(),
+            sent_count: Cell::new(0),
         }
     }
 
@@ -247,13 +247,28 @@ impl Link {
             while taken.len() < FETCHES_MAX
                 && let Some((_, asked)) = place.pop_first()
             {
-                if asked.fetch.wants_records {
-                    self.sent.borrow_mut().insert(asked.id, asked.fetch);
-                }
-                taken.push(asked);
+                taken.push(self.numbered(asked));
             }
         }
         taken
+    }
+
+    /// Gives a fetch its number on the wire. A promise has that of the fetch that waits for records.
+    fn numbered(&self, mut asked: Asked) -> Asked {
+        let mut sent = self.sent.borrow_mut();
+        if asked.fetch.wants_records {
+            self.sent_count.update(|count| count + 1);
+            sent.insert(asked.id, (self.sent_count.get(), asked));
+        }
+        asked.fetch.number = sent.get(&asked.id).map_or(0, |&(number, _)| number);
+        asked
+    }
+
+    /// Returns the fetch that a response is for, unless a later one has replaced it.
+    fn complete(&self, id: TopicPartition, number: u64) -> Option<Asked> {
+        let mut sent = self.sent.borrow_mut();
+        sent.get(&id).filter(|(latest, _)| *latest == number)?;
+        sent.remove(&id).map(|(_, asked)| asked)
     }
 }
 
@@ -291,6 +306,21 @@ mod tests {
         taken
             .map(|fetch| (fetch.promised_end.get(), fetch.wants_records))
             .collect()
+    }
+
+    #[test]
+    fn a_response_to_an_earlier_replica_is_not_taken_for_one_to_its_successor() {
+        let link = Link::new(ShardId(0));
+        let mut replica = asked(1, 0, true);
+        let numbers = [1, 2].map(|incarnation| {
+            replica.incarnation = Incarnation(incarnation);
+            link.add(replica);
+            link.take()[0].fetch.number
+        });
+        assert!(link.complete(replica.id, numbers[0]).is_none());
+        let completed = link.complete(replica.id, numbers[1]).unwrap();
+        assert_eq!(completed.incarnation, Incarnation(2));
+        assert_eq!(completed.fetch, replica.fetch);
     }
 
     #[test]

@@ -204,9 +204,79 @@ fn a_log_begins_anew_where_the_leaders_starts() {
     assert_eq!(follower.high_watermark(), offset(300));
     let second = follower.poll(at(2)).unwrap();
     assert_eq!((second.offset, second.last_epoch), (offset(300), None));
-    // The next leader has deleted less: what this log lacks would be gone if it led.
-    let marks = leader_marks(400);
-    assert_eq!(follower.matched(&second, &marks, at(3)), Some(restart(0)));
+}
+
+/// A follower whose log is empty at offset 100, and its first fetch.
+fn emptied(committed: &Committed) -> (Follower, Fetch) {
+    let empty = LogMarks {
+        start: offset(100),
+        ..log(100, 100)
+    };
+    let mut follower = Follower::new(&committed.partition(), empty, offset(100), PATIENCE, at(0));
+    let fetch = follower.poll(at(0)).unwrap();
+    (follower, fetch)
+}
+
+#[test]
+fn an_empty_log_promises_nothing_while_it_may_start_again_lower() {
+    let (mut follower, first) = emptied(&Committed::new(2, 1, 1));
+    assert_eq!(first.promised_end, offset(0));
+    let step = follower.matched(&first, &leader_marks(100), at(1));
+    assert_eq!(step, Some(restart(0)));
+
+    let (mut follower, first) = emptied(&Committed::new(2, 1, 1));
+    let same_start = LeaderMarks {
+        log_start: offset(100),
+        ..leader_marks(100)
+    };
+    let step = follower.matched(&first, &same_start, at(1));
+    assert_eq!(step, Some(Step::Append));
+    let empty = LogMarks {
+        start: offset(100),
+        ..log(100, 100)
+    };
+    follower.carried_out(empty, at(1));
+    assert_eq!(follower.poll(at(1)).unwrap().promised_end, offset(100));
+}
+
+#[test]
+pub(crate) fn an_electable_follower_never_gives_up_its_end() {
+    let mut committed = Committed::new(2, 2, 1);
+    committed.is_electable = true;
+    let (mut follower, first) = emptied(&committed);
+    assert_eq!(first.promised_end, offset(100));
+    let step = follower.matched(&first, &leader_marks(100), at(1));
+    assert_eq!(step, Some(Step::Append));
+
+    // It leaves the ISR, but its promise is on the way and may bring it back.
+    let (mut follower, first) = emptied(&committed);
+    committed.is_electable = false;
+    follower.commit(&committed.next(&[0]).partition(), at(1));
+    let step = follower.matched(&first, &leader_marks(100), at(2));
+    assert_eq!(step, Some(Step::Append));
+}
+
+#[test]
+pub(crate) fn a_follower_that_falls_behind_removed_tombstones_within_an_epoch_starts_again() {
+    let (mut follower, mut fetch) = follower();
+    // A copy goes on below the same mark, and starts again only if the mark passes its end.
+    let steps = [
+        (0, log(100, 100), Step::Append),
+        (100, log(110, 110), Step::Append),
+        (200, log(0, 0), restart(0)),
+        (200, log(50, 50), Step::Append),
+        (200, log(80, 80), Step::Append),
+        (201, log(0, 0), restart(0)),
+    ];
+    for (removed_to, after, want) in steps {
+        let marks = LeaderMarks {
+            tombstones_removed_to: offset(removed_to),
+            ..leader_marks(500)
+        };
+        assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(want));
+        follower.carried_out(after, at(1));
+        fetch = follower.poll(at(1)).unwrap();
+    }
 }
 
 #[test]

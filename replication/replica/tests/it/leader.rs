@@ -5,7 +5,7 @@ use std::time::Duration;
 use replica::{
     Acknowledgement, Broker, BrokerEpoch, EpochEnd, Error, Fetch, Leader, Proposal, Relation,
 };
-use types::NodeId;
+use types::{Incarnation, NodeId};
 
 use crate::support::{Committed, at, broker, epoch, fetch, log, offset};
 
@@ -184,6 +184,79 @@ fn a_replica_does_not_join_below_the_high_watermark_or_while_it_is_fenced() {
     assert_eq!(proposed(&mut leader, 2), None);
     fetched(&mut leader, 2, 120, 120, 3);
     assert_eq!(proposed(&mut leader, 3), Some(vec![0, 1, 2]));
+}
+
+#[test]
+pub(crate) fn a_replica_that_is_added_again_joins_only_by_what_its_new_log_has() {
+    let mut committed = Committed::new(3, 2, 2);
+    let mut leader = leader(&committed);
+    fetched(&mut leader, 1, 100, 100, 1);
+    fetched(&mut leader, 2, 100, 100, 1);
+    assert_eq!(proposed(&mut leader, 1), Some(vec![0, 1, 2]));
+    // The leader learns of the removal and the addition at once.
+    committed.replicas[2].incarnation = Incarnation(7);
+    leader.commit(&committed.next(&[0, 1]).partition(), at(2));
+    assert_eq!(proposed(&mut leader, 2), None);
+    fetched(&mut leader, 2, 100, 100, 3);
+    assert_eq!(proposed(&mut leader, 3), Some(vec![0, 1, 2]));
+}
+
+#[test]
+fn a_distant_follower_joins_and_stays_under_continuous_load() {
+    const SYNC_MS: i64 = 10;
+    for round_trip in [40, 100, 200] {
+        let mut committed = Committed::new(3, 2, 2);
+        let mut leader = leader(&committed);
+        let mut joined_at = None;
+        // One record is appended every millisecond, and follower 1 has it at once.
+        for ms in 0..10_000_i64 {
+            let (now, end) = (ms.unsigned_abs(), 1_000 + ms);
+            leader.moved(log(end, end), at(now));
+            fetched(&mut leader, 1, end, end, now);
+            let received = end - ms % round_trip - round_trip;
+            if ms % round_trip == 0 {
+                fetched(&mut leader, 2, received - round_trip, received, now);
+            } else if ms % round_trip == SYNC_MS {
+                let promise = Fetch {
+                    wants_records: false,
+                    last_epoch: None,
+                    ..fetch(received, received)
+                };
+                leader.fetched(broker(2), &promise, None, at(now)).unwrap();
+            }
+            if let Some(isr) = proposed(&mut leader, now) {
+                assert_eq!(isr, [0, 1, 2], "at {ms} ms, round trip {round_trip} ms");
+                leader.commit(&committed.next(&isr).partition(), at(now));
+                joined_at = Some(ms);
+            }
+        }
+        assert!(joined_at.is_some_and(|ms| ms < 1_000), "{joined_at:?}");
+    }
+}
+
+#[test]
+fn the_high_watermark_waits_only_briefly_for_a_follower_that_does_not_join() {
+    let mut leader = leader(&Committed::new(3, 2, 2));
+    fetched(&mut leader, 2, 50, 50, 1);
+    leader.moved(log(110, 110), at(2));
+    fetched(&mut leader, 1, 110, 110, 2);
+    fetched(&mut leader, 2, 100, 100, 40);
+    leader.moved(log(120, 120), at(41));
+    fetched(&mut leader, 1, 120, 120, 41);
+    assert_eq!(leader.high_watermark(), offset(110));
+    assert_eq!(leader.deadline(at(41)), Some(at(540)));
+    assert_eq!(proposed(&mut leader, 540), None);
+    assert_eq!(leader.high_watermark(), offset(120));
+}
+
+#[test]
+fn tombstones_are_kept_for_a_follower_while_it_catches_up() {
+    let mut leader = leader(&Committed::new(3, 2, 2));
+    fetched(&mut leader, 1, 100, 100, 1);
+    assert_eq!(leader.tombstones_needed_from(at(1)), None);
+    fetched(&mut leader, 2, 30, 40, 1);
+    assert_eq!(leader.tombstones_needed_from(at(30_000)), Some(offset(30)));
+    assert_eq!(leader.tombstones_needed_from(at(30_001)), None);
 }
 
 /// Appends a record every `latencies` milliseconds, each promised by followers 1 and 2 after theirs.

@@ -6,7 +6,7 @@ use replica::{
     Broker, BrokerEpoch, Durability, Fetch, LeaderMarks, LogMarks, Partition, PartitionEpoch,
     Replica,
 };
-use types::{LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{Incarnation, LeaderEpoch, Monotonic, NodeId, Offset};
 
 pub(crate) fn at(ms: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(ms))
@@ -37,6 +37,7 @@ pub(crate) struct Committed {
     pub(crate) min_isr: usize,
     pub(crate) durability: Durability,
     pub(crate) unclean_epoch: Option<LeaderEpoch>,
+    pub(crate) is_electable: bool,
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -45,6 +46,7 @@ impl Committed {
     pub(crate) fn new(count: i32, in_sync: i32, min_isr: usize) -> Self {
         let replica = |node| Replica {
             broker: broker(node),
+            incarnation: Incarnation(0),
             is_in_sync: node < in_sync,
             may_join: true,
         };
@@ -55,6 +57,7 @@ impl Committed {
             min_isr,
             durability: Durability::Synced,
             unclean_epoch: None,
+            is_electable: false,
             replicas: (0..count).map(replica).collect(),
         }
     }
@@ -76,6 +79,7 @@ impl Committed {
             min_isr: self.min_isr,
             durability: self.durability,
             unclean_epoch: self.unclean_epoch,
+            is_electable: self.is_electable,
             replicas: &self.replicas,
         }
     }

@@ -42,6 +42,7 @@ impl Metadata {
     ) -> T {
         let replica = |node| Replica {
             broker: self.broker(node),
+            incarnation: types::Incarnation(0),
             is_in_sync: self.in_sync.has(node),
             may_join: self.alive.has(node),
         };
@@ -53,6 +54,8 @@ impl Metadata {
             min_isr: self.min_isr,
             durability,
             unclean_epoch: None,
+            // No log is ever emptied here.
+            is_electable: true,
             replicas: &replicas[..count],
         })
     }

@@ -4,7 +4,12 @@ use std::panic;
 
 use replica::mutants::{Mutant, choose};
 
-use crate::follower::a_log_takes_over_the_start_and_the_epoch_of_its_leader;
+use crate::follower::{
+    a_follower_that_falls_behind_removed_tombstones_within_an_epoch_starts_again,
+    a_log_takes_over_the_start_and_the_epoch_of_its_leader,
+    an_electable_follower_never_gives_up_its_end,
+};
+use crate::leader::a_replica_that_is_added_again_joins_only_by_what_its_new_log_has;
 use crate::rivals::a_leader_is_sure_when_no_newer_one_can_have_committed_anything;
 use crate::simulation::campaign::{SYNCED, WRITTEN, live};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
@@ -57,6 +62,14 @@ fn witness(mutant: Mutant) -> Witness {
             Test(a_leader_is_sure_when_no_newer_one_can_have_committed_anything)
         }
         Mutant::LossForgotten => Life(WRITTEN, 27),
+        // A life has no reassignment, deletion or compaction; the simulated clusters have.
+        Mutant::ProgressOutlivesReplica => {
+            Test(a_replica_that_is_added_again_joins_only_by_what_its_new_log_has)
+        }
+        Mutant::ElectableFollowerEmptied => Test(an_electable_follower_never_gives_up_its_end),
+        Mutant::MissedTombstoneIgnored => {
+            Test(a_follower_that_falls_behind_removed_tombstones_within_an_epoch_starts_again)
+        }
     }
 }
 

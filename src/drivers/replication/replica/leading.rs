@@ -1,0 +1,197 @@
+//! The leader's side of a replica: the fetches of its followers, from their arrival to their responses.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use replica::{Answer, Broker, EpochEnd, Fetch, Leader, Relation, Rivals};
+use runtime::{Chunk, Queue};
+use storage::{FirstBatch, ReadError, ReadLimits};
+use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
+use wire::cluster::replication::PartitionAnswer;
+
+use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
+use crate::drivers::replication::fetches::{Asked, answer_message};
+use crate::drivers::replication::mailbox::{Mailbox, Ready};
+use crate::partition::Stall;
+
+/// So long a follower waits for a new high watermark that comes without records: most often records follow.
+const NEWS_DELAY: Duration = Duration::from_millis(5);
+
+impl ReplicaDriver {
+    /// Says which fetches that wait can be answered; returns when the next can.
+    pub(super) fn ring(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
+        let marks = leader.marks();
+        let end = self.log().positions().end;
+        let told = self.told.borrow();
+        let mut next = None;
+        for (node, parked) in &mut *self.parked.borrow_mut() {
+            let due = match told.get(node) {
+                None => Some(now),
+                Some(_) if parked.fetch.offset < end || leader.awaits(*node) => Some(now),
+                Some((last, at)) => (*last != marks).then(|| at.after(NEWS_DELAY)),
+            };
+            if parked.is_ready {
+                continue;
+            }
+            if due.is_some_and(|due| due <= now) {
+                parked.is_ready = true;
+                parked.mailbox.push(Ready::Parked(self.id()));
+            } else {
+                next = earliest(next, due);
+            }
+        }
+        next
+    }
+
+    /// Returns who has to be asked before it is sure that there is no newer leader; `None` if this node does
+    /// not lead.
+    pub(in super::super) fn rivals(&self) -> Option<Rivals> {
+        match &*self.machine.borrow() {
+            Machine::Leader(leader) => Some(leader.rivals()),
+            Machine::Waiting | Machine::Follower(_) => None,
+        }
+    }
+
+    /// A follower asks.
+    pub(in super::super) fn fetched(
+        self: &Rc<Self>,
+        from: Broker,
+        asked: Asked,
+        mailbox: &Rc<Mailbox>,
+    ) {
+        let fetch = asked.fetch;
+        let known = match fetch.last_epoch {
+            None => Some(None),
+            Some(epoch) => self.log().known_epoch_end(epoch),
+        };
+        if let Some(known) = known {
+            self.compare(from, asked, known, mailbox);
+            return;
+        }
+        let (driver, mailbox) = (Rc::clone(self), Rc::clone(mailbox));
+        self.tasks.spawn(Queue::Latency, async move {
+            let epoch = fetch.last_epoch.unwrap_or(LeaderEpoch::ZERO);
+            match driver.log().epoch_end(epoch).await {
+                Ok(known) => driver.compare(from, asked, known, &mailbox),
+                Err(error) => {
+                    driver.cannot_serve(from.node, &error);
+                    driver.answer_now(&fetch, None, &mailbox);
+                }
+            }
+        });
+    }
+
+    fn compare(
+        &self,
+        from: Broker,
+        asked: Asked,
+        known: Option<storage::EpochEnd>,
+        mailbox: &Rc<Mailbox>,
+    ) {
+        let fetch = asked.fetch;
+        // The replica may have been removed and added again since it sent the fetch.
+        let is_replica = {
+            let image = self.image.borrow();
+            let replica = image
+                .partition(asked.id)
+                .and_then(|it| it.replica(from.node));
+            replica.is_some_and(|replica| replica.incarnation == asked.incarnation)
+        };
+        if !is_replica {
+            self.answer_now(&fetch, None, mailbox);
+            return;
+        }
+        let known = known.map(|storage::EpochEnd { epoch, end }| EpochEnd { epoch, end });
+        let now = runtime::now();
+        let relation = match &mut *self.machine.borrow_mut() {
+            Machine::Leader(leader) => {
+                if leader.awaits(from.node) {
+                    // Another process, which knows nothing of what the former one was told.
+                    self.told.borrow_mut().remove(&from.node);
+                }
+                let relation = leader.fetched(from, &fetch, known, now);
+                relation.ok().map(|relation| (relation, leader.marks()))
+            }
+            Machine::Waiting | Machine::Follower(_) => None,
+        };
+        match relation {
+            Some((Relation::Matches, _)) => {
+                if fetch.wants_records {
+                    let parked = Parked {
+                        fetch,
+                        mailbox: Rc::clone(mailbox),
+                        is_ready: false,
+                    };
+                    self.parked.borrow_mut().insert(from.node, parked);
+                }
+            }
+            Some((relation, leader)) => {
+                self.answer_now(&fetch, Some(&Answer { relation, leader }), mailbox);
+            }
+            None => self.answer_now(&fetch, None, mailbox),
+        }
+        self.drive();
+    }
+
+    fn answer_now(&self, fetch: &Fetch, answer: Option<&Answer>, mailbox: &Mailbox) {
+        let message = answer_message(self.id(), fetch, answer);
+        mailbox.push(Ready::Answer(message, Vec::new()));
+    }
+
+    /// Returns whether the records that a follower waits for are in memory.
+    pub(in super::super) fn is_in_memory(&self, node: NodeId) -> bool {
+        let parked = self.parked.borrow();
+        let parked = parked.get(&node);
+        parked.is_none_or(|parked| self.log().is_in_memory(parked.fetch.offset))
+    }
+
+    /// Answers the fetch of a follower that waits, with records; `None` if none does any more.
+    pub(in super::super) async fn answer(
+        &self,
+        node: NodeId,
+        size_max: ByteCount,
+    ) -> Option<(PartitionAnswer, Vec<Chunk>)> {
+        let Parked { fetch, .. } = self.parked.borrow_mut().remove(&node)?;
+        let limits = ReadLimits {
+            size_max,
+            until: self.log().positions().end,
+            first_batch: FirstBatch::Whole,
+        };
+        let removed_to = self.log().tombstones_removed();
+        let read = self.log().read(fetch.offset, limits).await;
+        // The records may be from before the removal, and the follower would take them for later ones.
+        if self.log().tombstones_removed() != removed_to {
+            return Some((answer_message(self.id(), &fetch, None), Vec::new()));
+        }
+        let leader = match &*self.machine.borrow() {
+            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => leader.marks(),
+            _ => return Some((answer_message(self.id(), &fetch, None), Vec::new())),
+        };
+        let Ok(read) = read.inspect_err(|error| self.cannot_serve(node, error)) else {
+            return Some((answer_message(self.id(), &fetch, None), Vec::new()));
+        };
+        let now = runtime::now();
+        self.told.borrow_mut().insert(node, (leader, now));
+        let relation = Relation::Matches;
+        let answer = Answer { relation, leader };
+        let mut message = answer_message(self.id(), &fetch, Some(&answer));
+        message.size = i32::try_from(read.size.0).ok()?;
+        Some((message, read.chunks))
+    }
+
+    /// Notes that damage holds up an eligible follower, which may have to lead then.
+    fn cannot_serve(&self, follower: NodeId, error: &ReadError) {
+        let is_eligible = self
+            .state_of(follower)
+            .is_some_and(|(_, it)| is_eligible(it));
+        if is_eligible && matches!(error, ReadError::Corrupt { .. }) {
+            self.partition.note_stall(Stall::Leader { follower });
+        }
+    }
+
+    /// A follower's connection is gone.
+    pub(in super::super) fn hung_up(&self, mailbox: &Rc<Mailbox>) {
+        let mut parked = self.parked.borrow_mut();
+        parked.retain(|_, parked| !Rc::ptr_eq(&parked.mailbox, mailbox));
+    }
+}
