@@ -139,7 +139,7 @@ async fn gather(
     loop {
         let gathered = reading.gather(shard).await;
         let enough = gathered.size.0 >= size_min || gathered.has_error || reading.is_empty();
-        if enough || runtime::now() >= deadline {
+        if enough || runtime::now() >= deadline || shard.waits.is_stopping() {
             return gathered;
         }
         let positions = reading.positions(&gathered);

@@ -111,7 +111,9 @@ fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, versio
     )?;
     let inquiry = match asked.timestamp {
         list_offsets::MAX_TIMESTAMP => Inquiry::MaxTimestamp,
-        timestamp if timestamp < 0 => Inquiry::Ends,
+        list_offsets::LATEST => Inquiry::End,
+        // Without tiered storage the local start is the start.
+        timestamp if timestamp < 0 => Inquiry::Start,
         timestamp => Inquiry::AtTimestamp(TimestampMs(timestamp)),
     };
     Ok((partition, inquiry))
@@ -126,24 +128,15 @@ fn time_found(
         ..Default::default()
     };
     match finding {
-        Ok(Finding::Ends {
-            start,
-            high_watermark,
-            epoch,
-        }) => {
-            let offset: Option<Offset> = match asked.timestamp {
-                list_offsets::LATEST => Some(*high_watermark),
-                // Without tiered storage the local start is the start.
-                list_offsets::EARLIEST | list_offsets::EARLIEST_LOCAL => Some(*start),
-                // Nothing is tiered, and nothing waits to be.
-                list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD => None,
-                _ => {
-                    response.error_code = ErrorCode::InvalidRequest.code();
-                    None
-                }
-            };
-            response.offset = offset.map_or(NONE, Offset::get);
-            response.leader_epoch = offset.map_or(-1, |_| epoch.get());
+        // Nothing is tiered, and nothing waits to be.
+        Ok(Finding::Offset { .. })
+            if matches!(
+                asked.timestamp,
+                list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD
+            ) => {}
+        Ok(Finding::Offset { offset, epoch }) => {
+            response.offset = offset.get();
+            response.leader_epoch = epoch.get();
         }
         Ok(Finding::At(Some(found))) => {
             response.timestamp = found.timestamp.0;

@@ -1,7 +1,8 @@
 //! Produce at a node that is about to stop: others take over its partitions, and what still comes for those
 //! is passed on to them. The answer names the new leader, so a producer goes there without an error.
 //!
-//! A client whose request fails waits before it sends again, librdkafka for about 100 ms.
+//! A client whose request fails waits before it sends again, librdkafka for about 100 ms. A version that cannot
+//! name the leader gets that error all the same: nothing else makes its client leave before the connection closes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +29,10 @@ const SIZE_MAX: ByteCount = ByteCount::mib(1);
 /// How long a request waits for a new leader.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+/// How long the new leader may wait for its followers. It responds before the call to it times out, so that one
+/// late partition does not fail the others.
+const TIMEOUT_MS_MAX: i32 = 1_500;
+
 /// How soon a leader is asked again that does not know yet that it is one.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 
@@ -39,7 +44,7 @@ pub(super) async fn pass_on(
     session: &Rc<Session>,
     request: &Request,
 ) -> Option<Reply> {
-    if !shard.hands_over() || ByteCount::of(&request.body) > SIZE_MAX {
+    if !shard.hands_over() || shard.waits.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
         return None;
     }
     let view = RequestView::parse(request.body.clone(), request.version).ok()?;
@@ -52,6 +57,9 @@ pub(super) async fn pass_on(
         let leader = runtime::timeout(left, next_leader(shard, &view))
             .await
             .ok()??;
+        if view.version() < produce::LEADER_VERSION {
+            return None;
+        }
         let answered = match ask(shard, leader, request).await {
             Ok(body) => produce::Response::decode(&body, request.version).ok(),
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
@@ -141,13 +149,19 @@ async fn ask(shard: &Shard, node: NodeId, request: &Request) -> Result<Bytes, Ca
         api_key: request.key.wire(),
         api_version: request.version,
         client_id: request.client_id.as_str().to_owned(),
-        body: request.body.clone(),
+        body: with_short_timeout(request).unwrap_or_else(|| request.body.clone()),
     };
     let pass_on = ShardRequest::PassOn(node, Box::new(request));
     match shard.mesh.call(ShardId(0), pass_on).await.await {
         Ok(ShardResponse::PassedOn(answered)) => answered,
         Ok(_) | Err(_) => Err(CallError::Lost),
     }
+}
+
+fn with_short_timeout(request: &Request) -> Option<Bytes> {
+    let mut body = produce::Request::decode(&request.body, request.version).ok()?;
+    body.timeout_ms = body.timeout_ms.min(TIMEOUT_MS_MAX);
+    Some(body.encode(request.version).ok()?.into_bytes())
 }
 
 fn errors(response: &produce::Response) -> impl Iterator<Item = i16> {
@@ -191,9 +205,6 @@ fn name_leaders(
     view: &RequestView,
     response: &mut produce::Response,
 ) {
-    if view.version() < produce::LEADER_VERSION {
-        return;
-    }
     let image = shard.image();
     let mut leaders = Leaders::new(&image);
     for (topic, answered) in view.topics().zip(&mut response.responses) {

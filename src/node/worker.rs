@@ -21,6 +21,9 @@ use crate::shard::{Shard, ShardRequest, Stores};
 /// How long a stopping node waits for clients to take their last answers.
 const FAREWELL: Duration = Duration::from_secs(3);
 
+/// How long requests to a stopping node wait for followers. Then they get an error, well before [`FAREWELL`] ends.
+const REPLICATION_WAIT: Duration = Duration::from_secs(1);
+
 /// A shard and the connections it serves.
 pub struct Worker {
     pub shard: Rc<Shard>,
@@ -67,7 +70,7 @@ impl Worker {
             let partitions = self.shard.partitions();
             for partition in partitions.iter().filter(|it| it.keeps_retention()) {
                 let now = runtime::wall_clock();
-                if let Err(error) = partition.log().apply_retention(now).await {
+                if let Err(error) = partition.apply_retention(now).await {
                     let id = partition.id();
                     let (topic, partition) = (self.shard.topic_name(id.topic), id.partition);
                     let reason = with_causes(&error);
@@ -180,7 +183,14 @@ impl Worker {
     pub async fn stop(&self) -> Vec<Result<(), storage::Error>> {
         // Members that wait for others would make the farewell as long as it may be.
         self.shard.coordinators.resign();
+        self.shard.waits.stop();
+        let replicas = Rc::clone(&self.shard.replicas);
+        let resigning = runtime::spawn(Queue::Latency, async move {
+            runtime::sleep(REPLICATION_WAIT).await;
+            replicas.resign();
+        });
         self.server.shutdown(FAREWELL).await;
+        drop(resigning);
         match self.shard.stores() {
             Some(stores) => stores.close().await,
             None => Vec::new(),

@@ -28,6 +28,8 @@ pub struct Partition {
     log: Rc<Log>,
     long_work: LongWork,
     role: Watch<Role>,
+    /// The epoch that this node led last, and the high watermark when it ended.
+    last_led: Cell<Option<(LeaderEpoch, Offset)>>,
     /// Whether nobody else has a replica.
     is_alone: Cell<bool>,
     /// Whether enough replicas are in sync for records to be committed.
@@ -141,8 +143,10 @@ impl PartitionData {
 /// Something to look up in a partition, or to cut off it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Inquiry {
-    /// Its marks.
-    Ends,
+    /// Its first offset, which is known even while the high watermark is not.
+    Start,
+    /// Its high watermark.
+    End,
     /// The first record at or after a time.
     AtTimestamp(TimestampMs),
     /// The record with the largest timestamp.
@@ -172,12 +176,9 @@ pub enum Inquiry {
 /// What was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// To [`Inquiry::Ends`].
-    Ends {
-        /// The first offset.
-        start: Offset,
-        /// Below it consumers may read.
-        high_watermark: Offset,
+    /// To [`Inquiry::Start`] and [`Inquiry::End`].
+    Offset {
+        offset: Offset,
         /// The epoch of the last record.
         epoch: LeaderEpoch,
     },
@@ -238,6 +239,7 @@ impl Partition {
             log,
             long_work,
             role: Watch::new(Role::Follower),
+            last_led: Cell::new(None),
             is_alone: Cell::new(true),
             stall: Cell::new(None),
             has_minimum: Cell::new(true),
@@ -291,6 +293,9 @@ impl Partition {
 
     pub fn set_role(&self, role: Role) {
         if self.role.get() != role {
+            if let Role::Leader(epoch) = self.role.get() {
+                self.last_led.set(Some((epoch, self.high_watermark())));
+            }
             self.role.set(role);
         }
     }
@@ -343,6 +348,13 @@ impl Partition {
     /// Returns whether old records are to be deleted here: followers delete what their leader has.
     pub fn keeps_retention(&self) -> bool {
         self.is_in_service() && (self.is_alone.get() || self.role() != Role::Follower)
+    }
+
+    /// Deletes the records that have expired, and lets the followers know the new log start.
+    pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
+        let applied = self.log.apply_retention(now).await;
+        self.note_moved();
+        applied.map(drop)
     }
 
     /// Obeys other rules from now on.
@@ -482,15 +494,24 @@ impl Partition {
         } else {
             let is_over = self.role.wait_until(|role| !leads(role));
             match race(is_over, reached).await {
-                Either::Left(_) => return Err(AppendRefused::NotLeader),
+                Either::Left(_) => return self.acknowledged_earlier(placed),
                 Either::Right(reached) => reached,
             }
         };
         if !leads(&self.role.get()) {
-            return Err(AppendRefused::NotLeader);
+            return self.acknowledged_earlier(placed);
         }
         reached.map_err(|why| self.refused(why.into()))?;
         Ok(placed)
+    }
+
+    /// Acknowledges a batch that was committed before its leader's epoch ended. Its response may have waited for
+    /// another partition meanwhile, and an error would have its producer write it twice.
+    fn acknowledged_earlier(&self, placed: AppendedBatch) -> Result<AppendedBatch, AppendRefused> {
+        match self.last_led.get() {
+            Some((epoch, end)) if epoch == placed.taken_in && placed.end <= end => Ok(placed),
+            _ => Err(AppendRefused::NotLeader),
+        }
     }
 
     /// Says where the partition stands, and nothing of what it holds.
@@ -613,7 +634,7 @@ impl Partition {
         let until = self.high_watermark();
         let is_about_the_end = matches!(
             inquiry,
-            Inquiry::Ends | Inquiry::AtTimestamp(_) | Inquiry::MaxTimestamp
+            Inquiry::End | Inquiry::AtTimestamp(_) | Inquiry::MaxTimestamp
         );
         // Metadata may say that this node leads before its replica does.
         let does_not_lead_yet = self.has_others() && self.role() == Role::Follower;
@@ -621,9 +642,12 @@ impl Partition {
             return Err(PartitionError::NotAvailable);
         }
         Ok(match inquiry {
-            Inquiry::Ends => Finding::Ends {
-                start: self.log.positions().start,
-                high_watermark: until,
+            Inquiry::Start => Finding::Offset {
+                offset: self.log.positions().start,
+                epoch: self.log.latest_epoch(),
+            },
+            Inquiry::End => Finding::Offset {
+                offset: until,
                 epoch: self.log.latest_epoch(),
             },
             Inquiry::AtTimestamp(timestamp) => {

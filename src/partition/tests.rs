@@ -141,6 +141,23 @@ fn what_others_do_not_have_is_not_committed() {
 }
 
 #[test]
+fn a_batch_that_was_committed_in_its_epoch_is_acknowledged_after_it() {
+    on_uring("committed-before", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        let node = NodeId(1);
+        partition.follow(&entry(Some(1), 0, &[1, 2]), node);
+        let records = batch();
+        let placed = partition.append(&records, NOW, FirstSequence::Any).await;
+        let placed = placed.unwrap();
+        partition.log().advance_high_watermark(placed.end);
+        partition.follow(&entry(Some(2), 1, &[1, 2]), node);
+        let acknowledged = partition.acknowledged(placed, Acks::InSync).await;
+        assert_eq!(acknowledged.unwrap(), placed);
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
 fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
     on_uring("deposed", |path| async {
         let (_directory, store, partition) = open(path).await;
@@ -175,13 +192,14 @@ fn the_end_is_not_told_before_the_replica_leads() {
     on_uring("ends", |path| async move {
         let (_directory, store, partition) = open(path).await;
         partition.replicate(|| {});
-        let told = partition.inquire(Inquiry::Ends).await;
+        assert!(partition.inquire(Inquiry::Start).await.is_ok());
+        let told = partition.inquire(Inquiry::End).await;
         assert!(
             matches!(told, Err(PartitionError::NotAvailable)),
             "{told:?}"
         );
         partition.set_role(Role::Leader(LeaderEpoch::ZERO));
-        assert!(partition.inquire(Inquiry::Ends).await.is_ok());
+        assert!(partition.inquire(Inquiry::End).await.is_ok());
         store.close().await.unwrap();
     });
 }

@@ -3,17 +3,43 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use runtime::{Receiver, Sender, oneshot};
+use runtime::{Receiver, Sender, Watch, oneshot};
 use types::ShardId;
 
 /// The running waits of other shards here, each with the means to end it, and numbers for ours there.
-#[derive(Default)]
 pub struct Waits {
     next: Cell<u64>,
     running: RefCell<BTreeMap<(ShardId, u64), Sender<()>>>,
+    is_stopping: Watch<bool>,
+}
+
+impl Default for Waits {
+    fn default() -> Self {
+        Self {
+            next: Cell::new(0),
+            running: RefCell::default(),
+            is_stopping: Watch::new(false),
+        }
+    }
 }
 
 impl Waits {
+    /// Tells the requests of this shard to respond without further waiting: the node stops.
+    pub fn stop(&self) {
+        self.is_stopping.set(true);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.get()
+    }
+
+    /// Waits until [`Self::stop`] has been called.
+    pub async fn stopping(&self) {
+        self.is_stopping
+            .wait_until(|&is_stopping| is_stopping)
+            .await;
+    }
+
     /// Returns a number for a wait at another shard that no other wait of this shard has.
     pub fn number(&self) -> u64 {
         self.next.replace(self.next.get() + 1)

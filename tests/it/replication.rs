@@ -6,15 +6,17 @@ use record::{BatchBuilder, Compression, NewRecord, Producer};
 use serde_json::json;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use wire::messages::{
-    alter_partition_reassignments as reassign, create_topics, delete_records, fetch, produce,
+    alter_partition_reassignments as reassign, create_topics, delete_records, fetch, list_offsets,
+    produce,
 };
 
 use crate::support::Caller;
+use crate::support::librdkafka::PATIENCE;
 use crate::support::nodes::Nodes;
 use crate::support::requests::{fetch_request, produce_request};
 
 /// Starts three nodes, each in a rack of its own, and a topic `t` with these replicas.
-fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
+pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
     let mut nodes = Nodes::reserve(name, 3);
     (1..=3).for_each(|id| nodes.spawn(id, &[format!("rack=rack-{id}"), setting.to_owned()]));
     (1..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
@@ -42,11 +44,11 @@ fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
     nodes.printed(&format!("produce {topic}"), b"first\n");
 }
 
-fn caller(nodes: &Nodes, id: usize) -> Caller {
+pub(crate) fn caller(nodes: &Nodes, id: usize) -> Caller {
     Caller::new(nodes.client_port(id).address(), "test")
 }
 
-fn record(acks: i16, timeout_ms: i32) -> produce::Request {
+pub(crate) fn record(acks: i16, timeout_ms: i32) -> produce::Request {
     produce::Request {
         acks,
         timeout_ms,
@@ -72,7 +74,7 @@ fn numbered(acks: i16, sequence: i32) -> produce::Request {
     request
 }
 
-fn code(response: &produce::Response) -> Option<ErrorCode> {
+pub(crate) fn code(response: &produce::Response) -> Option<ErrorCode> {
     let code = response.responses[0].partition_responses[0].error_code;
     ErrorCode::from_wire(code).filter(|_| code != 0)
 }
@@ -278,4 +280,88 @@ fn a_follower_leaves_it_to_the_leader_whether_an_offset_is_out_of_range() {
     let code = |id| caller(&nodes, id).call(&request, 12).responses[0].partitions[0].error_code;
     assert_eq!(code(2), ErrorCode::NotLeaderOrFollower.code());
     assert_eq!(code(1), ErrorCode::OffsetOutOfRange.code());
+}
+
+/// Returns the error code and the offset that ListOffsets has for a timestamp.
+pub(crate) fn list_offset(nodes: &Nodes, id: usize, timestamp: i64, version: i16) -> (i16, i64) {
+    let request = list_offsets::Request {
+        replica_id: -1,
+        topics: vec![list_offsets::Topic {
+            name: "t".to_owned(),
+            partitions: vec![list_offsets::Partition {
+                timestamp,
+                ..list_offsets::Partition::default()
+            }],
+        }],
+        ..list_offsets::Request::default()
+    };
+    let response = caller(nodes, id).call(&request, version);
+    let found = &response.topics[0].partitions[0];
+    (found.error_code, found.offset)
+}
+
+pub(crate) fn await_condition(name: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting until {name}");
+    }
+}
+
+#[test]
+fn the_earliest_offset_is_listed_while_the_latest_is_not_known() {
+    let mut nodes = start("replicas-earliest", &[1, 2], "min.insync.replicas=2");
+    nodes.stop(2);
+    assert_eq!(code(&caller(&nodes, 1).call(&record(1, 30_000), 9)), None);
+    nodes.stop(1);
+    nodes.spawn(1, &[]);
+    nodes.await_log(1, " ready");
+    nodes.await_partition("t", |it| it["leader"] == 1);
+    assert_eq!(list_offset(&nodes, 1, list_offsets::EARLIEST, 7), (0, 0));
+    let latest = |version| list_offset(&nodes, 1, list_offsets::LATEST, version).0;
+    assert_eq!(latest(5), ErrorCode::OffsetNotAvailable.code());
+    assert_eq!(latest(4), ErrorCode::LeaderNotAvailable.code());
+}
+
+#[test]
+fn followers_delete_expired_records_of_an_idle_partition() {
+    let often = "log.retention.check.interval.ms=100";
+    let nodes = start("replicas-expiry", &[1, 2], often);
+    nodes.printed("config set --topic t retention.ms=1", b"");
+    let request = fetch_request("t", 1_000);
+    let mut consumer = caller(&nodes, 2);
+    await_condition("the follower has deleted the record", || {
+        let response = consumer.call(&request, 12);
+        response.responses[0].partitions[0].error_code == ErrorCode::OffsetOutOfRange.code()
+    });
+}
+
+#[test]
+fn a_node_that_stops_responds_to_requests_that_are_still_waiting() {
+    let mut nodes = start("replicas-stop", &[1, 2], "broker.session.timeout.ms=60000");
+    nodes.printed("config set --topic t min.insync.replicas=2", b"");
+    nodes.stop(2);
+    let mut consumer = caller(&nodes, 1);
+    let mut waiting = fetch::Request {
+        min_bytes: 1,
+        max_wait_ms: 600_000,
+        ..fetch_request("t", 1_000)
+    };
+    waiting.topics[0].partitions[0].fetch_offset = 1;
+    // The second request is read with the first, which has a response at once.
+    consumer.send(&fetch_request("t", 1_000), 12);
+    consumer.send(&waiting, 12);
+    consumer.answer::<fetch::Request>(12);
+    nodes.stop(1);
+    assert!(consumer.answered::<fetch::Request>(12).is_some());
+}
+
+#[test]
+fn a_leader_that_stops_sends_an_old_producer_away_before_it_closes_the_connection() {
+    let nodes = start("replicas-old", &[1, 2, 3], "min.insync.replicas=2");
+    let mut producer = caller(&nodes, 1);
+    assert_eq!(code(&producer.call(&record(-1, 30_000), 7)), None);
+    nodes.signal(1, "-TERM");
+    let mut responses = std::iter::repeat_with(|| producer.call(&record(-1, 30_000), 7));
+    let error = responses.find_map(|response| code(&response));
+    assert_eq!(error, Some(ErrorCode::NotLeaderOrFollower));
 }

@@ -1,7 +1,7 @@
 //! The reading half: frames in, calls of the service in their order.
 //!
 //! One round: a place in the window, the frame's length, the end of a mute, memory, the frame, the call. Everything
-//! up to the frame may be dropped when the server drains; a call is finished unless the connection
+//! up to the frame may be dropped when the server drains, unless the whole frame has been read; a call is finished unless the connection
 //! is cut.
 
 use std::io;
@@ -59,8 +59,13 @@ pub(crate) async fn read_requests<S: Service>(
             let frame = pin!(next_frame(connection, reader));
             runtime::race(connection.liveness.draining(), frame).await
         };
-        let Either::Right(frame) = next else {
-            return Ok(ReadEnd::Stopped);
+        let frame = match next {
+            Either::Right(frame) => frame,
+            // It has been read from the socket already, so it gets a response.
+            Either::Left(()) if reader.has_frame() => {
+                Box::pin(next_frame(connection, reader)).await
+            }
+            Either::Left(()) => return Ok(ReadEnd::Stopped),
         };
         let Some((frame, charge)) = frame? else {
             return Ok(ReadEnd::ByClient);
@@ -95,7 +100,7 @@ async fn next_frame<S>(
     };
     liveness.reading.set(Reading::Serving);
     // Here and not earlier: an answer may have muted the connection while this waited for the length.
-    unmuted(&connection.session).await;
+    runtime::race(unmuted(&connection.session), liveness.draining()).await;
     let charge = connection.shared.budget.charge_frame(length).await;
     if !reader.has_frame() {
         liveness.reading.set(Reading::Frame {

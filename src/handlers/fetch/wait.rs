@@ -7,7 +7,8 @@ use types::{Monotonic, Offset, ShardId, TopicPartition};
 
 use crate::shard::{Shard, ShardRequest, any_has_data, first_of};
 
-/// Returns when one of the partitions has more than up to the offset beside it, or at the deadline.
+/// Returns when one of the partitions has more than up to the offset beside it, at the deadline, or when
+/// the node stops.
 pub(super) async fn for_data(
     shard: &Rc<Shard>,
     positions: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
@@ -22,7 +23,7 @@ pub(super) async fn for_data(
         }
     }
     waits.push(Box::pin(runtime::sleep_until(deadline)));
-    first_of(waits).await;
+    runtime::race(first_of(waits), shard.waits.stopping()).await;
 }
 
 /// Waits at another shard; whoever drops this future ends the wait there.

@@ -126,7 +126,7 @@ runtime::both_arms!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
     let mut client = host.client().await;
     let for_ever = Duration::from_millis(u16::MAX.into());
     client
-        .send(&[muting(0, b'm', for_ever), request(1, b"nunread")])
+        .send(&[muting(0, b'm', for_ever), request(1, b"nread")])
         .await;
     assert_eq!(client.answer().await.0, 0);
     runtime::sleep(SETTLED).await;
@@ -134,7 +134,8 @@ runtime::both_arms!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
     let begun = runtime::now();
     within(host.server.shutdown(patience)).await;
     assert!(runtime::now().since(begun) < patience);
+    assert_eq!(client.answer().await.0, 1);
     client.assert_closed().await;
     assert_eq!(host.ends(1).await, [Ok(())]);
-    assert_eq!(host.toy.calls.get(), 1);
+    assert_eq!(host.toy.calls.get(), 2);
 });
