@@ -6,7 +6,9 @@ types::mutants! {
         /// A voter that loses its vote is removed from the quorum instead of becoming a learner.
         DemotedVoterRemoved,
 
-        /// A forwarded request that times out is executed again without its options.
+        /// A forwarded request that gets no response is executed again without its options.
         ForwardFallsBack,
+        /// `min.insync.replicas` is 1 after it is unset for all brokers, and the file's value is shown.
+        MinIsrShownNotEnforced,
     }
 }

@@ -6,30 +6,28 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use controller::request::Resignation;
-use controller::request::{CreatedTopic, NewTopic, ProducerIdBlock};
+use controller::request::{ProducerIdBlock, Resignation};
 use controller::{Reply, Request};
 use replica::Rivals;
-use runtime::{Queue, TaskGroup, Watch};
+use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{
-    BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
+    BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
     TopicPartition,
 };
-use wire::Message as _;
 use wire::cluster::calls::{
     AllocateProducerIds, AlterPartitions, Forward, Heartbeat, LogEnd, PassOn, Proposal,
     ReadTimestamps, RecordPlace, RegisterBroker, Resign, ResignedPartition, TakeOffline,
     TellLeader, TellLogEnds,
 };
-use wire::messages::create_topics;
 
 use super::calls::{CallError, Calls};
+use super::forwarder::Forwarder;
 use super::served::clocks_differ;
 use super::service::{NodeService, Served};
 use super::warnings::Warnings;
 use crate::causes::with_causes;
 use crate::drivers::ControlError;
-use crate::drivers::controller::ControllerDriver;
+use crate::drivers::controller::{CONTROLLER_WAIT, ControllerDriver};
 use crate::partition::Place;
 
 /// How long the controller may take for an answer; another one leads by then.
@@ -38,8 +36,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long until the controller is looked for again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// How long a client's request waits for a controller.
-const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
+/// The pause between heartbeats. It is a fifth of the shortest `broker.session.timeout.ms`, because a new
+/// controller applies its own value until it has heard this broker's.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A registration that is refused so often stays refused: at first the metadata here may be behind.
 const REFUSALS_MAX: u32 = 20;
@@ -48,8 +47,16 @@ const REFUSED_RETRY_AFTER: Duration = Duration::from_millis(250);
 /// How long a node waits at its end for others to take over.
 const FAREWELL: Duration = Duration::from_secs(5);
 
-/// The version in which topics are created at another node.
-const CREATE_TOPICS_VERSION: i16 = 7;
+/// How long a node that has left still waits for the controller on behalf of a client.
+const STOPPING_WAIT: Duration = Duration::from_secs(1);
+
+/// How far a controlled shutdown has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Running,
+    Leaving,
+    Left,
+}
 
 /// This node's broker, as the controller sees it; on the first shard.
 pub struct Broker {
@@ -58,6 +65,10 @@ pub struct Broker {
     controller: Rc<ControllerDriver>,
     epoch: Cell<Option<BrokerEpoch>>,
     session_timeout: Duration,
+    forwarder: Forwarder,
+    /// Clients' requests reach the controller one at a time, so that an election never waits for a burst.
+    client_turn: Semaphore,
+    stage: Watch<Stage>,
 }
 
 impl Broker {
@@ -67,7 +78,11 @@ impl Broker {
         controller: Rc<ControllerDriver>,
         session_timeout: Duration,
     ) -> Self {
+        let own_calls = Calls::new(Rc::clone(calls.dialer()));
         Self {
+            forwarder: Forwarder::new(own_calls, Rc::clone(&service), Rc::clone(&controller)),
+            client_turn: Semaphore::new(1),
+            stage: Watch::new(Stage::Running),
             calls,
             service,
             controller,
@@ -80,16 +95,24 @@ impl Broker {
         self.calls.dialer().identity().node
     }
 
-    /// Asks the node whose controller decides.
+    /// Sends a request to the controller. The call ends when another node takes over, because that one starts
+    /// this broker's lease at once.
     async fn ask<C: Served + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
         let leader = self.controller.leader().ok_or(CallError::NotController)?;
         if leader == self.node() {
             return Ok(call.clone().serve(&self.service, leader).await?);
         }
-        self.calls.ask(leader, call, PATIENCE).await
+        let response = Box::pin(self.calls.ask(leader, call, PATIENCE));
+        match race(response, self.controller.replaced(leader)).await {
+            Either::Left(response) => response,
+            Either::Right(()) => {
+                self.calls.forget(leader);
+                Err(CallError::Lost)
+            }
+        }
     }
 
-    /// Asks until a controller answers, but no longer than `patience`.
+    /// Repeats a request until a controller responds, but no longer than `patience`.
     async fn ask_any<C: Served + Clone>(
         &self,
         call: &C,
@@ -98,9 +121,12 @@ impl Broker {
         let deadline = runtime::now().after(patience);
         loop {
             match self.ask(call).await {
-                Err(CallError::NotController | CallError::Unreachable(_))
-                    if runtime::now() < deadline =>
-                {
+                Err(
+                    CallError::NotController
+                    | CallError::Unreachable(_)
+                    | CallError::Lost
+                    | CallError::TimedOut,
+                ) if runtime::now() < deadline => {
                     runtime::sleep(ASK_AGAIN_AFTER).await;
                 }
                 answered => return answered,
@@ -145,12 +171,17 @@ impl Broker {
             revision: i64::try_from(revision).unwrap_or(i64::MAX),
             wants_shutdown,
             clock: runtime::wall_clock().0,
+            session_timeout_ms: i32::try_from(self.session_timeout.as_millis()).unwrap_or(i32::MAX),
         }
     }
 
-    /// Says that the broker runs, for ever; registers again if the controller has forgotten it.
+    /// Sends heartbeats until [`Self::leave`] does; registers again if the controller has forgotten the broker.
     pub async fn keep_alive(&self, registration: RegisterBroker) {
-        let interval = self.session_timeout / 5;
+        let leaving = self.stage.wait_until(|&stage| stage != Stage::Running);
+        race(leaving, self.send_heartbeats(registration)).await;
+    }
+
+    async fn send_heartbeats(&self, registration: RegisterBroker) {
         let mut was_fenced = false;
         let clocks = Warnings::new("the clock of the controller's node is wrong, or this one's is");
         loop {
@@ -173,9 +204,9 @@ impl Broker {
                     }
                     // One that is fenced has caught up soon.
                     let next = if answer.is_fenced {
-                        interval / 10
+                        HEARTBEAT_INTERVAL / 2
                     } else {
-                        interval
+                        HEARTBEAT_INTERVAL
                     };
                     runtime::sleep(next).await;
                 }
@@ -194,6 +225,7 @@ impl Broker {
 
     /// Has others take over before the node stops; returns when they have, or will not in time.
     pub async fn leave(&self) {
+        self.stage.set(Stage::Leaving);
         let leaving = async {
             loop {
                 match self.ask(&self.heartbeat(true)).await {
@@ -206,6 +238,7 @@ impl Broker {
         if runtime::timeout(FAREWELL, leaving).await.is_err() {
             tracing::warn!("no other broker has taken over in time");
         }
+        self.stage.set(Stage::Left);
     }
 
     /// Proposes in-sync replicas; what came of it, committed metadata tells.
@@ -276,12 +309,15 @@ impl Broker {
         }
     }
 
-    /// Has the controller of another node carry out a client's request; `None` if this node's must say why
-    /// nobody does.
-    pub async fn forward(&self, request: Forward) -> Option<Bytes> {
-        let forwarded = self.ask_any(&request, CONTROLLER_WAIT).await.ok()?;
+    /// Forwards a client's request to the controller, and returns the body of the response once this node has
+    /// the metadata that resulted from it; `None` if no controller responds before the deadline.
+    pub async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
+        let forwarding = Box::pin(self.forwarder.forward(request, deadline));
+        let forwarded = self.before(deadline, forwarding).await.ok()??;
         let revision = u64::try_from(forwarded.revision).unwrap_or(0);
-        self.controller.wait_for_revision(revision).await;
+        // The response is true even if the metadata is late.
+        let applied = self.controller.wait_for_revision(revision);
+        let _late = self.before(deadline, applied).await;
         Some(forwarded.body)
     }
 
@@ -358,72 +394,61 @@ impl Broker {
         Ok(found.collect())
     }
 
-    /// Has the controller carry out what this node itself wants, wherever it is.
-    pub async fn carry_out(&self, request: Request) -> Result<Reply, ControlError> {
-        if let Ok(office) = self.service.office()
-            && self.controller.leads()
-        {
-            return office.carry_out(request).await;
-        }
-        match request {
-            Request::AllocateProducerIds(_) => {
-                let broker_epoch = self.epoch.get().map_or(-1, |epoch| epoch.0);
-                let call = AllocateProducerIds { broker_epoch };
-                let given = self.ask_any(&call, CONTROLLER_WAIT).await;
-                let given = given.map_err(|_| ControlError::Elsewhere)?;
-                Ok(Reply::AllocateProducerIds(ProducerIdBlock {
-                    first: ProducerId(given.first),
-                    count: u32::try_from(given.count).unwrap_or(0),
-                }))
+    /// Executes a request if this node is the controller. Producer IDs come from whichever node is.
+    pub async fn carry_out(
+        &self,
+        request: Request,
+        deadline: Monotonic,
+    ) -> Result<Reply, ControlError> {
+        let done = async {
+            match request {
+                Request::AllocateProducerIds(_) => self.allocate_producer_ids().await,
+                request => self.decide_here(request).await,
             }
-            Request::CreateTopics { topics, .. } => self.create_topics(topics).await,
-            // Clients' requests are passed on whole.
-            request => self.controller.carry_out(&request).await,
+        };
+        self.before(deadline, Box::pin(done)).await?
+    }
+
+    async fn allocate_producer_ids(&self) -> Result<Reply, ControlError> {
+        let broker_epoch = self.epoch.get().map_or(-1, |epoch| epoch.0);
+        let call = AllocateProducerIds { broker_epoch };
+        let given = self.ask_any(&call, CONTROLLER_WAIT).await;
+        let given = given.map_err(|_| ControlError::Elsewhere)?;
+        Ok(Reply::AllocateProducerIds(ProducerIdBlock {
+            first: ProducerId(given.first),
+            count: u32::try_from(given.count).unwrap_or(0),
+        }))
+    }
+
+    /// Waits for the end of an election, and executes a request if this node has won it.
+    async fn decide_here(&self, request: Request) -> Result<Reply, ControlError> {
+        let _turn = self.client_turn.acquire(1).await;
+        let controller = &self.controller;
+        let elected = race(controller.wait_to_lead(), controller.replaced(self.node()));
+        match (elected.await, self.service.office()) {
+            (Either::Left(()), Ok(office)) => office.carry_out(request).await,
+            _ => Err(ControlError::Elsewhere),
         }
     }
 
-    async fn create_topics(&self, topics: Vec<NewTopic>) -> Result<Reply, ControlError> {
-        let version = CREATE_TOPICS_VERSION;
-        let config = |(name, value): (String, String)| create_topics::Config {
-            name,
-            value: Some(value),
-        };
-        let topic = |topic: NewTopic| create_topics::Topic {
-            name: topic.name.as_str().to_owned(),
-            num_partitions: topic.partition_count,
-            replication_factor: topic.replication_factor,
-            assignments: Vec::new(),
-            configs: topic.configs.into_iter().map(config).collect(),
-        };
-        let request = create_topics::Request {
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        };
-        let body = request.encode(version);
-        let forward = Forward {
-            api_key: create_topics::Request::KEY.wire(),
-            api_version: version,
-            client_id: String::new(),
-            body: body.map_err(|_| ControlError::Elsewhere)?.into_bytes(),
-        };
-        let answer = self.forward(forward).await.ok_or(ControlError::Elsewhere)?;
-        let answer = create_topics::Response::decode(&answer, version);
-        let answer = answer.map_err(|_| ControlError::Elsewhere)?;
-        let mut created = Vec::with_capacity(answer.topics.len());
-        for topic in answer.topics {
-            let code =
-                ErrorCode::from_wire(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            if code != ErrorCode::None {
-                let reason = topic.error_message.unwrap_or_default();
-                return Err(ControlError::Refusal { code, reason });
-            }
-            created.push(Ok(CreatedTopic {
-                id: topic.topic_id,
-                partition_count: usize::try_from(topic.num_partitions).unwrap_or(0),
-                replication_factor: usize::try_from(topic.replication_factor).unwrap_or(0),
-            }));
+    /// Runs work for a client until its deadline, or until the node is about to close its connections.
+    async fn before<T>(
+        &self,
+        deadline: Monotonic,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ControlError> {
+        if runtime::now() >= deadline {
+            return Err(ControlError::TimedOut);
         }
-        Ok(Reply::CreateTopics(created))
+        let stopping = async {
+            self.stage.wait_until(|&it| it == Stage::Left).await;
+            runtime::sleep(STOPPING_WAIT).await;
+        };
+        match race(work, race(runtime::sleep_until(deadline), stopping)).await {
+            Either::Left(done) => Ok(done),
+            Either::Right(Either::Left(())) => Err(ControlError::TimedOut),
+            Either::Right(Either::Right(())) => Err(ControlError::Stopping),
+        }
     }
 }
 

@@ -68,10 +68,15 @@ impl Calls {
     ) -> Result<C::Response, CallError> {
         let asked = runtime::timeout(patience, self.ask_until_answered(node, call)).await;
         if asked.is_err() {
-            // A node that stands still may come back with another address.
-            self.callers.borrow_mut().remove(&node);
+            self.forget(node);
         }
         asked.unwrap_or(Err(CallError::TimedOut))
+    }
+
+    /// Makes the next call to a node open a new connection: a node that does not respond may come back with
+    /// another address.
+    pub fn forget(&self, node: NodeId) {
+        self.callers.borrow_mut().remove(&node);
     }
 
     async fn ask_until_answered<C: NodeCall>(

@@ -14,6 +14,7 @@
 //! | `settings` | what the configuration says of the cluster |
 //! | `dialer` | a connection to another node |
 //! | `calls` | requests to other nodes |
+//! | `forwarder` | clients' requests on their way to the controller |
 //! | `links` | messages of the controller quorum, on their way |
 //! | `listener` | connections from other nodes |
 //! | `service`, `served` | what answers their requests, and what those do |
@@ -25,6 +26,7 @@
 mod broker;
 mod calls;
 mod dialer;
+mod forwarder;
 mod joining;
 mod links;
 mod listener;

@@ -30,12 +30,11 @@ fn applied(office: &Office) -> calls::Applied {
 /// Says why the controller did not do something.
 fn not_done(error: &ControlError) -> NotDone {
     match error {
-        ControlError::Refused(_) | ControlError::Refusal { .. } => {
-            NotDone::Refused(with_causes(error))
-        }
-        ControlError::Quorum(_) | ControlError::Elsewhere | ControlError::Stopping => {
-            NotDone::NotController
-        }
+        ControlError::Refused(_) => NotDone::Refused(with_causes(error)),
+        ControlError::Quorum(_)
+        | ControlError::Elsewhere
+        | ControlError::TimedOut
+        | ControlError::Stopping => NotDone::NotController,
     }
 }
 
@@ -122,12 +121,16 @@ impl Served for calls::Heartbeat {
         service: &NodeService,
         from: NodeId,
     ) -> Result<calls::HeartbeatAnswer, NotDone> {
+        let session_timeout = u64::try_from(self.session_timeout_ms).ok();
         let heartbeat = Heartbeat {
             node: from,
             epoch: BrokerEpoch(self.broker_epoch),
             revision: u64::try_from(self.revision).unwrap_or(0),
             wants_fence: false,
             wants_shutdown: self.wants_shutdown,
+            session_timeout: session_timeout
+                .filter(|&it| it > 0)
+                .map(Duration::from_millis),
         };
         let office = service.office()?;
         if let Some(difference) = clocks_differ(self.clock) {

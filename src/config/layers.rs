@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use controller::Image;
+use controller::image::{MIN_INSYNC_REPLICAS, VOTE};
 
 use super::node::NodeConfig;
 use super::topic_key::TopicKey;
+use crate::mutants::{self, Mutant};
 
 /// Where a value comes from. Numbered as on the wire.
 ///
@@ -40,6 +42,28 @@ pub(crate) struct Layer<'a> {
     pub(crate) source: ConfigSource,
     pub(crate) name: &'static str,
     pub(crate) value: &'a str,
+}
+
+/// Returns where a key can be set, if it has no effect when it is set at `source`; `None` if it has one.
+///
+/// In a cluster, all leaders and the controller must agree on `min.insync.replicas`, so they only read the value
+/// of the topic and that of all brokers. The file supplies the first value for all brokers.
+pub(super) fn restriction(
+    node: &NodeConfig,
+    key: &str,
+    source: ConfigSource,
+) -> Option<&'static str> {
+    match source {
+        ConfigSource::Broker | ConfigSource::File
+            if key == MIN_INSYNC_REPLICAS
+                && !node.quorum_voters.is_empty()
+                && !mutants::is_on(Mutant::MinIsrShownNotEnforced) =>
+        {
+            Some("a topic or for all brokers")
+        }
+        ConfigSource::AllBrokers if key == VOTE => Some("a single broker"),
+        _ => None,
+    }
 }
 
 /// Returns every layer of a topic's config that has a value, the one in force first.
@@ -80,5 +104,6 @@ pub(crate) fn layers<'a>(
     ]
     .into_iter()
     .flatten()
+    .filter(|layer| restriction(node, key.name, layer.source).is_none())
     .collect()
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use controller::image::{Configs, Topic};
+use controller::record::ConfigScope;
 use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
 use storage::Durability;
 
@@ -10,7 +11,7 @@ use super::broker_keys;
 use super::kafka_names;
 use super::key::nearest;
 use super::kind::{InvalidValue, Kind, Value};
-use super::layers::layers;
+use super::layers::{ConfigSource, layers, restriction};
 use super::node::{self, NodeConfig};
 use super::topic::TopicConfig;
 use super::topic_key::TopicKey;
@@ -43,6 +44,16 @@ impl ConfigSchema for Schema {
                 | InvalidValue::Voters(_),
             ) => Err(ConfigRefusal::ReadOnly),
         }
+    }
+
+    fn check_scope(&self, scope: ConfigScope, name: &str) -> Result<(), ConfigRefusal> {
+        let source = match scope {
+            ConfigScope::Topic(_) => ConfigSource::Topic,
+            ConfigScope::Broker(_) => ConfigSource::Broker,
+            ConfigScope::AllBrokers => ConfigSource::AllBrokers,
+        };
+        let allowed = restriction(&self.node, name, source);
+        allowed.map_or(Ok(()), |allowed| Err(ConfigRefusal::Scope { allowed }))
     }
 
     /// As in Kafka, only topics are looked at: with what they take from the broker.

@@ -1,7 +1,6 @@
 //! Why the controller did not do what was asked.
 
 use controller::DecideError;
-use types::ErrorCode;
 
 use super::quorum::QuorumError;
 
@@ -14,9 +13,11 @@ pub enum ControlError {
     /// The quorum did not take the decision, or it is not known whether it did.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
-    /// The controller of another node refused it, with the code that it has for clients.
-    #[error("{reason}")]
-    Refusal { code: ErrorCode, reason: String },
+    /// The deadline has passed. The request may still take effect.
+    #[error(
+        "the controller is not available, or did not respond within the timeout of the request"
+    )]
+    TimedOut,
     /// Another node decides, and could not be asked.
     #[error("the controller is not available")]
     Elsewhere,

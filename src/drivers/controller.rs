@@ -11,17 +11,21 @@
 use std::cell::Ref;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use controller::{Image, Record, Reply, Request};
 use quorum::{Change, ProposeError, Status};
 use runtime::{Mesh, Queue, Semaphore, TaskGroup, Watch};
 use storage::join_records;
-use types::{NodeId, ShardId, TopicId};
+use types::{Monotonic, NodeId, ShardId, TopicId};
 
 use super::control_error::ControlError;
 use super::metadata::{Metadata, MetadataChange};
 use super::quorum::QuorumDriver;
 use crate::shard::{ShardRequest, ShardResponse};
+
+/// How long a request that has no deadline of its own waits for the controller.
+pub const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
 
 /// The controller of this node.
 pub struct ControllerDriver {
@@ -47,6 +51,10 @@ impl ControllerDriver {
             told: Watch::new(Some(0)),
             told_revision: Watch::new(0),
         }
+    }
+
+    pub fn quorum(&self) -> &Rc<QuorumDriver<Metadata>> {
+        &self.quorum
     }
 
     /// Returns a copy of the image, for all shards to open their logs with.
@@ -76,6 +84,12 @@ impl ControllerDriver {
     /// Returns the node whose controller decides, as far as it is known.
     pub fn leader(&self) -> Option<NodeId> {
         self.quorum.leader()
+    }
+
+    /// Waits until another node than `former` is known to be the controller.
+    pub async fn replaced(&self, former: NodeId) {
+        let is_another = |leader: &Option<NodeId>| leader.is_some_and(|it| it != former);
+        self.quorum.state().leader().wait_until(is_another).await;
     }
 
     /// Returns whether this node's controller decides.
@@ -175,13 +189,23 @@ pub fn fresh_topic_id() -> TopicId {
     }
 }
 
-/// The way to the controller from any shard.
+/// The way to the controller from any shard, with the deadline [`CONTROLLER_WAIT`].
 pub async fn control(
     mesh: &Mesh<ShardRequest, ShardResponse>,
     request: Request,
 ) -> Result<Reply, ControlError> {
+    control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
+}
+
+/// Has this node's controller execute a request. A node that is a cluster of its own waits for nobody else,
+/// and ignores the deadline.
+pub async fn control_until(
+    mesh: &Mesh<ShardRequest, ShardResponse>,
+    request: Request,
+    deadline: Monotonic,
+) -> Result<Reply, ControlError> {
     match mesh
-        .call(ShardId(0), ShardRequest::Control(request))
+        .call(ShardId(0), ShardRequest::Control(request, deadline))
         .await
         .await
     {

@@ -55,6 +55,7 @@ pub struct Metadata {
     /// What no shard was told of.
     news: RefCell<MetadataChange>,
     has_news: Watch<bool>,
+    leader: Watch<Option<NodeId>>,
 }
 
 impl Metadata {
@@ -63,6 +64,7 @@ impl Metadata {
             controller: RefCell::new(controller),
             news: RefCell::default(),
             has_news: Watch::new(false),
+            leader: Watch::new(None),
         }
     }
 
@@ -72,6 +74,11 @@ impl Metadata {
         news.image = None;
         news.records.clear();
         self.controller.borrow().image().clone()
+    }
+
+    /// The node whose controller decides, as far as it is known.
+    pub(super) fn leader(&self) -> &Watch<Option<NodeId>> {
+        &self.leader
     }
 
     pub(super) fn revision(&self) -> u64 {
@@ -147,6 +154,7 @@ impl State for Metadata {
 
     fn follow(&self, leader: Option<NodeId>) {
         self.news.borrow_mut().leader = leader;
+        self.leader.set(leader);
         self.has_news.set(true);
     }
 }

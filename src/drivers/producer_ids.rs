@@ -9,7 +9,7 @@ use runtime::{Mesh, Semaphore};
 use types::{NodeId, ProducerId};
 
 use crate::drivers::ControlError;
-use crate::drivers::controller::control;
+use crate::drivers::controller::{CONTROLLER_WAIT, control_until};
 use crate::shard::{ShardRequest, ShardResponse};
 
 /// What is left of this shard's block.
@@ -42,9 +42,11 @@ impl ProducerIds {
         mesh: &Mesh<ShardRequest, ShardResponse>,
         node: NodeId,
     ) -> Result<ProducerId, ControlError> {
+        // Set before the wait for the turn, so that the waits of many producers do not add up.
+        let deadline = runtime::now().after(CONTROLLER_WAIT);
         let _turn = self.refill.acquire(1).await;
         if self.next.get() == self.end.get() {
-            let reply = control(mesh, Request::AllocateProducerIds(node)).await?;
+            let reply = control_until(mesh, Request::AllocateProducerIds(node), deadline).await?;
             let Reply::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {
                 return Err(ControlError::Stopping);
             };

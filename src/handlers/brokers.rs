@@ -6,8 +6,9 @@ use server::{Reply, Request};
 use types::{ErrorCode, NodeId};
 use wire::messages::unregister_broker::{Request as Body, Response};
 
-use crate::drivers::controller::control;
+use crate::drivers::controller::control_until;
 use crate::handlers::failure;
+use crate::handlers::forwarding::default_deadline;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::shard::Shard;
 
@@ -19,9 +20,10 @@ pub(super) async fn unregister_broker(shard: &Rc<Shard>, request: &Request) -> R
     };
     let id = body.broker_id;
     if shard.is_clustered() {
-        let done = control(
+        let done = control_until(
             &shard.mesh,
             controller::Request::UnregisterBroker(NodeId(id)),
+            default_deadline(request),
         )
         .await;
         let refused = done.err();

@@ -120,7 +120,7 @@ async fn carry_out(shard: &Rc<Shard>, session: &Rc<Session>, request: Request) -
         ApiKey::ListPartitionReassignments => {
             placement::list_partition_reassignments(shard, &request)
         }
-        ApiKey::UpdateFeatures => features::update_features(shard, &request),
+        ApiKey::UpdateFeatures => features::update_features(shard, &request).await,
         ApiKey::UnregisterBroker => brokers::unregister_broker(shard, &request).await,
         ApiKey::AddRaftVoter => voters::add_raft_voter(shard, &request).await,
         ApiKey::RemoveRaftVoter => voters::remove_raft_voter(shard, &request).await,

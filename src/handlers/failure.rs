@@ -10,7 +10,6 @@ use types::ErrorCode;
 
 use crate::causes::with_causes;
 use crate::drivers::ControlError;
-use crate::drivers::coordinator::NoTopic;
 use crate::drivers::quorum::QuorumError;
 use crate::partition::{AppendRefused, PartitionError};
 
@@ -97,7 +96,7 @@ pub(super) fn control_code(error: &ControlError) -> ErrorCode {
             QuorumError::Storage(_) | QuorumError::Left => ErrorCode::KafkaStorageError,
             QuorumError::Refused(_) | QuorumError::Superseded => ErrorCode::NotController,
         },
-        ControlError::Refusal { code, .. } => *code,
+        ControlError::TimedOut => ErrorCode::RequestTimedOut,
         ControlError::Elsewhere | ControlError::Stopping => ErrorCode::NotController,
     }
 }
@@ -123,14 +122,6 @@ pub(super) fn group_code(error: GroupError) -> ErrorCode {
         GroupError::GroupNotFound => ErrorCode::GroupIdNotFound,
         GroupError::GroupNotEmpty => ErrorCode::NonEmptyGroup,
         GroupError::SubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
-    }
-}
-
-/// Returns the code of a topic of the broker's own that could not be created.
-pub(super) fn no_topic_code(error: &NoTopic) -> ErrorCode {
-    match error {
-        NoTopic::Control(error) => control_code(error),
-        NoTopic::Refused(error) => decide_code(error),
     }
 }
 

@@ -1,17 +1,24 @@
 //! The features of this broker, and UpdateFeatures (57).
 //!
-//! A feature is advertised if what its level promises to clients is kept. Each stands at the one
-//! level there is, so there is nothing to raise or to lower.
+//! A feature of Kafka is advertised if what its level promises to clients is kept. Each stands at the one
+//! level there is. A cluster also has [`LEVEL_FEATURE`], its metadata level, which an operator raises after an
+//! upgrade.
 
 use std::collections::BTreeMap;
 
+use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
+use controller::request::Mode;
 use server::{Reply, Request};
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, Monotonic, ShardId};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
 use wire::messages::update_features as update;
 
+use crate::drivers::ControlError;
+use crate::drivers::controller::control_until;
+use crate::handlers::failure;
+use crate::handlers::forwarding::deadline;
 use crate::handlers::message::{answer, decode, outcome};
-use crate::shard::Shard;
+use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// Results are told feature by feature below this version.
 const WHOLE_VERSION: i16 = 2;
@@ -32,58 +39,121 @@ const FEATURES: &[Feature] = &[Feature {
     level: 30,
 }];
 
+/// A single node never needs a higher metadata level, so only clusters have the feature.
+fn has_level_feature(shard: &Shard) -> bool {
+    !shard.config.quorum_voters.is_empty()
+}
+
 /// Returns what this broker can do.
-pub(super) fn supported() -> Vec<SupportedFeature> {
+pub(super) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     let supported = FEATURES.iter().map(|feature| SupportedFeature {
         name: feature.name.to_owned(),
         min_version: feature.level,
         max_version: feature.level,
     });
-    supported.collect()
+    let level = has_level_feature(shard).then(|| SupportedFeature {
+        name: LEVEL_FEATURE.to_owned(),
+        min_version: LEVEL_CLUSTER.cast_signed(),
+        max_version: LEVEL_NEWEST.cast_signed(),
+    });
+    supported.chain(level).collect()
 }
 
 /// Returns what is in force.
-pub(super) fn finalized() -> Vec<FinalizedFeature> {
-    let finalized = FEATURES.iter().map(|feature| FinalizedFeature {
-        name: feature.name.to_owned(),
-        max_version_level: feature.level,
-        min_version_level: feature.level,
+pub(super) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
+    let level =
+        has_level_feature(shard).then(|| (LEVEL_FEATURE, shard.image().level().cast_signed()));
+    let features = FEATURES.iter().map(|it| (it.name, it.level)).chain(level);
+    let finalized = features.map(|(name, level)| FinalizedFeature {
+        name: name.to_owned(),
+        max_version_level: level,
+        min_version_level: level,
     });
     finalized.collect()
 }
 
-/// Takes the levels that are in force; another one makes all of them fail.
-pub(super) fn update_features(shard: &Shard, request: &Request) -> Reply {
+/// Raises the metadata level. Other features only accept their present level; one error fails all updates.
+pub(super) async fn update_features(shard: &Shard, request: &Request) -> Reply {
     let body: update::Request = match decode(request) {
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
-    // Of a feature that comes twice, Kafka takes the last word.
-    let updates = body.feature_updates.iter();
-    let wanted: BTreeMap<&str, &update::Update> = updates
-        .map(|update| (update.feature.as_str(), update))
-        .collect();
-    let refused = wanted.into_values().find_map(|update| {
-        let reason = check(shard.node(), update).err()?;
-        let (level, feature) = (update.max_version_level, &update.feature);
-        Some(format!(
-            "The update failed for all features since the following feature had an error: \
-             Invalid update version {level} for feature {feature}. {reason}"
-        ))
-    });
-    let response = match refused {
-        Some(reason) => update::Response {
-            error_code: ErrorCode::InvalidUpdateVersion.code(),
+    let response = match update_all(shard, &body, deadline(request, body.timeout_ms)).await {
+        Err((code, reason)) => update::Response {
+            error_code: code.code(),
             error_message: Some(reason),
             ..Default::default()
         },
-        None => update::Response {
+        Ok(()) => update::Response {
             results: each_in_force(body.feature_updates, request.version),
             ..Default::default()
         },
     };
     let codes = outcome([response.error_code]);
     answer(&response, request.version, codes)
+}
+
+type Failure = (ErrorCode, String);
+
+async fn update_all(
+    shard: &Shard,
+    body: &update::Request,
+    deadline: Monotonic,
+) -> Result<(), Failure> {
+    // Of a feature that comes twice, Kafka takes the last word.
+    let updates = body.feature_updates.iter();
+    let wanted: BTreeMap<&str, &update::Update> = updates
+        .map(|update| (update.feature.as_str(), update))
+        .collect();
+    for update in wanted.values() {
+        check(shard, update).map_err(|reason| invalid(update, &reason))?;
+    }
+    let Some(update) = wanted.get(LEVEL_FEATURE) else {
+        return Ok(());
+    };
+    check_voters(shard)
+        .await
+        .map_err(|reason| invalid(update, &reason))?;
+    let raise = controller::Request::UpdateFeatures {
+        level: update.max_version_level,
+        mode: if body.validate_only {
+            Mode::ValidateOnly
+        } else {
+            Mode::Commit
+        },
+    };
+    match control_until(&shard.mesh, raise, deadline).await {
+        Ok(_) => Ok(()),
+        Err(ControlError::Refused(refusal)) => Err(invalid(update, &failure::text(&refusal))),
+        Err(error) => Err((failure::control_code(&error), failure::text(&error))),
+    }
+}
+
+fn invalid(update: &update::Update, reason: &str) -> Failure {
+    let (level, feature) = (update.max_version_level, &update.feature);
+    let text = format!(
+        "The update failed for all features since the following feature had an error: \
+         Invalid update version {level} for feature {feature}. {reason}"
+    );
+    (ErrorCode::InvalidUpdateVersion, text)
+}
+
+/// Checks that every voter is registered: only a registration says which levels a node can read.
+async fn check_voters(shard: &Shard) -> Result<(), String> {
+    let status = shard
+        .mesh
+        .call(ShardId(0), ShardRequest::DescribeQuorum)
+        .await
+        .await;
+    let Ok(ShardResponse::Quorum(status)) = status else {
+        return Err(failure::text(&ControlError::Stopping));
+    };
+    let image = shard.image();
+    let mut voters = status.voters.iter().map(|voter| voter.id.node());
+    match voters.find(|&node| image.broker(node).is_none()) {
+        Some(node) => Err(format!("Voter {node} is not registered.")),
+        None => Ok(()),
+    }
 }
 
 fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::FeatureResult> {
@@ -101,7 +171,7 @@ fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::Feat
 }
 
 /// *Source*: the order of Kafka's checks, in `FeatureControlManager`.
-fn check(node: NodeId, update: &update::Update) -> Result<(), String> {
+fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
     let kinds = [
         update::UPGRADE,
         update::DOWNGRADE_SAFE,
@@ -114,7 +184,10 @@ fn check(node: NodeId, update: &update::Update) -> Result<(), String> {
     if level < 0 {
         return Err("A feature version cannot be less than 0.".to_owned());
     }
-    let name = &update.feature;
+    let (name, node) = (&update.feature, shard.node());
+    if name == LEVEL_FEATURE && has_level_feature(shard) {
+        return Ok(());
+    }
     match FEATURES.iter().find(|feature| feature.name == name) {
         Some(feature) if feature.level == level => Ok(()),
         Some(Feature { level, .. }) => Err(format!(

@@ -1,46 +1,188 @@
-//! Requests that only the controller can carry out go to its node, whichever one a client asks.
+//! Forwards the requests that only the controller can execute, whichever node a client sends them to.
+//!
+//! If no controller responds in time, the local handler builds the response. Its deadline has passed too, so it
+//! executes nothing, and reports a timeout for each item of the request.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use server::{Reply, Request, Response};
-use types::ShardId;
+use types::{ErrorCode, Monotonic, ShardId};
 use wire::api::ApiKey;
 use wire::cluster::calls::Forward;
+use wire::messages::{
+    add_raft_voter, alter_partition_reassignments, create_partitions, create_topics, delete_topics,
+    elect_leaders, remove_raft_voter, update_features,
+};
+use wire::{Call, Message as _};
 
+use crate::config::NodeConfig;
+use crate::drivers::ControlError;
+use crate::drivers::controller::CONTROLLER_WAIT;
+use crate::handlers::failure;
+use crate::handlers::message::{answer, outcome};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
-/// Passes a request on if another node decides; `None` if it is to be served here.
+/// The timeout of a request that has none. Clients wait 30 seconds for a response by default.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(25);
+
+/// The longest timeout. A request must not take effect long after its client has gone.
+const TIMEOUT_MAX: Duration = Duration::from_mins(5);
+
+/// The controller uses the whole timeout of AddRaftVoter, and then explains what is missing.
+const ADD_VOTER_MARGIN: Duration = Duration::from_millis(500);
+
+/// Returns the deadline of a request with a timeout. Some clients send 0 for their default.
+pub(super) fn deadline(request: &Request, timeout_ms: i32) -> Monotonic {
+    match u64::try_from(timeout_ms) {
+        Ok(timeout @ 1..) => {
+            (request.received).after(Duration::from_millis(timeout).min(TIMEOUT_MAX))
+        }
+        _ => default_deadline(request),
+    }
+}
+
+/// Returns the deadline of a request without a timeout.
+pub(super) fn default_deadline(request: &Request) -> Monotonic {
+    request.received.after(TIMEOUT_DEFAULT)
+}
+
+/// Forwards a request if another node is the controller; `None` if the local handler is to respond.
 pub(super) async fn forward(shard: &Shard, request: &Request) -> Option<Reply> {
-    let is_decided_here = shard.controller_node.get() == Some(shard.node());
-    if !shard.is_clustered() || is_decided_here || !is_for_controller(request.key) {
+    if !is_controller_remote(shard) {
         return None;
     }
-    let forward = ShardRequest::Forward(Box::new(Forward {
+    let (body, deadline) = prepare(&shard.config, request)?;
+    let forward = Forward {
         api_key: request.key.wire(),
         api_version: request.version,
         client_id: request.client_id.as_str().to_owned(),
-        body: request.body.clone(),
-    }));
+        body,
+    };
+    match send(shard, forward, deadline).await {
+        Some(body) => Some(Reply::Now(Response::from(body))),
+        None => voter_timeout(request),
+    }
+}
+
+/// Forwards a CreateTopics request of this node's own; `None` as for [`forward`].
+pub(super) async fn create_topics(
+    shard: &Shard,
+    mut body: create_topics::Request,
+    deadline: Monotonic,
+) -> Option<create_topics::Response> {
+    /// The last version whose response does not list the configs of each topic.
+    const VERSION: i16 = 4;
+    if !is_controller_remote(shard) {
+        return None;
+    }
+    fill_defaults(&shard.config, &mut body);
+    let forward = Forward {
+        api_key: ApiKey::CreateTopics.wire(),
+        api_version: VERSION,
+        client_id: String::new(),
+        body: body.encode(VERSION).ok()?.into_bytes(),
+    };
+    let response = send(shard, forward, deadline).await?;
+    create_topics::Response::decode(&response, VERSION).ok()
+}
+
+fn is_controller_remote(shard: &Shard) -> bool {
+    shard.is_clustered() && shard.controller_node.get() != Some(shard.node())
+}
+
+async fn send(shard: &Shard, forward: Forward, deadline: Monotonic) -> Option<Bytes> {
+    let forward = ShardRequest::Forward(Box::new(forward), deadline);
     match shard.mesh.call(ShardId(0), forward).await.await {
-        Ok(ShardResponse::Forwarded(Some(body))) => Some(Reply::Now(Response::from(body))),
-        // What is served here then says that there is no controller.
+        Ok(ShardResponse::Forwarded(body)) => body,
         Ok(_) | Err(_) => None,
     }
 }
 
-fn is_for_controller(key: ApiKey) -> bool {
-    matches!(
-        key,
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::AlterClientQuotas
-            | ApiKey::ElectLeaders
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::UpdateFeatures
-            | ApiKey::UnregisterBroker
-            | ApiKey::DescribeQuorum
-            | ApiKey::AddRaftVoter
-            | ApiKey::RemoveRaftVoter
-    )
+/// Returns the body to forward and the deadline; `None` for a request that is malformed, or not the controller's.
+fn prepare(config: &NodeConfig, request: &Request) -> Option<(Bytes, Monotonic)> {
+    fn decoded<C: Call>(request: &Request) -> Option<C> {
+        C::decode(&request.body, request.version).ok()
+    }
+    let after = |timeout_ms| deadline(request, timeout_ms);
+    let mut body = request.body.clone();
+    let deadline = match request.key {
+        ApiKey::CreateTopics => {
+            let mut topics = decoded::<create_topics::Request>(request)?;
+            if fill_defaults(config, &mut topics) {
+                body = topics.encode(request.version).ok()?.into_bytes();
+            }
+            after(topics.timeout_ms)
+        }
+        ApiKey::DeleteTopics => after(decoded::<delete_topics::Request>(request)?.timeout_ms),
+        ApiKey::CreatePartitions => {
+            after(decoded::<create_partitions::Request>(request)?.timeout_ms)
+        }
+        ApiKey::ElectLeaders => after(decoded::<elect_leaders::Request>(request)?.timeout_ms),
+        ApiKey::AlterPartitionReassignments => {
+            after(decoded::<alter_partition_reassignments::Request>(request)?.timeout_ms)
+        }
+        ApiKey::UpdateFeatures => after(decoded::<update_features::Request>(request)?.timeout_ms),
+        ApiKey::AddRaftVoter => {
+            after(decoded::<add_raft_voter::Request>(request)?.timeout_ms).after(ADD_VOTER_MARGIN)
+        }
+        ApiKey::AlterConfigs
+        | ApiKey::IncrementalAlterConfigs
+        | ApiKey::AlterClientQuotas
+        | ApiKey::UnregisterBroker
+        | ApiKey::RemoveRaftVoter => default_deadline(request),
+        // Without a controller, this node's own view is the response.
+        ApiKey::DescribeQuorum => request.received.after(CONTROLLER_WAIT),
+        _ => return None,
+    };
+    Some((body, deadline))
+}
+
+/// Replaces requests for a default by the values in this node's configuration, which are those that it shows in
+/// DescribeConfigs. Returns whether there were any.
+fn fill_defaults(config: &NodeConfig, body: &mut create_topics::Request) -> bool {
+    let given = |key| config.given(key).and_then(|it| it.parse::<i16>().ok());
+    let (partitions, factor) = (given("num.partitions"), given("default.replication.factor"));
+    let mut is_changed = false;
+    for topic in body
+        .topics
+        .iter_mut()
+        .filter(|it| it.assignments.is_empty())
+    {
+        if let (-1, Some(partitions)) = (topic.num_partitions, partitions) {
+            topic.num_partitions = partitions.into();
+            is_changed = true;
+        }
+        if let (-1, Some(factor)) = (topic.replication_factor, factor) {
+            topic.replication_factor = factor;
+            is_changed = true;
+        }
+    }
+    is_changed
+}
+
+/// Fails a change of voters. Its handlers need the leader's view of the quorum, so they must not run here.
+fn voter_timeout(request: &Request) -> Option<Reply> {
+    let error_code = ErrorCode::RequestTimedOut.code();
+    let error_message = Some(failure::text(&ControlError::TimedOut));
+    let (version, failed) = (request.version, outcome([error_code]));
+    match request.key {
+        ApiKey::AddRaftVoter => {
+            let response = add_raft_voter::Response {
+                error_code,
+                error_message,
+                ..Default::default()
+            };
+            Some(answer(&response, version, failed))
+        }
+        ApiKey::RemoveRaftVoter => {
+            let response = remove_raft_voter::Response {
+                error_code,
+                error_message,
+                ..Default::default()
+            };
+            Some(answer(&response, version, failed))
+        }
+        _ => None,
+    }
 }

@@ -4,6 +4,7 @@
 
 mod acls;
 mod affinity;
+mod auto_create;
 mod bounds;
 mod brokers;
 mod by_owner;

@@ -32,7 +32,7 @@ pub(super) async fn elect_leaders(shard: &Rc<Shard>, request: &Request) -> Reply
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
-    let elected = reassignments::elect_leaders(shard, &body).await;
+    let elected = reassignments::elect_leaders(shard, request, &body).await;
     let image = shard.image();
     let is_about_none = body.topic_partitions.as_ref().is_some_and(Vec::is_empty);
     let topics = match (body.topic_partitions, &elected) {

@@ -40,7 +40,13 @@ pub(super) async fn init_producer_id(shard: &Rc<Shard>, request: &Request) -> Re
     } else {
         match shard.producer_ids.take(&shard.mesh, shard.node()).await {
             Ok(id) => Ok(id),
-            Err(error) => Err(failure::control_code(&error)),
+            Err(error) => Err(match failure::control_code(&error) {
+                // As in Kafka: older clients treat the other two as fatal here.
+                ErrorCode::NotController | ErrorCode::RequestTimedOut => {
+                    ErrorCode::CoordinatorLoadInProgress
+                }
+                code => code,
+            }),
         }
     };
     let (response, outcome) = match given {

@@ -11,8 +11,9 @@ use types::ErrorCode;
 use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
-use crate::drivers::controller::control;
+use crate::drivers::controller::control_until;
 use crate::handlers::failure;
+use crate::handlers::forwarding::default_deadline;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::shard::Shard;
 
@@ -97,7 +98,8 @@ pub(super) async fn alter_client_quotas(shard: &Rc<Shard>, request: &Request) ->
         Mode::Commit
     };
     let control_request = Control::AlterQuotas { alterations, mode };
-    let results: Vec<Refused> = match control(&shard.mesh, control_request).await {
+    let done = control_until(&shard.mesh, control_request, default_deadline(request));
+    let results: Vec<Refused> = match done.await {
         Ok(Controlled::AlterQuotas(results)) => results
             .into_iter()
             .map(|result| result.err().map(|error| refused(&error)))

@@ -1,7 +1,7 @@
 //! ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46) where there are
 //! several brokers: the controller decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use controller::image::{Partition, Reassignment, Topic};
@@ -13,9 +13,10 @@ use wire::messages::{
     alter_partition_reassignments as alter, elect_leaders, list_partition_reassignments as list,
 };
 
-use crate::drivers::controller::control;
+use crate::drivers::controller::control_until;
 use crate::handlers::bounds::Allowance;
 use crate::handlers::failure;
+use crate::handlers::forwarding::deadline;
 use crate::handlers::message::{answer, outcome};
 use crate::shard::Shard;
 
@@ -42,6 +43,7 @@ pub(super) type Elected = BTreeMap<String, BTreeMap<i32, Outcome>>;
 /// Elects leaders. Of all partitions, only those that needed an election are in the result.
 pub(super) async fn elect_leaders(
     shard: &Shard,
+    request: &Request,
     body: &elect_leaders::Request,
 ) -> Result<Elected, (ErrorCode, String)> {
     let election = match body.election_type {
@@ -66,11 +68,12 @@ pub(super) async fn elect_leaders(
         });
         named.collect()
     });
+    let deadline = deadline(request, body.timeout_ms);
     let request = Control::ElectLeaders {
         election,
         partitions,
     };
-    let results = match control(&shard.mesh, request).await {
+    let results = match control_until(&shard.mesh, request, deadline).await {
         Ok(Controlled::ElectLeaders(results)) => results,
         Ok(_) => return Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => return Err((failure::control_code(&error), failure::text(&error))),
@@ -107,7 +110,12 @@ pub(super) async fn alter_partition_reassignments(
         assignments,
         allow_replication_factor_change: body.allow_replication_factor_change,
     };
-    let results: Vec<Outcome> = match control(&shard.mesh, control_request).await {
+    let done = control_until(
+        &shard.mesh,
+        control_request,
+        deadline(request, body.timeout_ms),
+    );
+    let results: Vec<Outcome> = match done.await {
         Ok(Controlled::AlterPartitionReassignments(results)) => {
             let results = results.into_iter();
             results
@@ -155,12 +163,13 @@ pub(super) fn list_partition_reassignments(
     body: &list::Request,
 ) -> Reply {
     let image = shard.image();
+    let mut named = BTreeSet::new();
+    for topic in body.topics.iter().flatten() {
+        let indexes = topic.partition_indexes.iter();
+        named.extend(indexes.map(|&index| (topic.name.as_str(), index)));
+    }
     let is_asked = |topic: &Topic, index: PartitionIndex| {
-        body.topics.as_ref().is_none_or(|asked| {
-            let name = topic.name.as_str();
-            let mut asked = asked.iter().filter(|it| it.name == name);
-            asked.any(|it| it.partition_indexes.contains(&index.get()))
-        })
+        body.topics.is_none() || named.contains(&(topic.name.as_str(), index.get()))
     };
     let mut topics: Vec<list::TopicResult> = Vec::new();
     for (topic, index, partition) in image.reassignments() {

@@ -6,12 +6,13 @@ use std::rc::Rc;
 use controller::request::{CreatedTopic, Mode, MorePartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::{Reply, Request};
-use types::{ErrorCode, NodeId, TopicId, TopicName};
+use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
 use crate::config::OFFSETS_TOPIC;
-use crate::drivers::controller::{control, fresh_topic_id};
+use crate::drivers::controller::{control_until, fresh_topic_id};
 use crate::handlers::bounds::distinct;
+use crate::handlers::forwarding::deadline;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::handlers::{configs, failure};
 use crate::shard::Shard;
@@ -50,9 +51,10 @@ fn refused(error: &controller::DecideError) -> Failure {
 async fn carry_out<T>(
     shard: &Shard,
     request: Control,
+    deadline: Monotonic,
     pick: impl Fn(Controlled) -> Option<T>,
 ) -> Result<T, Failure> {
-    match control(&shard.mesh, request).await {
+    match control_until(&shard.mesh, request, deadline).await {
         Ok(reply) => pick(reply).ok_or((ErrorCode::UnknownServerError, None)),
         Err(error) => Err((failure::control_code(&error), Some(failure::text(&error)))),
     }
@@ -87,6 +89,17 @@ pub(super) async fn create_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
+    let response = create(shard, &body, deadline(request, body.timeout_ms)).await;
+    let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
+    answer(&response, request.version, codes)
+}
+
+/// Has this node's controller create topics.
+pub(super) async fn create(
+    shard: &Shard,
+    body: &create_topics::Request,
+    deadline: Monotonic,
+) -> create_topics::Response {
     // Bad names never reach the controller: its nouns are parsed.
     let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_topics::Topic| {
@@ -108,7 +121,8 @@ pub(super) async fn create_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         Controlled::CreateTopics(results) => Some(results),
         _ => None,
     };
-    let mut results = each(carry_out(shard, control, pick).await, count, refused).into_iter();
+    let whole = carry_out(shard, control, deadline, pick).await;
+    let mut results = each(whole, count, refused).into_iter();
     let topics: Vec<create_topics::TopicResult> = body
         .topics
         .iter()
@@ -121,13 +135,10 @@ pub(super) async fn create_topics(shard: &Rc<Shard>, request: &Request) -> Reply
             created(shard, &topic.name, result)
         })
         .collect();
-    let topics = distinct(topics, |topic| topic.name.clone());
-    let codes = outcome(topics.iter().map(|topic| topic.error_code));
-    let response = create_topics::Response {
-        topics,
+    create_topics::Response {
+        topics: distinct(topics, |topic| topic.name.clone()),
         ..Default::default()
-    };
-    answer(&response, request.version, codes)
+    }
 }
 
 fn new_topic(topic: &create_topics::Topic) -> Result<NewTopic, Failure> {
@@ -194,15 +205,8 @@ pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
-    let asked: Vec<delete_topics::Topic> = if body.topic_names.is_empty() {
-        body.topics
-    } else {
-        let named = |name| delete_topics::Topic {
-            name: Some(name),
-            ..Default::default()
-        };
-        body.topic_names.into_iter().map(named).collect()
-    };
+    let deadline = deadline(request, body.timeout_ms);
+    let asked = to_delete(body);
     let twice = repeated(asked.iter().map(key));
     let parse = |topic: &delete_topics::Topic| {
         let reference = reference(topic)?;
@@ -229,7 +233,7 @@ pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         Controlled::DeleteTopics(results) => Some(results),
         _ => None,
     };
-    let whole = carry_out(shard, Control::DeleteTopics(references), pick).await;
+    let whole = carry_out(shard, Control::DeleteTopics(references), deadline, pick).await;
     let mut results = each(whole, count, refused).into_iter();
     let responses: Vec<delete_topics::TopicResult> = asked
         .into_iter()
@@ -258,6 +262,18 @@ pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         ..Default::default()
     };
     answer(&response, request.version, codes)
+}
+
+/// Returns the topics of a request of any version.
+fn to_delete(body: delete_topics::Request) -> Vec<delete_topics::Topic> {
+    if body.topic_names.is_empty() {
+        return body.topics;
+    }
+    let named = |name| delete_topics::Topic {
+        name: Some(name),
+        ..Default::default()
+    };
+    body.topic_names.into_iter().map(named).collect()
 }
 
 /// By what a topic is named in a request.
@@ -309,7 +325,8 @@ pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> R
         topics,
         mode: mode(body.validate_only),
     };
-    let mut results = each(carry_out(shard, control, pick).await, count, refused).into_iter();
+    let whole = carry_out(shard, control, deadline(request, body.timeout_ms), pick).await;
+    let mut results = each(whole, count, refused).into_iter();
     let results: Vec<create_partitions::TopicResult> = body
         .topics
         .iter()

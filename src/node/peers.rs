@@ -176,9 +176,9 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
             shard.mesh.close();
             ShardResponse::Stopped(stopped)
         }
-        ShardRequest::Control(_)
+        ShardRequest::Control(..)
         | ShardRequest::DescribeQuorum
-        | ShardRequest::Forward(_)
+        | ShardRequest::Forward(..)
         | ShardRequest::PassOn(..)
         | ShardRequest::RuleOut(..)
         | ShardRequest::Propose(_)
@@ -213,18 +213,18 @@ async fn still_leads(shard: &Shard, partition: TopicPartition) -> bool {
 /// Answers what has to do with the controller; the first shard knows it.
 async fn answer_of_cluster(shard: &Shard, ask: ShardRequest) -> ShardResponse {
     match ask {
-        ShardRequest::Control(request) => {
+        ShardRequest::Control(request, deadline) => {
             shard.ready().await;
             ShardResponse::Controlled(match (shard.broker.get(), shard.controller.get()) {
-                (Some(broker), _) => broker.carry_out(request).await,
+                (Some(broker), _) => broker.carry_out(request, deadline).await,
                 (None, Some(controller)) => controller.carry_out(&request).await,
                 (None, None) => Err(ControlError::Stopping),
             })
         }
-        ShardRequest::Forward(request) => {
+        ShardRequest::Forward(request, deadline) => {
             shard.ready().await;
             ShardResponse::Forwarded(match shard.broker.get() {
-                Some(broker) => broker.forward(*request).await,
+                Some(broker) => broker.forward(*request, deadline).await,
                 None => None,
             })
         }

@@ -15,7 +15,9 @@ use peer::{Admitted, Identity};
 use replica::Rivals;
 use server::Arrival;
 use storage::{FirstSequence, KnownLogs, Layout, Replayed, Shutdown};
-use types::{ByteCount, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicPartition};
+use types::{
+    ByteCount, Monotonic, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicPartition,
+};
 use wire::cluster::calls::{Forward, LogEnd, Proposal};
 
 use crate::cluster::{CallError, ClusterSettings};
@@ -83,10 +85,10 @@ pub enum ShardRequest {
     ListGroups(coordinator::List),
     /// Count what the holder of a quota has used.
     Charge(Charge),
-    /// Decide on metadata; the first shard does.
-    Control(controller::Request),
-    /// Have the controller of another node carry out a client's request; the first shard does.
-    Forward(Box<Forward>),
+    /// Decide on metadata before a deadline; the first shard does.
+    Control(controller::Request, Monotonic),
+    /// Forward a client's request to the controller before a deadline; the first shard does.
+    Forward(Box<Forward>, Monotonic),
     /// Make sure that no newer leader of a partition has committed anything; the first shard does.
     RuleOut(TopicPartition, Rivals),
     /// Make sure that you lead this partition, whatever other nodes have done meanwhile.
@@ -157,7 +159,7 @@ pub enum ShardResponse {
     Charged(Duration),
     /// To [`ShardRequest::Control`].
     Controlled(Result<controller::Reply, ControlError>),
-    /// To [`ShardRequest::Forward`]: the answer's body; `None` if no controller can be asked.
+    /// To [`ShardRequest::Forward`]: the answer's body; `None` if no controller responded in time.
     Forwarded(Option<Bytes>),
     /// To [`ShardRequest::PassOn`]: the answer's body.
     PassedOn(Result<Bytes, CallError>),

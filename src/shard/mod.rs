@@ -18,6 +18,7 @@ mod reads;
 mod router;
 mod state;
 mod stores;
+mod touched;
 mod waits;
 
 pub use appends::{acknowledge_each, append_each};

@@ -14,10 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller::image::{self, Topic};
-use controller::record::ConfigScope;
 use controller::{Image, Record};
 use coordinator::TopicDeleted;
-use runtime::{LongWork, Mesh, Queue, TaskGroup, Watch};
+use runtime::{LongWork, Mesh, Queue, Semaphore, TaskGroup, Watch};
 use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 
@@ -34,10 +33,14 @@ use crate::metrics::ShardReport;
 use crate::partition::{Partition, Role};
 use crate::quotas::Usage;
 use crate::shard::faults::FaultLog;
+use crate::shard::touched::{TopicConfigs, Touched};
 use crate::shard::{Opening, Router, ShardRequest, ShardResponse, Stores, Waits};
 
 /// How long a node that is about to stop waits for records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(200);
+
+/// How many logs a shard deletes at a time.
+const REMOVALS_MAX: u64 = 16;
 
 /// One core's share of the node.
 pub struct Shard {
@@ -72,6 +75,8 @@ pub struct Shard {
     /// Tasks that serve other shards.
     pub tasks: TaskGroup,
     long_work: LongWork,
+    /// Limits how many logs are deleted at a time.
+    removals: Semaphore,
     image: Rc<RefCell<Image>>,
     cluster_id: OnceCell<String>,
     /// How other nodes are reached, if there are any.
@@ -121,6 +126,7 @@ impl Shard {
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
             long_work: LongWork::new(),
+            removals: Semaphore::new(REMOVALS_MAX),
             controller: OnceCell::new(),
             controller_node: Cell::new(None),
             broker: OnceCell::new(),
@@ -269,9 +275,10 @@ impl Shard {
             );
         }
         let mut logs = Vec::new();
+        let mut configs = TopicConfigs::new(&self.config, &image);
         for topic in image.topics() {
-            let config = TopicConfig::effective(&self.config, &image, topic);
-            for (partition, _, incarnation) in self.owned(topic) {
+            let config = configs.of(topic);
+            for (partition, incarnation) in self.owned(topic) {
                 let id = LogId {
                     partition,
                     incarnation,
@@ -286,11 +293,7 @@ impl Shard {
         assert!(opened.is_ok(), "a shard opens once");
         let known = self.cluster_id.set(cluster_id);
         assert!(known.is_ok(), "a shard opens once");
-        let every: Vec<TopicId> = image.topics().map(|topic| topic.id).collect();
-        *self.image.borrow_mut() = image;
-        for topic in every {
-            self.agree_with_image(topic);
-        }
+        self.restore(image);
         Ok(())
     }
 
@@ -377,9 +380,14 @@ impl Shard {
     fn restore(&self, image: Image) {
         let before = self.image.replace(image);
         let mut deleted = Vec::new();
-        let mut touched: BTreeSet<TopicId> = self.image().topics().map(|topic| topic.id).collect();
+        let mut touched = Touched {
+            defaults: true,
+            brokers: true,
+            ..Touched::default()
+        };
         for topic in before.topics() {
-            if touched.insert(topic.id) {
+            if self.image().topic(topic.id).is_none() {
+                touched.topics.insert(topic.id);
                 deleted.push(TopicDeleted {
                     topic: topic.name.clone(),
                     topic_id: topic.id,
@@ -391,66 +399,60 @@ impl Shard {
     }
 
     fn apply(&self, records: &[Record]) {
-        let mut touched = BTreeSet::new();
+        let mut touched = Touched::default();
         let mut deleted = Vec::new();
-        let mut brokers_changed = false;
         for record in records {
-            match record {
-                Record::TopicCreated(created) => {
-                    touched.insert(created.topic);
-                }
-                Record::TopicDeleted { topic } => {
-                    touched.insert(*topic);
-                    deleted.extend(self.image().topic(*topic).map(|entry| TopicDeleted {
-                        topic: entry.name.clone(),
-                        topic_id: *topic,
-                        is_replaced: false,
-                    }));
-                }
-                Record::PartitionsAdded(added) => {
-                    touched.insert(added.topic);
-                }
-                Record::PartitionsChanged(changes) => {
-                    touched.extend(changes.iter().map(|changed| changed.id.topic));
-                }
-                Record::ConfigsChanged(changed) => match changed.scope {
-                    ConfigScope::Topic(topic) => {
-                        touched.insert(topic);
-                    }
-                    ConfigScope::Broker(_) | ConfigScope::AllBrokers => {
-                        touched.extend(self.image().topics().map(|topic| topic.id));
-                    }
-                },
-                Record::BrokerRegistered { .. }
-                | Record::BrokerChanged(_)
-                | Record::BrokerUnregistered { .. } => brokers_changed = true,
-                Record::LevelRaised { .. }
-                | Record::ProducerIdsAllocated(_)
-                | Record::QuotasChanged(_)
-                | Record::IncarnationsSkipped { .. } => {}
+            touched.note(record, self.node());
+            if let Record::TopicDeleted { topic } = record {
+                deleted.extend(self.image().topic(*topic).map(|entry| TopicDeleted {
+                    topic: entry.name.clone(),
+                    topic_id: *topic,
+                    is_replaced: false,
+                }));
             }
             let applied = self.image.borrow_mut().apply(record);
             applied.expect("the controller applied the same record to the same image");
         }
         self.agree(touched, deleted);
-        if brokers_changed {
-            self.replicas.brokers_changed();
-        }
     }
 
-    /// Lets everything here follow the image, after a change of these topics.
-    fn agree(&self, touched: BTreeSet<TopicId>, deleted: Vec<TopicDeleted>) {
+    /// Lets everything here follow the image (invariant 1).
+    ///
+    /// *Cost*: linear in what was touched. Only a change of brokers or of their configs visits all partitions.
+    fn agree(&self, mut touched: Touched, deleted: Vec<TopicDeleted>) {
         if !deleted.is_empty() {
-            let is_gone = |topic| deleted.iter().any(|it| it.topic_id == topic);
+            let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
             let mut out_of_service = self.out_of_service.borrow_mut();
-            out_of_service.retain(|it| !is_gone(it.topic));
+            out_of_service.retain(|it| !gone.contains(&it.topic));
             drop(out_of_service);
             self.forget_offsets_of(deleted);
         }
-        if self.stores.get().is_some() {
-            for topic in touched {
-                self.agree_with_image(topic);
+        let Some(stores) = self.stores.get() else {
+            return;
+        };
+        let image = self.image();
+        if touched.defaults {
+            touched.topics.extend(image.topics().map(|topic| topic.id));
+        }
+        let mut configs = TopicConfigs::new(&self.config, &image);
+        let mut is_lost = false;
+        for &topic in &touched.topics {
+            let config = image.topic(topic).map(|entry| configs.of(entry));
+            is_lost |= self.agree_on_topic(stores, topic, config);
+        }
+        for &id in &touched.partitions {
+            if self.router.owner(id) == self.id() && !touched.topics.contains(&id.topic) {
+                is_lost |= self.agree_on_partition(stores, id);
             }
+        }
+        drop(image);
+        // What is lost from the start is told once the shard serves.
+        if is_lost && self.ready.get() {
+            let announcement = self.announce_out_of_service();
+            self.tasks.spawn(Queue::Background, announcement);
+        }
+        if touched.brokers {
+            self.replicas.brokers_changed();
         }
     }
 
@@ -465,10 +467,7 @@ impl Shard {
     }
 
     /// Returns the partitions of a topic that this shard owns, with the incarnations of their logs.
-    fn owned<'a>(
-        &self,
-        topic: &'a Topic,
-    ) -> impl Iterator<Item = (TopicPartition, &'a image::Partition, Incarnation)> {
+    fn owned(&self, topic: &Topic) -> impl Iterator<Item = (TopicPartition, Incarnation)> {
         let (router, own, id, node) = (self.router, self.id(), topic.id, self.node());
         topic
             .partitions
@@ -481,61 +480,72 @@ impl Shard {
                     partition,
                 };
                 let incarnation = entry.replica(node)?.incarnation;
-                (router.owner(partition) == own).then_some((partition, entry, incarnation))
+                (router.owner(partition) == own).then_some((partition, incarnation))
             })
     }
 
-    /// Makes the partitions of one topic what the image says (invariant 1).
-    fn agree_with_image(&self, topic: TopicId) {
-        let stores = self.stores.get().expect("called once they are open");
-        let image = self.image();
-        let Some(entry) = image.topic(topic) else {
-            self.topic_configs.borrow_mut().remove(&topic);
-            self.drop_partitions(stores, |log| log.partition.topic == topic);
-            return;
+    /// Makes a topic's configuration and partitions what the image says; a deleted topic has no configuration.
+    /// Returns whether a new partition is out of service.
+    fn agree_on_topic(
+        &self,
+        stores: &Stores,
+        topic: TopicId,
+        config: Option<Rc<TopicConfig>>,
+    ) -> bool {
+        match config {
+            Some(config) => self.topic_configs.borrow_mut().insert(topic, config),
+            None => self.topic_configs.borrow_mut().remove(&topic),
         };
-        let config = Rc::new(TopicConfig::effective(&self.config, &image, entry));
-        self.topic_configs
-            .borrow_mut()
-            .insert(topic, Rc::clone(&config));
-        let mut partitions = self.partitions.borrow_mut();
+        let first = TopicPartition {
+            topic,
+            partition: PartitionIndex::ZERO,
+        };
+        let mut ids: BTreeSet<TopicPartition> = {
+            let partitions = self.partitions.borrow();
+            let present = partitions.range(first..).map(|(&id, _)| id);
+            present.take_while(|id| id.topic == topic).collect()
+        };
+        if let Some(entry) = self.image().topic(topic) {
+            ids.extend(self.owned(entry).map(|(id, _)| id));
+        }
         let mut is_lost = false;
-        let mut placed = BTreeSet::new();
-        for (id, partition, incarnation) in self.owned(entry) {
-            placed.insert(incarnation);
-            if let Some(known) = partitions.get(&id)
-                && known.log().id().incarnation == incarnation
-            {
-                known.set_config(&config);
-                self.give_role(known, partition);
-                continue;
-            }
-            let log_id = LogId {
-                partition: id,
-                incarnation,
-            };
-            let log = stores
-                .log(incarnation)
-                .unwrap_or_else(|| stores.create_log(log_id, config.log()));
-            let made = Partition::new(log, Rc::clone(&config), self.long_work.clone());
-            let made = Rc::new(made);
-            self.give_role(&made, partition);
-            is_lost |= !made.is_in_service();
-            if let Some(former) = partitions.insert(id, made) {
-                former.log().mark_removed();
-                self.remove_logs(stores, vec![former.log().id()]);
-            }
+        for id in ids {
+            is_lost |= self.agree_on_partition(stores, id);
         }
-        drop(partitions);
-        let is_placed = |log: LogId| placed.contains(&log.incarnation);
-        self.drop_partitions(stores, |log| {
-            log.partition.topic == topic && !is_placed(log)
+        is_lost
+    }
+
+    /// Makes one partition of this shard what the image says. Returns whether it is new and out of service.
+    fn agree_on_partition(&self, stores: &Stores, id: TopicPartition) -> bool {
+        let image = self.image();
+        let placed = image.partition(id).and_then(|state| {
+            let incarnation = state.replica(self.node())?.incarnation;
+            Some((state, incarnation, self.topic_config(id.topic)?))
         });
-        // What is lost from the start is told once the shard serves.
-        if is_lost && self.ready.get() {
-            let announcement = self.announce_out_of_service();
-            self.tasks.spawn(Queue::Background, announcement);
+        let Some((state, incarnation, config)) = placed else {
+            self.drop_partition(stores, id);
+            return false;
+        };
+        if let Some(known) = self.partition(id)
+            && known.log().id().incarnation == incarnation
+        {
+            known.set_config(&config);
+            self.give_role(&known, state);
+            return false;
         }
+        self.drop_partition(stores, id);
+        let log_id = LogId {
+            partition: id,
+            incarnation,
+        };
+        let log = stores
+            .log(incarnation)
+            .unwrap_or_else(|| stores.create_log(log_id, config.log()));
+        let made = Rc::new(Partition::new(log, config, self.long_work.clone()));
+        self.give_role(&made, state);
+        let is_lost = !made.is_in_service();
+        self.partitions.borrow_mut().insert(id, made);
+        is_lost
     }
 
     /// Has a partition take the part that the metadata gives to this node. One that has other replicas takes
@@ -551,32 +561,21 @@ impl Shard {
             .follow(partition, &self.image, &self.config);
     }
 
-    fn drop_partitions(&self, stores: &Stores, is_gone: impl Fn(LogId) -> bool) {
-        let mut gone = Vec::new();
-        self.partitions.borrow_mut().retain(|_, partition| {
-            let id = partition.log().id();
-            let stays = !is_gone(id);
-            if !stays {
-                gone.push(id);
-                partition.log().mark_removed();
-                self.replicas.forget(id.partition);
-                self.coordinators.forget(partition);
-            }
-            stays
-        });
-        if !gone.is_empty() {
-            self.remove_logs(stores, gone);
-        }
-    }
-
-    fn remove_logs(&self, stores: &Stores, gone: Vec<LogId>) {
-        let stores = stores.clone();
+    /// Removes a partition from this shard, if it is here, and deletes its log in the background.
+    fn drop_partition(&self, stores: &Stores, id: TopicPartition) {
+        let Some(partition) = self.partitions.borrow_mut().remove(&id) else {
+            return;
+        };
+        partition.log().mark_removed();
+        self.replicas.forget(id);
+        self.coordinators.forget(&partition);
+        let (stores, id) = (stores.clone(), partition.log().id());
+        let turn = self.removals.acquire(1);
         self.tasks.spawn(Queue::Background, async move {
-            for id in gone {
-                if let Err(error) = stores.remove_log(id.incarnation).await {
-                    let reason = with_causes(&error);
-                    tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
-                }
+            let _turn = turn.await;
+            if let Err(error) = stores.remove_log(id.incarnation).await {
+                let reason = with_causes(&error);
+                tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
             }
         });
     }

@@ -60,7 +60,7 @@ pub struct OffsetRange {
 /// The reign of one leader over one partition; counts up from 0.
 ///
 /// *Source*: KIP-101.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(i32);
 
 impl LeaderEpoch {

@@ -11,9 +11,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use types::limits::{BROKERS_MAX, TOPIC_PARTITIONS_MAX};
-use types::{Incarnation, NodeId, TopicId};
+use types::{Incarnation, LeaderEpoch, NodeId, TopicId};
 
-use crate::image::{COUNTER_MAX, Configs, Image, LEVEL_NEWEST, Partition, Topic, collision_key};
+use crate::image::{
+    COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_NEWEST, Partition, Topic,
+    collision_key,
+};
 use crate::record::{
     ConfigScope, ConfigsChanged, PartitionsAdded, ProducerIdsAllocated, QuotasChanged, Record,
     TopicCreated,
@@ -46,6 +49,7 @@ impl Image {
             Record::PartitionsChanged(partitions) => self.change_partitions(partitions),
             Record::BrokerChanged(record) => self.change_broker(record),
             Record::BrokerUnregistered { node, .. } => self.unregister(*node),
+            Record::LeaderEpochsSkipped { next } => self.first_leader_epoch = *next,
         }
         self.revision += 1;
         Ok(())
@@ -76,7 +80,16 @@ impl Image {
             Record::PartitionsChanged(partitions) => self.check_partitions(partitions),
             Record::BrokerChanged(record) => self.check_broker(record.node, record.epoch),
             Record::BrokerUnregistered { node, epoch } => self.check_broker(*node, *epoch),
+            Record::LeaderEpochsSkipped { next } => self.check_epoch_skip(*next),
         }
+    }
+
+    fn check_epoch_skip(&self, next: LeaderEpoch) -> Result<(), ApplyError> {
+        let have = self.first_leader_epoch;
+        if next <= have || next > FIRST_LEADER_EPOCH_MAX {
+            return Err(ApplyError::LeaderEpochSkip { have, next });
+        }
+        Ok(())
     }
 
     fn check_skip(&self, next: Incarnation) -> Result<(), ApplyError> {
@@ -203,7 +216,9 @@ impl Image {
             self.collision_keys.remove(&key);
         }
         self.partition_count -= topic.partitions.len();
-        self.replica_count -= topic.replica_count();
+        for partition in &topic.partitions {
+            self.loads.remove(partition);
+        }
     }
 
     fn add_partitions(&mut self, record: &PartitionsAdded) {
@@ -215,10 +230,12 @@ impl Image {
     fn new_partitions(&mut self, assignments: &[Vec<NodeId>]) -> Vec<Partition> {
         let mut partitions = Vec::with_capacity(assignments.len());
         for nodes in assignments {
-            let partition = Partition::created(Incarnation(self.next_incarnation), nodes);
-            partitions.push(partition.expect("checked to have replicas"));
+            let first = Incarnation(self.next_incarnation);
+            let partition = Partition::created(first, self.first_leader_epoch, nodes);
+            let partition = partition.expect("checked to have replicas");
             self.next_incarnation += replicas(nodes);
-            self.replica_count += nodes.len();
+            self.loads.add(&partition);
+            partitions.push(partition);
         }
         self.partition_count += partitions.len();
         partitions

@@ -11,6 +11,9 @@
 //! The lease of a broker counts from when its last heartbeat arrived. The broker counts from when it
 //! sent it, so it stops believing in its lease before others take over.
 //!
+//! Each broker states the length of its own lease, so `broker.session.timeout.ms` may differ between nodes.
+//! The controller's value applies until the first heartbeat, and to releases that state none.
+//!
 //! A controller that stood still takes the heartbeats that wait for it before it asks who is silent.
 
 use std::collections::BTreeMap;
@@ -35,6 +38,8 @@ pub struct Heartbeat {
     pub wants_fence: bool,
     /// Whether it wants to stop.
     pub wants_shutdown: bool,
+    /// The length of its lease; `None`: the controller's default.
+    pub session_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +57,7 @@ struct Heard {
     epoch: BrokerEpoch,
     /// When the last heartbeat came.
     at: Monotonic,
+    lease: Duration,
     /// The revision of its image then.
     revision: u64,
     /// It takes part once its image has this revision, which contains its registration.
@@ -89,6 +95,7 @@ impl Brokers {
             let heard = Heard {
                 epoch,
                 at: now,
+                lease: self.lease,
                 revision: 0,
                 registered: image.revision(),
                 replaced: None,
@@ -121,6 +128,7 @@ impl Brokers {
         self.know(image, now);
         let heard = self.heard.get_mut(&node).expect("it is known now");
         heard.at = heard.at.max(now);
+        heard.lease = heartbeat.session_timeout.unwrap_or(self.lease);
         heard.revision = heard.revision.max(heartbeat.revision);
         if broker.is_shutting_down {
             heard.replaced.get_or_insert_with(|| image.revision());
@@ -182,7 +190,7 @@ impl Brokers {
     /// applied before the next, so that partitions do not go to a broker that is about to be fenced.
     pub fn silent(&mut self, image: &Image, now: Monotonic) -> Vec<Request> {
         self.know(image, now);
-        let is_over = |heard: &Heard| heard.at.after(self.lease) <= now;
+        let is_over = |heard: &Heard| heard.at.after(heard.lease) <= now;
         let silent = leased(image).filter(|(node, _)| is_over(&self.heard[node]));
         let fence = silent.map(|(node, broker)| Request::ChangeBroker {
             node,
@@ -195,7 +203,7 @@ impl Brokers {
     /// Returns when the next lease ends; `None` if no broker has one.
     pub fn deadline(&self, image: &Image) -> Option<Monotonic> {
         let heard = leased(image).filter_map(|(node, _)| self.heard.get(&node));
-        heard.map(|heard| heard.at.after(self.lease)).min()
+        heard.map(|heard| heard.at.after(heard.lease)).min()
     }
 }
 

@@ -100,7 +100,7 @@ pub enum DecideError {
         /// The factor asked for.
         factor: i16,
     },
-    /// More replicas than active brokers.
+    /// More replicas than brokers that are registered and not drained, or none of those is active.
     #[error("the replication factor is {factor}, but only {brokers} broker(s) are available")]
     TooFewBrokers {
         /// The factor asked for.

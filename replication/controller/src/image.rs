@@ -10,20 +10,25 @@
 //! 4. No broker epoch is at or above `next_broker_epoch`.
 //! 5. An entity stands among the quotas only while it has one.
 //! 6. Skipped incarnations lie below `next_incarnation`, and no partition has one.
+//! 7. `first_leader_epoch` never falls, and is at most [`FIRST_LEADER_EPOCH_MAX`].
 
 mod broker;
+mod load;
 mod partition;
+mod shared_map;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use types::{
-    Incarnation, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
+    Incarnation, LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
     TopicPartition,
 };
 
 use crate::quota::{QuotaEntity, Quotas};
+use load::Loads;
+use shared_map::SharedMap;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Run};
 pub use partition::{Partition, Reassignment, Replica, ReplicaState};
@@ -33,13 +38,22 @@ pub use types::{BrokerEpoch, PartitionEpoch};
 pub type Configs = BTreeMap<String, String>;
 
 /// The newest level of the metadata format that this code reads and writes.
-pub const LEVEL_NEWEST: u16 = 2;
+pub const LEVEL_NEWEST: u16 = 3;
+
+/// The feature under which clients see and raise the level.
+pub const LEVEL_FEATURE: &str = "riverrun.version";
 
 /// The level that knows more than one broker.
 pub const LEVEL_CLUSTER: u16 = 2;
 
+/// The level at which new partitions can start with a leader epoch above 0.
+pub const LEVEL_EPOCHS: u16 = 3;
+
+/// The highest leader epoch of a new partition. It leaves every partition a billion elections.
+pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch = LeaderEpoch::new(1 << 30).expect("it is positive");
+
 /// The config that [`Image::min_insync_replicas`] reads.
-pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// The config of a broker that [`Image::is_drained`] reads.
 pub const DRAINED: &str = "broker.drained";
@@ -61,11 +75,6 @@ pub struct Topic {
 }
 
 impl Topic {
-    pub(crate) fn replica_count(&self) -> usize {
-        let partitions = self.partitions.iter();
-        partitions.map(|partition| partition.replicas.len()).sum()
-    }
-
     /// Returns one partition; `None` beyond the last.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(index.index())
@@ -87,12 +96,12 @@ pub(crate) const COUNTER_MAX: u64 = 1 << 62;
 pub struct Image {
     pub(crate) level: u16,
     pub(crate) revision: u64,
-    pub(crate) topics: BTreeMap<TopicId, Arc<Topic>>,
-    pub(crate) names: BTreeMap<TopicName, TopicId>,
+    pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,
+    pub(crate) names: SharedMap<TopicName, TopicId>,
     /// Only names with `.` or `_`, see [`collision_key`].
-    pub(crate) collision_keys: BTreeMap<String, TopicId>,
+    pub(crate) collision_keys: SharedMap<String, TopicId>,
     pub(crate) partition_count: usize,
-    pub(crate) replica_count: usize,
+    pub(crate) loads: Loads,
     pub(crate) brokers: BTreeMap<NodeId, Arc<Broker>>,
     pub(crate) broker_configs: BTreeMap<NodeId, Configs>,
     pub(crate) all_brokers_configs: Configs,
@@ -103,6 +112,7 @@ pub struct Image {
     pub(crate) skipped_incarnations: Vec<Range<u64>>,
     pub(crate) next_broker_epoch: i64,
     pub(crate) next_producer_id: i64,
+    pub(crate) first_leader_epoch: LeaderEpoch,
 }
 
 impl Image {
@@ -133,14 +143,13 @@ impl Image {
 
     /// Returns every topic, in name order.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
-        self.names.values().filter_map(|&id| self.topic(id))
+        self.names.iter().filter_map(|&(_, id)| self.topic(id))
     }
 
     /// Returns every topic whose name is `first` or sorts after it, in name order.
     pub fn topics_from(&self, first: &str) -> impl Iterator<Item = &Topic> {
-        self.names
-            .range::<str, _>((std::ops::Bound::Included(first), std::ops::Bound::Unbounded))
-            .filter_map(|(_, &id)| self.topic(id))
+        let names = self.names.iter_from(first);
+        names.filter_map(|&(_, id)| self.topic(id))
     }
 
     /// Finds a partition.
@@ -172,7 +181,7 @@ impl Image {
 
     /// Returns how many replicas all partitions have, with those that a reassignment adds or removes.
     pub fn replica_count(&self) -> usize {
-        self.replica_count
+        self.loads.replica_count()
     }
 
     /// Finds a registered broker.
@@ -234,6 +243,12 @@ impl Image {
     /// Returns the lowest producer id that was never given out.
     pub fn next_producer_id(&self) -> ProducerId {
         ProducerId(self.next_producer_id)
+    }
+
+    /// Returns the leader epoch of new partitions. It is above the epochs of deleted topics, because clients
+    /// that know a topic by name ignore metadata with a lower epoch than they have seen.
+    pub fn first_leader_epoch(&self) -> LeaderEpoch {
+        self.first_leader_epoch
     }
 
     /// Returns the lowest incarnation that was never given out.

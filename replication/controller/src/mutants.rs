@@ -33,5 +33,7 @@ types::mutants! {
         StopsBeforeOthersKnow,
         /// Records of a level are written before it is in force.
         LevelIgnored,
+        /// The leader epochs of a re-created topic start at 0.
+        RecreatedEpochsRestart,
     }
 }

@@ -2,6 +2,7 @@
 //! `min.insync.replicas`.
 
 use crate::image::{Configs, Image, Topic};
+use crate::record::ConfigScope;
 
 /// What kind of thing a config belongs to; each kind has its own names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +15,11 @@ pub enum ResourceKind {
 pub trait ConfigSchema {
     /// Returns the text to keep when `name` is set to `value`, or why it may not be.
     fn check(&self, kind: ResourceKind, name: &str, value: &str) -> Result<String, ConfigRefusal>;
+
+    /// Checks that a config has an effect when it is set in this scope.
+    fn check_scope(&self, _scope: ConfigScope, _name: &str) -> Result<(), ConfigRefusal> {
+        Ok(())
+    }
 
     /// Returns whether `configs`, each of them checked, go together as all that is set for one
     /// resource; else the name of one that does not, and why.
@@ -44,6 +50,9 @@ pub enum ConfigRefusal {
     /// The value is fixed when the broker starts.
     #[error("it can only be set in the configuration file, which takes effect at a restart")]
     ReadOnly,
+    /// The config would have no effect in the scope of the request.
+    #[error("it can only be set for {allowed}")]
+    Scope { allowed: &'static str },
     /// The text is no whole number.
     #[error("the value is not a {bits}-bit integer")]
     NotANumber {

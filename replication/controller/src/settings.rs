@@ -12,6 +12,9 @@ pub struct Settings {
     pub default_partitions: usize,
     /// Replicas of a partition whose creator does not say.
     pub default_replicas: usize,
+    /// The `min.insync.replicas` of the configuration file, which takes the place of a value that is
+    /// unset for all brokers.
+    pub default_min_insync_replicas: Option<usize>,
     /// How many topics there may be.
     pub topics_max: usize,
     /// How many partitions there may be, over all topics.
@@ -29,6 +32,7 @@ impl Default for Settings {
         Self {
             default_partitions: 1,
             default_replicas: 1,
+            default_min_insync_replicas: None,
             topics_max: CLUSTER_TOPICS_MAX,
             partitions_max: CLUSTER_PARTITIONS_MAX,
             replicas_max: CLUSTER_REPLICAS_MAX,

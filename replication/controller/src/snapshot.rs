@@ -9,22 +9,24 @@ mod stored;
 use std::sync::Arc;
 
 use types::limits::TOPIC_PARTITIONS_MAX;
-use types::{Incarnation, NodeId, TimestampMs, TopicId};
+use types::{Incarnation, LeaderEpoch, NodeId, TimestampMs, TopicId};
 
 use crate::archive::broker::BrokerV2;
 use crate::archive::partition::PartitionV2;
 use crate::archive::{self, FieldError, QuotaEntityV1};
 use crate::image::{
-    Broker, COUNTER_MAX, Configs, Image, LEVEL_CLUSTER, LEVEL_NEWEST, Partition, Topic,
-    collision_key,
+    Broker, COUNTER_MAX, Configs, FIRST_LEADER_EPOCH_MAX, Image, LEVEL_CLUSTER, LEVEL_EPOCHS,
+    LEVEL_NEWEST, Partition, Topic, collision_key,
 };
 use crate::quota::{QuotaEntity, Quotas};
-use crate::snapshot::stored::{ImageV1, ImageV2, ImageV3, ImageV4, QuotasV1, TopicV2};
+use crate::snapshot::stored::{ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, QuotasV1, TopicV2};
 
 /// The first bytes of a snapshot.
 const MAGIC: [u8; 8] = *b"rr-image";
-/// The version that is written from level 2 on.
-const VERSION: u32 = 4;
+/// The version that is written from level 3 on.
+const VERSION: u32 = 5;
+/// The version that is written at level 2.
+const VERSION_CLUSTER: u32 = 4;
 /// The version that is written at level 1. Version 1 has no quotas, version 2 no skipped incarnations;
 /// both are still read.
 const VERSION_ALONE: u32 = 3;
@@ -61,7 +63,13 @@ pub fn encode(image: &Image) -> Vec<u8> {
     let stored = ImageV4::from(image);
     let (version, archived) = if image.level < LEVEL_CLUSTER {
         (VERSION_ALONE, archive::write(&ImageV3::from(stored)))
+    } else if image.level < LEVEL_EPOCHS {
+        (VERSION_CLUSTER, archive::write(&stored))
     } else {
+        let stored = ImageV5 {
+            base: stored,
+            first_leader_epoch: image.first_leader_epoch.get(),
+        };
         (VERSION, archive::write(&stored))
     };
     let mut bytes = Vec::with_capacity(HEAD_SIZE + archived.len());
@@ -89,6 +97,10 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
         2 => archive::read::<ImageV2>(bytes).map(ImageV3::from),
         VERSION_ALONE => archive::read::<ImageV3>(bytes),
         VERSION => {
+            let stored = archive::read::<ImageV5>(bytes).map_err(SnapshotError::Damaged)?;
+            return image_with_epoch(stored);
+        }
+        VERSION_CLUSTER => {
             let stored = archive::read::<ImageV4>(bytes).map_err(SnapshotError::Damaged)?;
             if stored.level < LEVEL_CLUSTER {
                 return Err(FieldError { field: "level" }.into());
@@ -99,6 +111,18 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     };
     let stored = stored.map_err(SnapshotError::Damaged)?;
     image(ImageV4::try_from(stored)?)
+}
+
+fn image_with_epoch(stored: ImageV5) -> Result<Image, SnapshotError> {
+    if stored.base.level < LEVEL_EPOCHS {
+        return Err(FieldError { field: "level" }.into());
+    }
+    let mut image = image(stored.base)?;
+    let first = LeaderEpoch::new(stored.first_leader_epoch);
+    let first = first.filter(|&first| first <= FIRST_LEADER_EPOCH_MAX); // invariant 7
+    let field = "first_leader_epoch";
+    image.first_leader_epoch = first.ok_or(FieldError { field })?;
+    Ok(image)
 }
 
 fn image(stored: ImageV4) -> Result<Image, SnapshotError> {
@@ -291,6 +315,7 @@ impl Image {
             let partition = Partition::try_from(stored)?;
             let replicas = partition.replicas.iter();
             incarnations.extend(replicas.map(|replica| replica.incarnation));
+            self.loads.add(&partition);
             partitions.push(partition);
         }
         let topic = Topic {
@@ -300,7 +325,6 @@ impl Image {
             partitions,
             configs: configs(stored.configs)?,
         };
-        self.replica_count += topic.replica_count();
         // invariant 1
         let mut unique = !topic.id.is_zero();
         unique &= self.names.insert(topic.name.clone(), topic.id).is_none();

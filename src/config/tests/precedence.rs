@@ -95,6 +95,67 @@ impl Fixture {
     }
 }
 
+const IN_A_CLUSTER: [&str; 2] = ["quorum.voters=1@localhost:9093", "min.insync.replicas=2"];
+
+#[test]
+fn in_a_cluster_min_insync_replicas_is_shown_as_it_is_enforced() {
+    const KEY: &str = "min.insync.replicas";
+    let assert_is = |fixture: &Fixture, want: usize| {
+        let image = fixture.controller.image();
+        assert_eq!(
+            image.min_insync_replicas(image.topic_named("t").unwrap()),
+            want
+        );
+        assert_eq!(fixture.effective().min_insync_replicas(), want);
+        assert_eq!(fixture.entry(KEY).value, Some(want.to_string()));
+    };
+    // The value for the single broker is from the time when it was a cluster of its own.
+    let mut fixture = Fixture::new(&[]);
+    fixture.set(ConfigResource::Broker(NodeId(1)), KEY, "5");
+    fixture.node = Arc::new(NodeConfig::parse("", &IN_A_CLUSTER).unwrap());
+    assert_is(&fixture, 1);
+    fixture.set(ConfigResource::AllBrokers, KEY, "3");
+    assert_is(&fixture, 3);
+    fixture.set_topic(KEY, "4");
+    assert_is(&fixture, 4);
+}
+
+#[test]
+fn a_config_is_refused_in_a_scope_where_it_would_have_no_effect() {
+    let fixture = Fixture::new(&IN_A_CLUSTER);
+    let broker = ConfigResource::Broker(NodeId(1));
+    for (resource, name, value, allowed) in [
+        (
+            broker,
+            "min.insync.replicas",
+            "3",
+            "a topic or for all brokers",
+        ),
+        (
+            ConfigResource::AllBrokers,
+            "quorum.vote",
+            "false",
+            "a single broker",
+        ),
+    ] {
+        let set = ConfigOperation::Set(value.to_owned());
+        let change = ConfigChanges::Edit(vec![(name.to_owned(), set)]);
+        let request = Request::AlterConfigs {
+            resources: vec![ConfigAlteration { resource, change }],
+            mode: Mode::Commit,
+        };
+        let decision = fixture.controller.decide(TimestampMs(0), &request).unwrap();
+        let refused = controller::DecideError::ConfigRefused {
+            name: name.to_owned(),
+            refusal: controller::ConfigRefusal::Scope { allowed },
+        };
+        assert_eq!(
+            decision.reply,
+            controller::Reply::AlterConfigs(vec![Err(refused)])
+        );
+    }
+}
+
 #[test]
 fn the_nearest_to_the_topic_wins() {
     let mut fixture = Fixture::new(&["log.retention.ms=2"]);

@@ -28,4 +28,4 @@ mod topic;
 
 pub use coordinators::Coordinators;
 pub use question::{Asked, ask, committed, list, still_coordinates};
-pub use topic::{NoTopic, ensure_topic, partition_of};
+pub use topic::{new_offsets_topic, partition_of};

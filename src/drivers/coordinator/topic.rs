@@ -1,14 +1,11 @@
 //! The topic `__consumer_offsets`: its rules, and which of its partitions a group belongs to.
 
-use controller::request::{Mode, NewTopic};
-use controller::{DecideError, Image, Reply, Request};
+use controller::Image;
 use coordinator::GroupId;
 use types::TopicPartition;
+use wire::messages::create_topics;
 
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
-use crate::drivers::ControlError;
-use crate::drivers::controller::{control, fresh_topic_id};
-use crate::shard::Shard;
 
 /// What the topic is created with. Clients may alter it: neither retention nor durability follows
 /// ([`crate::config::TopicConfig`]). Small segments, since the last one is not compacted.
@@ -20,51 +17,15 @@ const CONFIGS: &[(&str, &str)] = &[
     ("durability", "group"),
 ];
 
-/// Why the topic is not there.
-#[derive(Debug, thiserror::Error)]
-pub enum NoTopic {
-    /// The controller cannot be asked, or its log failed.
-    #[error(transparent)]
-    Control(#[from] ControlError),
-    /// It may not be created.
-    #[error("{OFFSETS_TOPIC} cannot be created")]
-    Refused(#[from] DecideError),
-}
-
-/// Creates the topic unless it is there; every shard knows it when this returns.
-pub async fn ensure_topic(shard: &Shard) -> Result<(), NoTopic> {
-    if shard.image().topic_named(OFFSETS_TOPIC).is_some() {
-        return Ok(());
-    }
-    let request = Request::CreateTopics {
-        topics: vec![new_topic(&shard.config, shard.is_clustered())],
-        mode: Mode::Commit,
-    };
-    let reply = control(&shard.mesh, request).await?;
-    // Somebody else may have been first.
-    if shard.image().topic_named(OFFSETS_TOPIC).is_some() {
-        return Ok(());
-    }
-    match reply {
-        Reply::CreateTopics(results) => {
-            for result in results {
-                result?;
-            }
-            Ok(())
-        }
-        _ => Err(ControlError::Stopping.into()),
-    }
-}
-
 /// Returns the topic as it is to be created.
-fn new_topic(config: &NodeConfig, is_clustered: bool) -> NewTopic {
-    let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
-    NewTopic {
-        id: fresh_topic_id(),
-        name: OFFSETS_TOPIC
-            .parse()
-            .expect("the name is one a topic can have"),
-        partition_count: i32::try_from(config.offsets_partitions).unwrap_or(i32::MAX),
+pub fn new_offsets_topic(config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
+    let owned = |&(name, value): &(&str, &str)| create_topics::Config {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    create_topics::Topic {
+        name: OFFSETS_TOPIC.to_owned(),
+        num_partitions: i32::try_from(config.offsets_partitions).unwrap_or(i32::MAX),
         replication_factor: if is_clustered {
             i16::try_from(config.offsets_replication_factor).unwrap_or(i16::MAX)
         } else {

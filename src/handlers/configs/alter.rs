@@ -13,8 +13,9 @@ use wire::messages::incremental_alter_configs::{
 };
 use wire::messages::{alter_configs as replace, incremental_alter_configs as edit};
 
-use crate::drivers::controller::control;
+use crate::drivers::controller::control_until;
 use crate::handlers::failure;
+use crate::handlers::forwarding::default_deadline;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::shard::Shard;
 
@@ -45,7 +46,7 @@ pub async fn alter_configs(shard: &Rc<Shard>, request: &Request) -> Reply {
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = carry_out(shard, planned, body.validate_only).await;
+    let results = carry_out(shard, request, planned, body.validate_only).await;
     let responses: Vec<replace::ResourceResult> = body
         .resources
         .into_iter()
@@ -90,7 +91,7 @@ pub async fn incremental_alter_configs(shard: &Rc<Shard>, request: &Request) -> 
         })
     };
     let planned = body.resources.iter().map(plan).collect();
-    let results = carry_out(shard, planned, body.validate_only).await;
+    let results = carry_out(shard, request, planned, body.validate_only).await;
     let responses: Vec<edit::ResourceResult> = body
         .resources
         .into_iter()
@@ -181,6 +182,7 @@ fn value(name: &str, value: Option<&String>) -> Result<String, Refused> {
 /// Sends what could be planned to the controller; results in the order asked.
 async fn carry_out(
     shard: &Rc<Shard>,
+    request: &Request,
     planned: Vec<Result<ConfigAlteration, Refused>>,
     validate_only: bool,
 ) -> Vec<Result<(), Refused>> {
@@ -194,8 +196,8 @@ async fn carry_out(
     } else {
         Mode::Commit
     };
-    let request = Control::AlterConfigs { resources, mode };
-    let whole = match control(&shard.mesh, request).await {
+    let alter = Control::AlterConfigs { resources, mode };
+    let whole = match control_until(&shard.mesh, alter, default_deadline(request)).await {
         Ok(Controlled::AlterConfigs(results)) => Ok(results),
         Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
         Err(error) => Err((failure::control_code(&error), failure::text(&error))),

@@ -7,8 +7,9 @@ use server::{Reply, Request, Session};
 use types::{ErrorCode, NodeId};
 use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_TRANSACTION};
 
-use crate::drivers::coordinator::{ensure_topic, partition_of};
-use crate::handlers::failure;
+use crate::config::OFFSETS_TOPIC;
+use crate::drivers::coordinator::partition_of;
+use crate::handlers::auto_create;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::handlers::metadata::{Address, address, own_address};
 use crate::shard::Shard;
@@ -67,12 +68,17 @@ type Failure = (ErrorCode, Option<String>);
 /// Makes sure that coordinators of a kind can be found here.
 async fn serve(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
     match key_type {
-        KEY_GROUP => ensure_topic(shard).await.map_err(|error| {
-            (
-                ErrorCode::CoordinatorNotAvailable,
-                Some(failure::text(&error)),
-            )
-        }),
+        KEY_GROUP if shard.image().topic_named(OFFSETS_TOPIC).is_some() => Ok(()),
+        KEY_GROUP => match auto_create::create(shard, &[OFFSETS_TOPIC])
+            .await
+            .pop_first()
+        {
+            None => Ok(()),
+            Some((topic, (_, reason))) => {
+                let reason = format!("{topic} cannot be created: {}", reason.unwrap_or_default());
+                Err((ErrorCode::CoordinatorNotAvailable, Some(reason)))
+            }
+        },
         // Where transactions would be kept; that there are none is for InitProducerId to say.
         KEY_TRANSACTION => Ok(()),
         _ => Err((ErrorCode::InvalidRequest, None)),

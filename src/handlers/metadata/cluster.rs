@@ -57,12 +57,12 @@ pub(crate) fn api_versions(shard: &Shard, session: &Rc<Session>, request: &Reque
             version: software,
         });
     }
-    let mut response = api_versions::Response::advertising(version, features::supported());
+    let mut response = api_versions::Response::advertising(version, features::supported(shard));
     // What is in force is part of the metadata, and known once that is read.
     if shard.is_ready() {
         let revision = shard.image().revision();
         response.finalized_features_epoch = i64::try_from(revision).unwrap_or(i64::MAX);
-        response.finalized_features = features::finalized();
+        response.finalized_features = features::finalized(shard);
     }
     answer(&response, version, Outcome::Served)
 }

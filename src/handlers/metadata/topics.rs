@@ -1,21 +1,18 @@
 //! Metadata (3): brokers, topics, partitions and their leaders; creates a topic by asking for it, if
 //! client and configuration allow that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use controller::image;
-use controller::request::{Mode, NewTopic};
 use server::{Reply, Request, Session};
 use types::{ErrorCode, TopicId, TopicName};
 use wire::messages::metadata::{
     Broker, OPERATIONS_NOT_ASKED, Partition, Request as Body, RequestTopic, Response, Topic,
 };
 
-use crate::config::{OFFSETS_TOPIC, is_internal};
-use crate::drivers::controller::{control, fresh_topic_id};
-use crate::drivers::coordinator::ensure_topic;
-use crate::handlers::failure::no_topic_code;
+use crate::config::is_internal;
+use crate::handlers::auto_create;
 use crate::handlers::message::{answer, decode, outcome};
 use crate::shard::Shard;
 
@@ -43,13 +40,17 @@ pub(crate) async fn metadata(shard: &Rc<Shard>, session: &Rc<Session>, request: 
     let topics = match asked(&body, version) {
         None => all_topics(shard, include),
         Some(asked) => {
+            let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
+                create_missing(shard, asked).await
+            } else {
+                BTreeMap::new()
+            };
             let mut topics = Vec::with_capacity(asked.len());
             let mut told = BTreeSet::new();
             for topic in asked {
                 // Who names a topic twice means it once.
                 if told.insert((&topic.name, topic.topic_id)) {
-                    let may_create = body.allow_auto_topic_creation;
-                    topics.push(one_topic(shard, topic, include, may_create).await);
+                    topics.push(one_topic(shard, topic, include, &creations));
                 }
             }
             topics
@@ -106,11 +107,31 @@ fn all_topics(shard: &Shard, include_operations: bool) -> Vec<Topic> {
         .collect()
 }
 
-async fn one_topic(
-    shard: &Rc<Shard>,
+/// Creates the topics that do not exist, and returns the error code for each in case it is still unknown.
+async fn create_missing<'a>(
+    shard: &Shard,
+    asked: &'a [RequestTopic],
+) -> BTreeMap<&'a str, ErrorCode> {
+    let is_missing = |name: &&str| {
+        shard.image().topic_named(name).is_none() && name.parse::<TopicName>().is_ok()
+    };
+    let names = asked.iter().filter_map(|topic| topic.name.as_deref());
+    let missing: BTreeSet<&str> = names.filter(is_missing).collect();
+    let missing = Vec::from_iter(missing);
+    let failures = auto_create::create(shard, &missing).await;
+    let code = |name| {
+        failures
+            .get(name)
+            .map_or(ErrorCode::LeaderNotAvailable, |it| it.0)
+    };
+    missing.into_iter().map(|name| (name, code(name))).collect()
+}
+
+fn one_topic(
+    shard: &Shard,
     asked: &RequestTopic,
     include_operations: bool,
-    may_create: bool,
+    creations: &BTreeMap<&str, ErrorCode>,
 ) -> Topic {
     let Some(name) = &asked.name else {
         return by_id(shard, asked.topic_id, include_operations);
@@ -118,20 +139,11 @@ async fn one_topic(
     if let Some(topic) = shard.image().topic_named(name) {
         return known(shard, topic, include_operations);
     }
-    let code = match name.parse::<TopicName>() {
-        Err(_) => ErrorCode::InvalidTopic,
-        Ok(parsed) if may_create && shard.config.auto_create_topics => {
-            match create(shard, parsed).await {
-                Ok(()) => ErrorCode::LeaderNotAvailable,
-                Err(code) => code,
-            }
-        }
-        Ok(_) => ErrorCode::UnknownTopicOrPartition,
+    let code = match creations.get(name.as_str()) {
+        Some(&code) => code,
+        None if name.parse::<TopicName>().is_err() => ErrorCode::InvalidTopic,
+        None => ErrorCode::UnknownTopicOrPartition,
     };
-    // A topic that was just created is told at once: every shard knows it by now.
-    if let Some(topic) = shard.image().topic_named(name) {
-        return known(shard, topic, include_operations);
-    }
     Topic {
         error_code: code.code(),
         name: Some(name.clone()),
@@ -177,33 +189,5 @@ fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic
         partitions: partitions.collect(),
         topic_authorized_operations: operations(include_operations),
         ..Default::default()
-    }
-}
-
-async fn create(shard: &Rc<Shard>, name: TopicName) -> Result<(), ErrorCode> {
-    if name.as_str() == OFFSETS_TOPIC {
-        let created = ensure_topic(shard).await;
-        return created.map_err(|error| no_topic_code(&error));
-    }
-    let topic = NewTopic {
-        id: fresh_topic_id(),
-        name,
-        partition_count: -1,
-        replication_factor: -1,
-        assignments: Vec::new(),
-        configs: Vec::new(),
-    };
-    let request = controller::Request::CreateTopics {
-        topics: vec![topic],
-        mode: Mode::Commit,
-    };
-    match control(&shard.mesh, request).await {
-        Ok(controller::Reply::CreateTopics(results)) => match results.into_iter().next() {
-            Some(Ok(_)) => Ok(()),
-            Some(Err(error)) => Err(crate::handlers::failure::decide_code(&error)),
-            None => Err(ErrorCode::UnknownServerError),
-        },
-        Ok(_) => Err(ErrorCode::UnknownServerError),
-        Err(error) => Err(crate::handlers::failure::control_code(&error)),
     }
 }

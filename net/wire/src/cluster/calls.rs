@@ -231,6 +231,8 @@ message! {
         pub wants_shutdown: bool [0+],
         /// Its clock, in milliseconds since 1970.
         pub clock: i64 [0+],
+        /// How long it may be silent before it is fenced; 0: the controller's default.
+        pub session_timeout_ms: i32 [0+ tag 0],
     }
 }
 

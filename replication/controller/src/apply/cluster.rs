@@ -71,8 +71,8 @@ impl Image {
             let placed = placed.filter(|replica| replica.incarnation.0 >= self.next_incarnation);
             let last = placed.map(|replica| replica.incarnation.0).max();
             self.next_incarnation = last.map_or(self.next_incarnation, |last| last + 1);
-            self.replica_count -= present.replicas.len();
-            self.replica_count += partition.replicas.len();
+            self.loads.remove(present);
+            self.loads.add(partition);
             present.clone_from(partition);
         }
     }

@@ -1,6 +1,6 @@
 //! Why a record does not follow from the image that it meets.
 
-use types::{Incarnation, NodeId, ProducerId, TopicId, TopicName, TopicPartition};
+use types::{Incarnation, LeaderEpoch, NodeId, ProducerId, TopicId, TopicName, TopicPartition};
 
 use crate::image::BrokerEpoch;
 
@@ -41,6 +41,12 @@ pub enum ApplyError {
         want: BrokerEpoch,
         /// The record's.
         got: BrokerEpoch,
+    },
+    /// The leader epoch of new partitions does not rise, or rises beyond its limit.
+    #[error("the leader epoch of new partitions cannot go from {have} to {next}")]
+    LeaderEpochSkip {
+        have: LeaderEpoch,
+        next: LeaderEpoch,
     },
     /// A topic id that is taken, or is the one that means "none".
     #[error("topic ID {id} is already in use")]

@@ -9,7 +9,7 @@ use types::{NodeId, TopicId};
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::error::DecideError;
-use crate::image::{Configs, Image, MIN_INSYNC_REPLICAS, Topic};
+use crate::image::{Configs, Image, MIN_INSYNC_REPLICAS};
 use crate::record::{ConfigScope, ConfigsChanged, Record};
 use crate::request::{
     ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Decision, Mode, Reply,
@@ -74,12 +74,11 @@ fn min_isr_scope(record: &ConfigsChanged) -> Option<ConfigScope> {
 /// A lower minimum may be reached at once: what is committed from then on, eligible replicas may lack.
 fn settle(draft: &mut Draft<'_>, scope: ConfigScope) {
     let image = draft.image();
-    let is_meant = |topic: &&Topic| match scope {
-        ConfigScope::Topic(id) => topic.id == id,
-        ConfigScope::AllBrokers => true,
-        ConfigScope::Broker(_) => false,
+    let changes = match scope {
+        ConfigScope::Topic(id) => Changes::of_topics(image, image.topic(id).into_iter()),
+        ConfigScope::AllBrokers => Changes::of_topics(image, image.topics()),
+        ConfigScope::Broker(_) => return,
     };
-    let changes = Changes::of_topics(image, image.topics().filter(is_meant));
     let records = changes.into_records();
     draft.push_apart(records);
 }
@@ -101,12 +100,30 @@ fn alter_one(
     }
     let resource = resource?;
     let mut changes = planned(context, &resource, &item.change)?;
+    if resource.scope == ConfigScope::AllBrokers {
+        restore_min_isr(context, &mut changes);
+    }
     changes.retain(|(name, value)| resource.configs.get(name) != value.as_ref());
+    for (name, _) in changes.iter().filter(|(_, value)| value.is_some()) {
+        let checked = context.schema.check_scope(resource.scope, name);
+        checked.map_err(|refusal| refused(name, refusal))?;
+    }
     changes.sort();
     Ok(ConfigsChanged {
         scope: resource.scope,
         changes,
     })
+}
+
+/// Replaces the deletion of the cluster's `min.insync.replicas` by the value of the configuration file.
+/// Leaders only read the metadata, so the default must be committed there by the same record.
+fn restore_min_isr(context: &Context<'_>, changes: &mut [Change]) {
+    let default = context.settings.default_min_insync_replicas;
+    for (name, value) in changes {
+        if name == MIN_INSYNC_REPLICAS && value.is_none() {
+            *value = default.map(|count| count.to_string());
+        }
+    }
 }
 
 fn planned(

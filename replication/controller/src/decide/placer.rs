@@ -3,6 +3,9 @@
 //! Of the partitions that are placed together, every broker gets as many replicas as any other or one
 //! more, and the same holds for leaders. The replicas of a partition are in as many racks as possible,
 //! even where racks of different sizes cost the balance between brokers.
+//!
+//! A broker that is fenced or shutting down gets a replica only if the active ones are too few, and is
+//! never the first leader.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,9 +14,7 @@ use types::NodeId;
 use crate::error::DecideError;
 use crate::image::{Broker, Image, Partition};
 
-/// The active brokers that are not drained. Brokers are named by their index here, racks by theirs.
-///
-/// Made once for a decision, because it counts all that the brokers hold.
+/// The registered brokers that are not drained. Brokers are named by their index here, racks by theirs.
 pub(crate) struct Placer {
     brokers: Vec<Candidate>,
     rack_count: usize,
@@ -22,6 +23,7 @@ pub(crate) struct Placer {
 struct Candidate {
     node: NodeId,
     rack: usize,
+    is_active: bool,
     /// Replicas of all topics.
     replicas: usize,
     /// Partitions of all topics that it is the preferred leader of.
@@ -51,32 +53,20 @@ impl Placer {
         let mut racks = BTreeMap::new();
         let mut brokers = Vec::new();
         for (node, broker) in candidates(image) {
-            let next = racks.len();
+            let (next, load) = (racks.len(), image.loads.of(node));
             brokers.push(Candidate {
                 node,
                 rack: *racks.entry(broker.rack.as_deref()).or_insert(next),
-                replicas: 0,
-                leaders: 0,
+                is_active: broker.is_active(),
+                replicas: load.replicas,
+                leaders: load.leaders,
             });
         }
         let rack_count = racks.len();
-        let mut placer = Self {
+        Self {
             brokers,
             rack_count,
-        };
-        // A lone broker gets everything, whatever it has.
-        if placer.brokers.len() > 1 {
-            for partition in image.topics().flat_map(|topic| &topic.partitions) {
-                let members = placer.members(partition);
-                for &member in &members {
-                    placer.brokers[member].replicas += 1;
-                }
-                if let Some(&leader) = members.first() {
-                    placer.brokers[leader].leaders += 1;
-                }
-            }
         }
-        placer
     }
 
     /// Returns how a topic is spread so far.
@@ -110,7 +100,8 @@ impl Placer {
         count: usize,
         factor: usize,
     ) -> Result<Vec<Vec<NodeId>>, DecideError> {
-        let brokers = self.brokers.len();
+        let has_leader = self.brokers.iter().any(|it| it.is_active);
+        let brokers = if has_leader { self.brokers.len() } else { 0 };
         if factor == 0 || factor > brokers {
             return Err(DecideError::TooFewBrokers { factor, brokers });
         }
@@ -128,13 +119,16 @@ impl Placer {
                 self.add(spread, member, &members);
             }
             let work = |&(_, &it): &(usize, &usize)| (spread.leaders[it], self.brokers[it].leaders);
-            let leader = members.iter().enumerate().min_by_key(work);
-            let (place, &leader) = leader.expect("a partition has replicas");
+            let active = members.iter().enumerate();
+            let leader = active
+                .filter(|&(_, &it)| self.brokers[it].is_active)
+                .min_by_key(work);
+            let (place, &leader) = leader.expect("an active broker is chosen first");
             members[..=place].rotate_right(1);
             spread.leaders[leader] += 1;
             placed.push(members);
         }
-        balance_leaders(&mut placed, &mut spread.leaders);
+        balance_leaders(&self.brokers, &mut placed, &mut spread.leaders);
         for (index, broker) in self.brokers.iter_mut().enumerate() {
             broker.replicas += spread.replicas[index] - replicas[index];
             broker.leaders += spread.leaders[index] - leaders[index];
@@ -165,13 +159,19 @@ impl Placer {
         further
     }
 
-    /// Chooses the next member of a group: first by racks, then by what brokers have of the topic, at
-    /// last by what they have of others.
+    /// Chooses the next member of a group: an active broker if there is one, then by racks, by the
+    /// replicas of the topic, and last by those of other topics.
     fn choose(&self, spread: &Spread, group: &Group) -> Option<usize> {
         let free = (0..self.brokers.len()).filter(|&it| !group.is_member[it]);
         free.min_by_key(|&it| {
-            let Candidate { rack, replicas, .. } = self.brokers[it];
+            let Candidate {
+                rack,
+                is_active,
+                replicas,
+                ..
+            } = self.brokers[it];
             (
+                !is_active,
                 group.racks[rack],
                 spread.replicas[it],
                 spread.racks[rack],
@@ -224,18 +224,19 @@ impl Group {
 /// Walks the brokers that may get further replicas.
 pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
     let brokers = image.brokers();
-    brokers.filter(|&(node, broker)| broker.is_active() && !image.is_drained(node))
+    brokers.filter(|&(node, _)| !image.is_drained(node))
 }
 
 /// Moves leaderships along chains of partitions until no broker leads two more than another that it
 /// could hand one to. `placed` has the members of each partition, its leader first.
-fn balance_leaders(placed: &mut [Vec<usize>], leaders: &mut [usize]) {
+fn balance_leaders(brokers: &[Candidate], placed: &mut [Vec<usize>], leaders: &mut [usize]) {
     loop {
         let mut led = vec![Vec::new(); leaders.len()];
         for (partition, members) in placed.iter().enumerate() {
             led[members[0]].push(partition);
         }
-        let chain = (0..leaders.len()).find_map(|from| find_chain(placed, leaders, &led, from));
+        let chain =
+            (0..leaders.len()).find_map(|from| find_chain(brokers, placed, leaders, &led, from));
         let Some(chain) = chain else {
             return;
         };
@@ -252,6 +253,7 @@ fn balance_leaders(placed: &mut [Vec<usize>], leaders: &mut [usize]) {
 /// Finds partitions and their next leaders, such that a broker leads one less and another, which leads
 /// two less or even fewer, one more.
 fn find_chain(
+    brokers: &[Candidate],
     placed: &[Vec<usize>],
     leaders: &[usize],
     led: &[Vec<usize>],
@@ -262,7 +264,7 @@ fn find_chain(
     while let Some(leader) = queue.pop_front() {
         for &partition in &led[leader] {
             for &next in &placed[partition][1..] {
-                if next == from || through[next].is_some() {
+                if next == from || through[next].is_some() || !brokers[next].is_active {
                     continue;
                 }
                 through[next] = Some(partition);
@@ -290,6 +292,7 @@ mod tests {
         let brokers = (0..racks * of).zip(0..).map(|(index, node)| Candidate {
             node: NodeId(node),
             rack: index / of,
+            is_active: true,
             replicas: 0,
             leaders: 0,
         });

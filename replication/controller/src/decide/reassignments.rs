@@ -24,7 +24,8 @@ pub fn raise_replication_factor(image: &Image, topic: &Topic, factor: usize) -> 
     let is_short = |it: &Partition| {
         it.replicas.len() < factor && it.leader.is_some() && !it.is_being_reassigned()
     };
-    if !topic.partitions.iter().any(is_short) || candidates(image).count() < factor {
+    let active = candidates(image).filter(|(_, broker)| broker.is_active());
+    if !topic.partitions.iter().any(is_short) || active.count() < factor {
         return None;
     }
     let placer = Placer::new(image);

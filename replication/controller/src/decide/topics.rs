@@ -4,14 +4,15 @@
 //! placement.
 
 use types::limits::TOPIC_PARTITIONS_MAX;
-use types::{NodeId, TopicName};
+use types::{LeaderEpoch, NodeId, TopicName};
 
 use crate::decide::configs;
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::placement;
 use crate::decide::placer::Placer;
 use crate::error::DecideError;
-use crate::image::{Image, Topic};
+use crate::image::{FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, Topic};
+use crate::mutants::{self, Mutant};
 use crate::record::{Record, TopicCreated};
 use crate::request::{CreatedTopic, Decision, DeletedTopic, Mode, NewTopic, Reply, TopicReference};
 use crate::schema::ResourceKind;
@@ -165,6 +166,7 @@ pub(crate) fn delete(context: &Context<'_>, topics: &[TopicReference]) -> Decisi
     let twice = duplicates(named.iter().flatten().map(|topic| topic.id));
     let mut draft = Draft::new(context);
     let mut results = Vec::with_capacity(topics.len());
+    let mut last_epoch = None;
     for topic in named {
         results.push(topic.and_then(|topic| {
             let (id, name) = (topic.id, topic.name.clone());
@@ -173,10 +175,27 @@ pub(crate) fn delete(context: &Context<'_>, topics: &[TopicReference]) -> Decisi
                 return Err(DecideError::DuplicateItem { name });
             }
             draft.push(Record::TopicDeleted { topic: id });
+            let epochs = topic.partitions.iter().map(|it| it.leader_epoch);
+            last_epoch = last_epoch.max(epochs.max());
             Ok(DeletedTopic { id, name })
         }));
     }
+    if let Some(next) = last_epoch.and_then(|last| first_epoch_after(context.image, last)) {
+        draft.push(Record::LeaderEpochsSkipped { next });
+    }
     draft.finish(Mode::Commit, Reply::DeleteTopics(results))
+}
+
+/// Returns the leader epoch of new partitions once partitions with epochs up to `last` are deleted; `None`
+/// if it stays as it is. On a single broker every partition has the same leader in epoch 0, as in Kafka.
+fn first_epoch_after(image: &Image, last: LeaderEpoch) -> Option<LeaderEpoch> {
+    let is_single = last == LeaderEpoch::ZERO && image.brokers().count() == 1;
+    if image.level() < LEVEL_EPOCHS || is_single || mutants::is_on(Mutant::RecreatedEpochsRestart) {
+        return None;
+    }
+    let next = last.min(FIRST_LEADER_EPOCH_MAX).next();
+    let next = next.min(FIRST_LEADER_EPOCH_MAX);
+    (next > image.first_leader_epoch()).then_some(next)
 }
 
 fn find<'a>(image: &'a Image, topic: &TopicReference) -> Result<&'a Topic, DecideError> {

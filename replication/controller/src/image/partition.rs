@@ -77,7 +77,11 @@ impl Partition {
     /// Makes a new partition: the first replica leads, all are in sync.
     ///
     /// Returns `None` if there are no replicas.
-    pub(crate) fn created(first: Incarnation, nodes: &[NodeId]) -> Option<Self> {
+    pub(crate) fn created(
+        first: Incarnation,
+        leader_epoch: LeaderEpoch,
+        nodes: &[NodeId],
+    ) -> Option<Self> {
         let &leader = nodes.first()?;
         let replicas = nodes
             .iter()
@@ -88,7 +92,7 @@ impl Partition {
             });
         Some(Self {
             leader: Some(leader),
-            leader_epoch: LeaderEpoch::ZERO,
+            leader_epoch,
             partition_epoch: PartitionEpoch(0),
             unclean_epoch: None,
             replicas: replicas.collect(),

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use types::{Incarnation, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition};
+use types::{
+    Incarnation, LeaderEpoch, NodeId, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
+};
 
-use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER, Partition};
+use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, Partition};
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
 /// One whole change of the image.
@@ -46,6 +48,11 @@ pub enum Record {
         /// Its last registration.
         epoch: BrokerEpoch,
     },
+    /// New partitions start with a higher leader epoch, because deleted ones have used the lower epochs.
+    LeaderEpochsSkipped {
+        /// The leader epoch of partitions that are created from here on.
+        next: LeaderEpoch,
+    },
 }
 
 impl Record {
@@ -56,6 +63,7 @@ impl Record {
             Self::PartitionsChanged(_)
             | Self::BrokerChanged(_)
             | Self::BrokerUnregistered { .. } => LEVEL_CLUSTER,
+            Self::LeaderEpochsSkipped { .. } => LEVEL_EPOCHS,
             Self::LevelRaised { .. }
             | Self::TopicCreated(_)
             | Self::TopicDeleted { .. }

@@ -1,7 +1,7 @@
 //! A record as bytes: kind, version, archive.
 
 use types::limits::METADATA_RECORD_SIZE_MAX;
-use types::{Incarnation, TopicId};
+use types::{Incarnation, LeaderEpoch, TopicId};
 
 use crate::archive::broker::BrokerV1;
 use crate::archive::{self, FieldError};
@@ -57,6 +57,7 @@ mod kind {
     pub(super) const PARTITIONS_CHANGED: u16 = 10;
     pub(super) const BROKER_CHANGED: u16 = 11;
     pub(super) const BROKER_UNREGISTERED: u16 = 12;
+    pub(super) const LEADER_EPOCHS_SKIPPED: u16 = 13;
 }
 
 impl Record {
@@ -95,6 +96,9 @@ impl Record {
             Self::BrokerUnregistered { node, epoch } => {
                 archive::write(&stored::BrokerUnregisteredV1::new(*node, *epoch))
             }
+            Self::LeaderEpochsSkipped { next } => {
+                archive::write(&stored::LeaderEpochsSkippedV1 { next: next.get() })
+            }
         };
         let mut bytes = Vec::with_capacity(ENVELOPE_SIZE + archive.len());
         bytes.extend_from_slice(&kind.to_le_bytes());
@@ -122,6 +126,7 @@ impl Record {
             Self::PartitionsChanged(_) => (kind::PARTITIONS_CHANGED, 1),
             Self::BrokerChanged(_) => (kind::BROKER_CHANGED, 1),
             Self::BrokerUnregistered { .. } => (kind::BROKER_UNREGISTERED, 1),
+            Self::LeaderEpochsSkipped { .. } => (kind::LEADER_EPOCHS_SKIPPED, 1),
         }
     }
 
@@ -193,6 +198,11 @@ impl Record {
             }
             (kind::BROKER_UNREGISTERED, 1) => {
                 archive::read::<stored::BrokerUnregisteredV1>(bytes)?.try_into()?
+            }
+            (kind::LEADER_EPOCHS_SKIPPED, 1) => {
+                let next = archive::read::<stored::LeaderEpochsSkippedV1>(bytes)?.next;
+                let next = LeaderEpoch::new(next).ok_or(FieldError { field: "next" })?;
+                Self::LeaderEpochsSkipped { next }
             }
             _ => return Err(ArchiveError::UnknownKind),
         })

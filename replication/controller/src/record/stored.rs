@@ -80,6 +80,11 @@ pub(crate) struct IncarnationsSkippedV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct LeaderEpochsSkippedV1 {
+    pub(crate) next: i32,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct PartitionsAddedV1 {
     pub(crate) topic: [u8; 16],
     pub(crate) first_partition: u32,

@@ -13,6 +13,12 @@ use crate::image::Broker;
 pub(super) type ConfigsV1 = Vec<(String, String)>;
 
 #[derive(Archive, Serialize, Deserialize)]
+pub(super) struct ImageV5 {
+    pub(super) base: ImageV4,
+    pub(super) first_leader_epoch: i32,
+}
+
+#[derive(Archive, Serialize, Deserialize)]
 pub(super) struct ImageV4 {
     pub(super) level: u16,
     pub(super) revision: u64,

@@ -316,12 +316,12 @@ fn new_partitions_are_led_by_active_brokers() {
     let mut partitions = placed_on.partitions.iter();
     assert!(partitions.all(|it| it.replica(NodeId(2)).is_none()));
     let wide = NewTopic {
-        replication_factor: 3,
+        replication_factor: 4,
         ..topic(3, "wide")
     };
     let refusal = DecideError::TooFewBrokers {
-        factor: 3,
-        brokers: 2,
+        factor: 4,
+        brokers: 3,
     };
     assert_eq!(machine.create(wide), Err(refusal));
     let by_hand = |number, nodes: &[i32]| NewTopic {

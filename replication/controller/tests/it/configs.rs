@@ -252,3 +252,27 @@ fn deleting_a_topic_takes_its_configs_along() {
     machine.create(topic(2, "a")).unwrap();
     assert_eq!(value(&machine, "retention.ms"), None);
 }
+
+#[test]
+fn an_unset_min_insync_replicas_of_all_brokers_goes_back_to_the_configured_value() {
+    const KEY: &str = "min.insync.replicas";
+    let settings = controller::Settings {
+        default_min_insync_replicas: Some(2),
+        ..controller::Settings::default()
+    };
+    let unset = ConfigChanges::Edit(vec![(KEY.to_owned(), ConfigOperation::Delete)]);
+    for change in [unset, ConfigChanges::Replace(Vec::new())] {
+        let mut machine = Machine::with_brokers(settings, &[1, 2, 3]);
+        machine.create(topic(1, "t")).unwrap();
+        let three = ConfigOperation::Set("3".to_owned());
+        machine
+            .edit(ConfigResource::AllBrokers, KEY, three)
+            .unwrap();
+        machine.alter(ConfigResource::AllBrokers, change).unwrap();
+        let image = machine.image();
+        assert_eq!(
+            image.min_insync_replicas(image.topic_named("t").unwrap()),
+            2
+        );
+    }
+}

@@ -265,6 +265,26 @@ pub(crate) fn cluster_image() -> Image {
     image
 }
 
+/// The records that level 3 adds.
+pub(crate) fn epoch_records() -> Vec<(&'static str, Record)> {
+    let next = LeaderEpoch::new(7).unwrap();
+    vec![
+        ("level_raised_to_3.v1", Record::LevelRaised { level: 3 }),
+        (
+            "leader_epochs_skipped.v1",
+            Record::LeaderEpochsSkipped { next },
+        ),
+    ]
+}
+
+pub(crate) fn epoch_image() -> Image {
+    let mut image = cluster_image();
+    for (_, record) in epoch_records() {
+        image.apply(&record).unwrap();
+    }
+    image
+}
+
 fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let path = folder.join(file);
@@ -277,7 +297,7 @@ fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
 
 #[test]
 fn records_have_the_bytes_of_the_first_release() {
-    for (kind, record) in records().into_iter().chain(cluster_records()) {
+    for (kind, record) in [records(), cluster_records(), epoch_records()].concat() {
         let fresh = record.encode();
         let kept = golden(&format!("{kind}.record"), &fresh);
         assert_eq!(fresh, kept, "{kind}");
@@ -291,6 +311,7 @@ fn a_snapshot_has_the_bytes_of_its_version() {
     for (file, image) in [
         ("image.v3.snapshot", image()),
         ("image.v4.snapshot", cluster_image()),
+        ("image.v5.snapshot", epoch_image()),
     ] {
         let fresh = snapshot::encode(&image);
         let kept = golden(file, &fresh);

@@ -5,10 +5,13 @@ use controller::snapshot::SnapshotError;
 use controller::{Record, snapshot};
 use proptest::prelude::*;
 
-use crate::golden::{cluster_image, cluster_records, image, records};
+use crate::golden::{cluster_image, cluster_records, epoch_image, epoch_records, image, records};
 
 fn all_records() -> impl Iterator<Item = (&'static str, Record)> {
-    records().into_iter().chain(cluster_records())
+    records()
+        .into_iter()
+        .chain(cluster_records())
+        .chain(epoch_records())
 }
 
 #[test]
@@ -40,7 +43,7 @@ fn every_bit_flip_gives_an_error_or_a_record() {
 
 #[test]
 fn every_truncation_and_bit_flip_of_a_snapshot_is_survived() {
-    for image in [image(), cluster_image()] {
+    for image in [image(), cluster_image(), epoch_image()] {
         let good = snapshot::encode(&image);
         for length in 0..good.len() {
             assert!(snapshot::decode(&good[..length]).is_err());

@@ -23,6 +23,7 @@ fn heartbeat(machine: &Machine, node: i32) -> Heartbeat {
         revision: machine.image().revision(),
         wants_fence: false,
         wants_shutdown: false,
+        session_timeout: None,
     }
 }
 
@@ -148,4 +149,24 @@ fn a_broker_that_must_register_again_is_told_so() {
     // The lease of the new registration begins when the controller sees it.
     assert!(brokers.silent(machine.image(), at(1_000)).is_empty());
     assert_eq!(fenced(&brokers.silent(machine.image(), at(1_500))), [2]);
+}
+
+#[test]
+fn each_broker_has_the_lease_that_it_states() {
+    let mut machine = cluster(3, &[]);
+    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
+    for (node, timeout_ms) in [(1, None), (2, Some(30_000)), (3, Some(500))] {
+        let heartbeat = Heartbeat {
+            session_timeout: timeout_ms.map(Duration::from_millis),
+            ..heartbeat(&machine, node)
+        };
+        beat(&mut machine, &mut brokers, 100, &heartbeat);
+    }
+    assert_eq!(brokers.deadline(machine.image()), Some(at(600)));
+    assert_eq!(fenced(&brokers.silent(machine.image(), at(600))), [3]);
+    assert_eq!(fenced(&brokers.silent(machine.image(), at(30_099))), [1, 3]);
+    assert_eq!(
+        fenced(&brokers.silent(machine.image(), at(30_100))),
+        [1, 2, 3]
+    );
 }

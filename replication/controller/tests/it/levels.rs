@@ -73,7 +73,7 @@ fn a_second_broker_needs_level_2() {
 fn the_level_rises_only_as_far_as_everybody_reads() {
     let mut machine = alone();
     let newest = LEVEL_NEWEST;
-    for level in [3, -1, i16::MAX] {
+    for level in [LEVEL_NEWEST.cast_signed() + 1, -1, i16::MAX] {
         let refusal = DecideError::LevelUnsupported { level, newest };
         assert_eq!(machine.commit(&raise(level)), Err(refusal));
     }

@@ -152,6 +152,7 @@ impl World {
             revision: process.revision(),
             wants_fence: false,
             wants_shutdown: process.is_stopping,
+            session_timeout: None,
         };
         match self
             .brokers

@@ -31,7 +31,8 @@ impl World {
 
     pub(crate) fn raise_level(&mut self) {
         let mode = Mode::Commit;
-        let raised = self.commit(&Request::UpdateFeatures { level: 2, mode });
+        let level = self.image().level().max(2).cast_signed();
+        let raised = self.commit(&Request::UpdateFeatures { level, mode });
         assert_eq!(raised, Ok(Reply::UpdateFeatures));
     }
 

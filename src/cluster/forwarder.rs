@@ -1,0 +1,123 @@
+//! Forwards clients' requests to the controller.
+//!
+//! A request is only ever sent as it is. As in Kafka, it is sent again if the connection is lost or another
+//! node becomes the controller, so a request that the former controller had executed can fail as a repetition.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::{Either, Semaphore, race};
+use types::{Monotonic, NodeId};
+use wire::Message as _;
+use wire::cluster::calls::{Forward, Forwarded};
+use wire::messages::create_topics;
+
+use super::calls::{CallError, Calls};
+use super::service::{NodeService, Served as _};
+use crate::drivers::controller::ControllerDriver;
+use crate::mutants::{self, Mutant};
+
+/// How many requests are at the controller at a time; the others wait here in order.
+const IN_FLIGHT_MAX: u64 = 64;
+
+/// The pause before a request is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// How long a controller that was replaced may still respond. It can have committed the request.
+const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
+
+/// Forwards requests over connections of its own, so that a burst of them cannot delay heartbeats.
+pub(super) struct Forwarder {
+    calls: Calls,
+    service: Rc<NodeService>,
+    controller: Rc<ControllerDriver>,
+    in_flight: Semaphore,
+    /// Lets a burst share one new connection.
+    connecting: Semaphore,
+}
+
+impl Forwarder {
+    pub(super) fn new(
+        calls: Calls,
+        service: Rc<NodeService>,
+        controller: Rc<ControllerDriver>,
+    ) -> Self {
+        Self {
+            calls,
+            service,
+            controller,
+            in_flight: Semaphore::new(IN_FLIGHT_MAX),
+            connecting: Semaphore::new(1),
+        }
+    }
+
+    /// Sends a request until a controller responds; `None` if it refuses, or the deadline has passed.
+    pub(super) async fn forward(
+        &self,
+        mut request: Forward,
+        deadline: Monotonic,
+    ) -> Option<Forwarded> {
+        let _in_flight = self.in_flight.acquire(1).await;
+        while runtime::now() < deadline {
+            match self.send(&request, deadline).await {
+                Ok(response) => return Some(response),
+                Err(CallError::Refused { .. } | CallError::Malformed) => return None,
+                Err(CallError::Lost | CallError::TimedOut) => {
+                    if mutants::is_on(Mutant::ForwardFallsBack) {
+                        request = without_options(&request).unwrap_or(request);
+                    }
+                }
+                Err(CallError::NotController | CallError::Unreachable(_)) => {}
+            }
+            runtime::sleep(RETRY_AFTER).await;
+        }
+        None
+    }
+
+    async fn send(&self, request: &Forward, deadline: Monotonic) -> Result<Forwarded, CallError> {
+        let leader = self.controller.leader().ok_or(CallError::NotController)?;
+        if leader == self.calls.dialer().identity().node {
+            return Ok(request.clone().serve(&self.service, leader).await?);
+        }
+        let replaced = async {
+            self.controller.replaced(leader).await;
+            runtime::sleep(LAST_RESPONSE_WAIT).await;
+        };
+        match race(self.send_to(leader, request, deadline), replaced).await {
+            Either::Left(response) => response,
+            Either::Right(()) => {
+                self.calls.forget(leader);
+                Err(CallError::Lost)
+            }
+        }
+    }
+
+    async fn send_to(
+        &self,
+        leader: NodeId,
+        request: &Forward,
+        deadline: Monotonic,
+    ) -> Result<Forwarded, CallError> {
+        let connecting = self.connecting.acquire(1).await;
+        self.calls.caller(leader).await?;
+        drop(connecting);
+        let timeout = deadline.since(runtime::now());
+        self.calls.ask(leader, request, timeout).await
+    }
+}
+
+/// Returns what [`Mutant::ForwardFallsBack`] makes of a CreateTopics request.
+fn without_options(request: &Forward) -> Option<Forward> {
+    if request.api_key != create_topics::Request::KEY.wire() {
+        return None;
+    }
+    let mut body = create_topics::Request::decode(&request.body, request.api_version).ok()?;
+    body.validate_only = false;
+    for topic in &mut body.topics {
+        topic.assignments.clear();
+    }
+    Some(Forward {
+        body: body.encode(request.api_version).ok()?.into_bytes(),
+        ..request.clone()
+    })
+}

@@ -1,0 +1,67 @@
+//! Creates the topics that a Metadata or FindCoordinator request needs.
+//!
+//! The client retries anyway, and its other requests wait behind this one. So there is one short wait for all
+//! topics together.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use types::ErrorCode;
+use types::limits::REQUEST_PARTITIONS_MAX;
+use wire::messages::create_topics;
+
+use crate::config::OFFSETS_TOPIC;
+use crate::drivers::coordinator::new_offsets_topic;
+use crate::handlers::{forwarding, topics};
+use crate::shard::Shard;
+
+/// Long enough for an election of the controller.
+const TIMEOUT_MS: u16 = 2_000;
+
+/// The error code and message for each topic that was not created.
+pub(super) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
+
+/// Creates topics with the default settings. A topic that another request has just created is no failure.
+pub(super) async fn create(shard: &Shard, names: &[&str]) -> Failures {
+    let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
+    let (offsets, others): (Vec<&str>, Vec<&str>) =
+        names.iter().partition(|&&name| name == OFFSETS_TOPIC);
+    let request_topics_max = REQUEST_PARTITIONS_MAX / shard.config.num_partitions;
+    let mut failures = Failures::new();
+    for names in offsets.chunks(1).chain(others.chunks(request_topics_max)) {
+        let body = create_topics::Request {
+            topics: names.iter().map(|name| new_topic(shard, name)).collect(),
+            timeout_ms: TIMEOUT_MS.into(),
+            ..Default::default()
+        };
+        let response = match forwarding::create_topics(shard, body.clone(), deadline).await {
+            Some(response) => response,
+            None => topics::create(shard, &body, deadline).await,
+        };
+        for topic in response.topics {
+            let code = match ErrorCode::from_wire(topic.error_code) {
+                Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => continue,
+                // Clients retry after this code, and do not expect the other two in a Metadata response.
+                Some(ErrorCode::NotController | ErrorCode::RequestTimedOut) => {
+                    ErrorCode::LeaderNotAvailable
+                }
+                code => code.unwrap_or(ErrorCode::UnknownServerError),
+            };
+            failures.insert(topic.name, (code, topic.error_message));
+        }
+    }
+    failures
+}
+
+fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
+    if name == OFFSETS_TOPIC {
+        return new_offsets_topic(&shard.config, shard.is_clustered());
+    }
+    create_topics::Topic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    }
+}
