@@ -1,19 +1,23 @@
 //! Moves partitions to other brokers, and watches them move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use client::admin::{Election, Place, Targets};
+use client::admin::{Election, Place, Reassignment, Targets};
 use client::blocking::{Admin, Cluster};
 use controller::image::DRAINED;
 use serde_json::{Value, json};
 use types::NodeId;
+use types::limits::REQUEST_PARTITIONS_MAX;
 
 use super::answer::Answer;
 use super::failure::Failure;
 use super::interrupt::Interrupt;
 use super::placement::Replicas;
 use super::progress::{Progress, Unit};
+
+/// How often the replicas are read while reassignments start and complete.
+const READS_MAX: usize = 10;
 
 /// Returns the brokers that are up, each with its rack.
 pub(super) fn brokers_up(
@@ -44,8 +48,48 @@ pub(super) fn without_drained(
     Ok(brokers)
 }
 
-/// Returns the replicas of all partitions of these topics; without names of all topics.
+/// Returns the replicas of all partitions of these topics; without names of all topics. Of a partition that is
+/// being reassigned, these are the target replicas.
 pub(super) fn replicas_of(
+    cluster: &mut Cluster,
+    names: Option<&[&str]>,
+) -> Result<Replicas, Failure> {
+    let mut targets = Replicas::new();
+    let mut earlier = current_replicas(cluster, names)?;
+    for _ in 0..READS_MAX {
+        let moves = Admin::new(cluster).reassignments()?;
+        let later = current_replicas(cluster, names)?;
+        if note_targets(&mut targets, &earlier, &moves, &later) {
+            return Ok(targets);
+        }
+        earlier = later;
+    }
+    Err("nothing was moved: the replicas of partitions keep changing; try again".into())
+}
+
+/// Adds the targets that are certain, and returns whether all partitions have one.
+///
+/// Metadata lists the old and the new replicas of a moving partition together. So its list is only a target if
+/// it is the same before and after a moment in which the partition did not move.
+fn note_targets(
+    targets: &mut Replicas,
+    earlier: &Replicas,
+    moves: &[Reassignment],
+    later: &Replicas,
+) -> bool {
+    let unchanged = later
+        .iter()
+        .filter(|(place, nodes)| earlier.get(*place) == Some(nodes));
+    targets.extend(unchanged.map(|(place, nodes)| (place.clone(), nodes.clone())));
+    targets.extend(moves.iter().map(|it| (it.place.clone(), it.target())));
+    targets.retain(|place, _| later.contains_key(place));
+    // A partition that has only just been created is left out.
+    let mut known = later.keys().filter(|place| earlier.contains_key(*place));
+    known.all(|place| targets.contains_key(place))
+}
+
+/// Returns the brokers that have a replica of each partition now.
+pub(super) fn current_replicas(
     cluster: &mut Cluster,
     names: Option<&[&str]>,
 ) -> Result<Replicas, Failure> {
@@ -63,12 +107,14 @@ pub(super) fn replicas_of(
     Ok(replicas)
 }
 
-/// Carries out what makes `before` into `after`, and waits for it unless that is unwanted.
+/// Starts the moves that make `before` into `after`. If `is_awaited`, waits for them, and for earlier moves
+/// that `is_related` selects.
 pub(super) fn carry_out(
     cluster: &mut Cluster,
     before: &Replicas,
     after: &Replicas,
     is_awaited: bool,
+    is_related: impl Fn(&Reassignment) -> bool,
 ) -> Result<Answer, Failure> {
     let is_changed = |(place, nodes): &(&Place, &Vec<NodeId>)| before.get(place) != Some(nodes);
     let changed: Vec<(&Place, &Vec<NodeId>)> = after.iter().filter(is_changed).collect();
@@ -80,14 +126,17 @@ pub(super) fn carry_out(
         order(cluster, &targets)?;
     }
     let mut led = 0;
+    let is_ours = |it: &Reassignment| targets.contains_key(&it.place) || is_related(it);
+    let moves = Admin::new(cluster).reassignments()?;
+    let moving = moves.iter().filter(|it| is_ours(it)).count();
     if is_awaited {
-        if !targets.is_empty() {
-            wait_for(cluster, &targets)?;
-        }
+        wait_for(cluster, moving, is_ours)?;
         led = prefer(cluster, after)?;
     }
     let done = if is_awaited { "moved" } else { "moving" };
     let mut text = match changed.len() {
+        0 if moving == 1 => format!("{done} 1 partition of an earlier request\n"),
+        0 if moving > 1 => format!("{done} {moving} partitions of earlier requests\n"),
         0 if led > 0 => String::new(),
         0 => "every partition is where it belongs\n".to_owned(),
         1 => format!("{done} 1 partition\n"),
@@ -158,15 +207,22 @@ fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
     Err(format!("{topic} partition {partition}: {refusal}{more}").into())
 }
 
-/// Waits until none of these partitions moves any more.
-fn wait_for(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
+/// Waits until none of `count` selected moves is in progress any more.
+fn wait_for(
+    cluster: &mut Cluster,
+    count: usize,
+    is_selected: impl Fn(&Reassignment) -> bool,
+) -> Result<(), Failure> {
+    if count == 0 {
+        return Ok(());
+    }
     let interrupt = Interrupt::listen()?;
-    let total = u64::try_from(targets.len())?;
+    let total = u64::try_from(count)?;
     let mut progress = Progress::start(Unit::Partitions, Some(total), cluster.now());
     let mut done = 0;
     loop {
         let moves = Admin::new(cluster).reassignments()?;
-        let moving = moves.iter().filter(|it| targets.contains_key(&it.place));
+        let moving = moves.iter().filter(|it| is_selected(it));
         let arrived = total.saturating_sub(u64::try_from(moving.count())?);
         progress.advance(cluster.now(), arrived.saturating_sub(done));
         done = arrived.max(done);
@@ -184,20 +240,21 @@ fn wait_for(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
 
 /// Makes the first replica of each partition its leader, where it is in sync; returns how many were not.
 fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> {
-    let names: Vec<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
-    cluster.refresh(Some(&names), false)?;
+    let names: BTreeSet<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
+    cluster.refresh(Some(&Vec::from_iter(names)), false)?;
     let metadata = cluster.metadata();
     let is_led_by_another = |(place, nodes): &(&Place, &Vec<NodeId>)| {
         metadata.leader(&place.0, place.1) != nodes.first().copied()
     };
     let led = replicas.iter().filter(is_led_by_another);
     let places: Vec<Place> = led.map(|(place, _)| place.clone()).collect();
-    if places.is_empty() {
-        return Ok(0);
+    let mut elected = 0;
+    for places in places.chunks(REQUEST_PARTITIONS_MAX) {
+        let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(places))?;
+        // One that is not in sync does not lead yet: that is no failure of a move.
+        elected += results.values().filter(|result| result.is_ok()).count();
     }
-    // One that is not in sync does not lead yet: that is no failure of a move.
-    let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(&places))?;
-    Ok(results.values().filter(|result| result.is_ok()).count())
+    Ok(elected)
 }
 
 fn listed(nodes: &[NodeId]) -> String {
@@ -207,4 +264,40 @@ fn listed(nodes: &[NodeId]) -> String {
 
 fn numbers(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(ids: &[i32]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn replicas(ids: &[i32]) -> Replicas {
+        [(("t".to_owned(), 0), nodes(ids))].into()
+    }
+
+    #[test]
+    fn a_moving_partition_counts_with_its_target_replicas() {
+        let moves = [Reassignment {
+            place: ("t".to_owned(), 0),
+            replicas: nodes(&[4, 2, 1]),
+            adding: nodes(&[4]),
+            removing: nodes(&[1]),
+        }];
+        let (mut targets, both) = (Replicas::new(), replicas(&[4, 2, 1]));
+        assert!(note_targets(&mut targets, &both, &moves, &both));
+        assert_eq!(targets, replicas(&[4, 2]));
+    }
+
+    #[test]
+    fn a_move_that_starts_or_ends_between_the_reads_needs_another_read() {
+        let (both, after) = (replicas(&[4, 2, 1]), replicas(&[4, 2]));
+        let mut targets = Replicas::new();
+        assert!(!note_targets(&mut targets, &replicas(&[1, 2]), &[], &both));
+        assert!(!note_targets(&mut targets, &both, &[], &after));
+        assert!(note_targets(&mut targets, &after, &[], &after));
+        assert_eq!(targets, after);
+    }
 }

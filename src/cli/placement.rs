@@ -14,11 +14,22 @@ pub(super) struct Placement {
     /// The brokers that may get replicas, each with its rack.
     brokers: BTreeMap<NodeId, Option<String>>,
     replicas: Replicas,
+    /// How many replicas each of `brokers` has.
+    counts: BTreeMap<NodeId, usize>,
 }
 
 impl Placement {
     pub(super) fn new(brokers: BTreeMap<NodeId, Option<String>>, replicas: Replicas) -> Self {
-        Self { brokers, replicas }
+        let counts = brokers.keys().map(|&node| (node, 0)).collect();
+        let mut placement = Self {
+            brokers,
+            replicas: Replicas::new(),
+            counts,
+        };
+        for (place, nodes) in replicas {
+            placement.set(place, nodes);
+        }
+        placement
     }
 
     /// Returns where replicas are to be.
@@ -56,36 +67,32 @@ impl Placement {
                 None => nodes.push(chosen),
             }
         }
-        self.replicas.insert(place.clone(), nodes);
+        self.set(place.clone(), nodes);
         true
+    }
+
+    fn set(&mut self, place: Place, nodes: Vec<NodeId>) {
+        for node in &nodes {
+            self.counts.entry(*node).and_modify(|count| *count += 1);
+        }
+        for node in self.replicas.insert(place, nodes).unwrap_or_default() {
+            self.counts.entry(node).and_modify(|count| *count -= 1);
+        }
     }
 
     /// Chooses the broker for one more replica: first a rack that has none, then the broker with the fewest.
     fn choose(&self, allowed: &BTreeSet<NodeId>, holders: &[NodeId]) -> Option<NodeId> {
-        let counts = self.counts();
         let known = self.brokers.keys().copied();
         let free = known.filter(|node| allowed.contains(node) && !holders.contains(node));
         free.min_by_key(|node| {
             let sharing = holders.iter().filter(|it| self.share_rack(**it, *node));
-            (sharing.count(), counts.get(node).copied(), *node)
+            (sharing.count(), self.counts.get(node).copied(), *node)
         })
     }
 
     fn share_rack(&self, one: NodeId, other: NodeId) -> bool {
         let rack = |node| self.brokers.get(&node).and_then(Option::as_ref);
         rack(one).is_some() && rack(one) == rack(other)
-    }
-
-    /// Counts the replicas of every broker that may have some.
-    fn counts(&self) -> BTreeMap<NodeId, usize> {
-        let mut counts: BTreeMap<NodeId, usize> =
-            self.brokers.keys().map(|node| (*node, 0)).collect();
-        for node in self.replicas.values().flatten() {
-            if let Some(count) = counts.get_mut(node) {
-                *count += 1;
-            }
-        }
-        counts
     }
 
     /// Evens out replicas, then preferred leaders, with few moves.
@@ -96,18 +103,14 @@ impl Placement {
 
     /// Moves one replica at a time from a broker to one that has at least two fewer.
     fn balance_replicas(&mut self) {
-        let mut counts = self.counts();
         let places: Vec<Place> = self.replicas.keys().cloned().collect();
         loop {
             let mut is_even = true;
             for place in &places {
-                while let Some((from, to)) = self.better(place, &counts) {
-                    let nodes = self.replicas.get_mut(place).expect("taken from there");
-                    for node in nodes.iter_mut().filter(|node| **node == from) {
-                        *node = to;
-                    }
-                    *counts.entry(from).or_default() -= 1;
-                    *counts.entry(to).or_default() += 1;
+                while let Some((from, to)) = self.better(place, &self.counts) {
+                    let moved = |&node: &NodeId| if node == from { to } else { node };
+                    let nodes = self.replicas[place].iter().map(moved).collect();
+                    self.set(place.clone(), nodes);
                     is_even = false;
                 }
             }
@@ -199,7 +202,7 @@ mod tests {
         // Brokers 1 and 3 share a rack.
         let mut placement = placement(3, true, &[&[1, 2], &[1, 2], &[2, 1], &[2, 1]]);
         placement.balance();
-        let counts: Vec<usize> = placement.counts().into_values().collect();
+        let counts: Vec<usize> = placement.counts.into_values().collect();
         assert_eq!(counts, [2, 4, 2]);
     }
 
@@ -252,7 +255,7 @@ mod tests {
             let before = apart(&placement);
             placement.balance();
             assert!(apart(&placement) >= before);
-            let counts = placement.counts();
+            let counts = &placement.counts;
             let (min, max) = (counts.values().min(), counts.values().max());
             assert!(max.unwrap() - min.unwrap() <= 1, "{counts:?}");
             let leads = |id| {

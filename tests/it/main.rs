@@ -15,6 +15,7 @@ mod amplifying;
 mod cli;
 mod cluster;
 mod compaction;
+mod control_plane;
 mod directories;
 mod durability;
 mod faults;

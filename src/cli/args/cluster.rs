@@ -59,4 +59,6 @@ pub enum ClusterAction {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Finish an upgrade once all nodes run the new release; earlier releases cannot read the metadata afterwards
+    Upgrade,
 }

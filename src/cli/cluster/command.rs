@@ -1,6 +1,7 @@
 //! The command: which action.
 
 use client::blocking::Admin;
+use controller::image::{LEVEL_FEATURE, LEVEL_NEWEST};
 use serde_json::json;
 use types::NodeId;
 
@@ -59,6 +60,12 @@ pub(in crate::cli) fn run(command: &Cluster) -> Result<(), Failure> {
             Admin::new(&mut cluster).unregister_broker(NodeId(broker))?;
             let text = format!("removed broker {broker}\n");
             let json = json!({ "removed": broker });
+            Ok(Answer { text, json }.print(command.output)?)
+        }
+        ClusterAction::Upgrade => {
+            Admin::new(&mut cluster).upgrade_feature(LEVEL_FEATURE, LEVEL_NEWEST.cast_signed())?;
+            let text = format!("{LEVEL_FEATURE} is {LEVEL_NEWEST}\n");
+            let json = json!({ "feature": LEVEL_FEATURE, "level": LEVEL_NEWEST });
             Ok(Answer { text, json }.print(command.output)?)
         }
         ClusterAction::Rebalance { no_wait } => {

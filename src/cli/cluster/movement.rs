@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::admin::{ConfigChange, ConfigResource};
+use client::admin::{ConfigChange, Reassignment};
 use client::blocking::{Admin, Cluster};
 use controller::image::DRAINED;
 use serde_json::json;
@@ -13,33 +13,48 @@ use crate::cli::failure::Failure;
 use crate::cli::moves::{brokers_up, carry_out, replicas_of, without_drained};
 use crate::cli::placement::{Placement, Replicas};
 
-/// Moves every replica off a broker, and keeps it free of new ones.
+/// Moves every replica off a broker, and keeps it free of new ones. Running it again starts only the moves that
+/// are missing, and waits for all of them.
 pub(super) fn drain(
     cluster: &mut Cluster,
     broker: NodeId,
     is_awaited: bool,
 ) -> Result<Answer, Failure> {
-    let is_up = brokers_up(cluster)?.contains_key(&broker);
-    let (mut before, mut after) = without(cluster, broker)?;
-    // One that is down gets nothing, and its configurations are its own to change.
-    if is_up {
-        match set_drained(cluster, broker, Some("true")) {
-            // Kafka has no such configuration: nothing keeps its brokers free.
-            Ok(()) | Err(client::Error::Refused { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-        // It may have got partitions until now.
-        (before, after) = without(cluster, broker)?;
+    // A broker that cannot be emptied is not marked.
+    without(cluster, broker)?;
+    match set_drained(cluster, broker, Some("true")) {
+        Ok(()) => {}
+        // Kafka has no such configuration, and a broker that was removed gets no partitions anyway.
+        Err(client::Error::Refused { refusal, .. }) if !refusal.is_retriable() => {}
+        Err(error) => return Err(error.into()),
     }
-    carry_out(cluster, &before, &after, is_awaited)
+    // It may have got partitions until now.
+    let (before, after) = without(cluster, broker)?;
+    let is_related = |it: &Reassignment| it.replicas.contains(&broker);
+    let answer = carry_out(cluster, &before, &after, is_awaited, is_related)?;
+    if is_awaited {
+        let replicas = replicas_of(cluster, None)?;
+        if let Some(((topic, partition), _)) = replicas.iter().find(|it| it.1.contains(&broker)) {
+            return Err(format!(
+                "broker {broker} still has {topic} partition {partition}, because another request changed \
+                 its replicas; run the command again"
+            )
+            .into());
+        }
+    }
+    Ok(answer)
+}
+
+fn is_registered(cluster: &mut Cluster, broker: NodeId) -> Result<bool, Failure> {
+    let described = Admin::new(cluster).describe_cluster()?;
+    Ok(described.brokers.iter().any(|it| it.node == broker))
 }
 
 /// Returns where all replicas are, and where they can be without a broker.
 fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas), Failure> {
     let before = replicas_of(cluster, None)?;
     let brokers = brokers_up(cluster)?;
-    let is_up = brokers.contains_key(&broker);
-    if !is_up && !before.values().flatten().any(|node| *node == broker) {
+    if !is_registered(cluster, broker)? && !before.values().flatten().any(|node| *node == broker) {
         return Err(format!("the cluster has no broker {broker}").into());
     }
     let mut others: BTreeSet<NodeId> = before.values().flatten().copied().collect();
@@ -66,8 +81,8 @@ fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas)
 
 /// Lets a broker have replicas again.
 pub(super) fn undo_drain(cluster: &mut Cluster, broker: NodeId) -> Result<Answer, Failure> {
-    if !brokers_up(cluster)?.contains_key(&broker) {
-        return Err(format!("there is no broker {broker} that is up").into());
+    if !is_registered(cluster, broker)? {
+        return Err(format!("the cluster has no broker {broker}").into());
     }
     set_drained(cluster, broker, None)?;
     let text = format!(
@@ -87,8 +102,7 @@ fn set_drained(
         name: DRAINED.to_owned(),
         value: value.map(str::to_owned),
     };
-    let resource = ConfigResource::Broker(broker);
-    Admin::new(cluster).alter_configs(&resource, &[change])
+    Admin::new(cluster).alter_broker_configs_at_controller(broker, &[change])
 }
 
 /// Evens out replicas and leaders.
@@ -98,5 +112,5 @@ pub(super) fn rebalance(cluster: &mut Cluster, is_awaited: bool) -> Result<Answe
     let brokers = without_drained(cluster, brokers)?;
     let mut placement = Placement::new(brokers, before.clone());
     placement.balance();
-    carry_out(cluster, &before, placement.replicas(), is_awaited)
+    carry_out(cluster, &before, placement.replicas(), is_awaited, |_| true)
 }

@@ -59,7 +59,7 @@ pub(in crate::cli) fn run(command: &Topic) -> Result<(), Failure> {
         } => {
             find_topic(&mut cluster, name)?;
             if *cancel {
-                let places = replicas_of(&mut cluster, Some(&[name.as_str()]))?;
+                let places = moves::current_replicas(&mut cluster, Some(&[name.as_str()]))?;
                 moves::cancel(&mut cluster, &places)?
             } else {
                 let brokers: BTreeSet<NodeId> = brokers.iter().copied().map(NodeId).collect();
@@ -190,7 +190,9 @@ fn reassign(
     if !chosen.is_empty() {
         placement.balance();
     }
-    carry_out(cluster, &before, placement.replicas(), is_awaited)
+    carry_out(cluster, &before, placement.replicas(), is_awaited, |it| {
+        it.place.0 == name
+    })
 }
 
 fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {

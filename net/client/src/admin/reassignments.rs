@@ -15,10 +15,22 @@ use crate::error::BrokerError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     pub place: Place,
+    /// All brokers that have it meanwhile, the preferred leader first.
+    pub replicas: Vec<NodeId>,
     /// The brokers that get it.
     pub adding: Vec<NodeId>,
     /// The brokers that lose it.
     pub removing: Vec<NodeId>,
+}
+
+impl Reassignment {
+    /// Returns the replicas that the partition has when the move is complete.
+    pub fn target(&self) -> Vec<NodeId> {
+        let replicas = self.replicas.iter().copied();
+        replicas
+            .filter(|node| !self.removing.contains(node))
+            .collect()
+    }
 }
 
 /// Where partitions shall be, the preferred leader first; `None` gives up a move that is under way.
@@ -80,6 +92,7 @@ pub fn reassignments(response: list::Response) -> Result<Vec<Reassignment>, Brok
         for partition in topic.partitions {
             moves.push(Reassignment {
                 place: (topic.name.clone(), partition.partition_index),
+                replicas: nodes(partition.replicas),
                 adding: nodes(partition.adding_replicas),
                 removing: nodes(partition.removing_replicas),
             });

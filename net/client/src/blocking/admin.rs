@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use types::limits::REQUEST_PARTITIONS_MAX;
 use types::{ErrorCode, NodeId, Offset};
 use wire::Call;
 use wire::api::ApiKey;
-use wire::messages::unregister_broker;
+use wire::messages::{unregister_broker, update_features};
 
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
@@ -127,6 +128,34 @@ impl<'a> Admin<'a> {
         only(&subject(resource), admin::configs_altered(response))
     }
 
+    /// Changes single configurations of a broker through the controller, which works while the broker is down.
+    /// Kafka refuses it.
+    pub fn alter_broker_configs_at_controller(
+        &mut self,
+        node: NodeId,
+        changes: &[ConfigChange],
+    ) -> Result<(), Error> {
+        let resource = ConfigResource::Broker(node);
+        let response = self.ordered(&admin::alter_configs(&resource, changes))?;
+        only(&subject(&resource), admin::configs_altered(response))
+    }
+
+    /// Raises the level of a feature.
+    pub fn upgrade_feature(&mut self, name: &str, level: i16) -> Result<(), Error> {
+        let update = update_features::Update {
+            feature: name.to_owned(),
+            max_version_level: level,
+            ..Default::default()
+        };
+        let response = self.ordered(&update_features::Request {
+            timeout_ms: admin::milliseconds(self.timeout),
+            feature_updates: vec![update],
+            ..Default::default()
+        })?;
+        let upgraded = BrokerError::check(response.error_code, response.error_message);
+        upgraded.map_err(|refusal| Error::refused(name, refusal))
+    }
+
     /// Chooses leaders anew; without partitions, those of all there are.
     ///
     /// *Errors*: [`Error::Refused`] if there was no election at all.
@@ -163,11 +192,19 @@ impl<'a> Admin<'a> {
 
     /// Has partitions moved to other brokers, or gives such moves up.
     ///
-    /// *Errors*: [`Error::Refused`] if none is moved.
+    /// *Errors*: [`Error::Refused`] if a request fails as a whole. Many partitions take several requests, and
+    /// the moves of the earlier ones go on.
     pub fn reassign(&mut self, targets: &Targets) -> Result<PlaceResults<()>, Error> {
-        let request = admin::reassign(targets, self.timeout);
-        let moved = self.ordered(&request).map(admin::reassigned)?;
-        moved.map_err(|refusal| Error::refused("AlterPartitionReassignments", refusal))
+        let mut results = PlaceResults::new();
+        let mut left = targets.clone().into_iter();
+        while left.len() > 0 {
+            let part: Targets = left.by_ref().take(REQUEST_PARTITIONS_MAX).collect();
+            let request = admin::reassign(&part, self.timeout);
+            let moved = self.ordered(&request).map(admin::reassigned)?;
+            let refused = |refusal| Error::refused("AlterPartitionReassignments", refusal);
+            results.extend(moved.map_err(refused)?);
+        }
+        Ok(results)
     }
 
     /// Tells the moves under way.
