@@ -97,17 +97,17 @@ fn lost_logs_lose_their_places_even_if_nobody_can_lead_then() {
         ..registration(1)
     };
     machine.register(again).unwrap();
-    assert_eq!(machine.shown(0), "-@1 1k 2e");
+    assert_eq!(machine.shown(0), "-@1 1o 2e");
     assert_eq!(machine.shown(1), "3@0 3i 1i");
     machine.unfence(2);
-    assert_eq!(machine.shown(0), "2@2 1k 2i");
+    assert_eq!(machine.shown(0), "2@2 1o 2i");
     machine.set_isr(0, &[1, 2]);
     assert_eq!(machine.shown(0), "2@2 1i 2i");
 }
 
 #[test]
-fn a_power_failure_costs_a_replica_its_place_unless_it_is_the_last() {
-    let mut machine = cluster(3, &[&[1, 2, 3]]);
+fn a_power_failure_costs_a_replica_its_place_unless_it_is_the_only_one() {
+    let mut machine = cluster(3, &[&[1, 2, 3], &[1]]);
     machine.set_min_isr(2);
     let again = |node| Registration {
         logs: others(LogCondition::Unsynced),
@@ -120,9 +120,9 @@ fn a_power_failure_costs_a_replica_its_place_unless_it_is_the_last() {
     assert_eq!(machine.shown(0), "-@1 1e 2o 3e");
     machine.register(again(3)).unwrap();
     assert_eq!(machine.shown(0), "-@1 1e 2o 3k");
-    // Nobody has more than this one.
     machine.register(again(1)).unwrap();
-    assert_eq!(machine.shown(0), "1@2 1i 2o 3k");
+    assert_eq!(machine.shown(0), "-@1 1k 2o 3k");
+    assert_eq!(machine.shown(1), "1@2 1i");
 }
 
 #[test]
@@ -140,8 +140,8 @@ fn what_lies_in_other_directories_than_before_is_not_believed() {
     };
     let cases: [(&[u8], FoundLogs, &str); 6] = [
         (&[1, 2], FoundLogs::ALL_INTACT, "1@0 1i"),
-        (&[1], FoundLogs::ALL_INTACT, "-@1 1k"),
-        (&[1, 3], FoundLogs::ALL_INTACT, "-@1 1k"),
+        (&[1], FoundLogs::ALL_INTACT, "-@1 1o"),
+        (&[1, 3], FoundLogs::ALL_INTACT, "-@1 1o"),
         (&[1, 3], listed(), "1@0 1i"),
         (&[1], others(LogCondition::Offline), "-@1 1e!"),
         (&[1], listed(), "1@0 1i"),
@@ -175,12 +175,12 @@ fn a_replaced_disk_waits_until_the_broker_is_fenced_and_has_no_claim() {
     machine.fence(&[1]);
     assert_eq!(machine.shown(0), "-@1 1e");
     machine.register(replaced).unwrap();
-    assert_eq!(machine.shown(0), "-@1 1k");
+    assert_eq!(machine.shown(0), "-@1 1o");
     assert_eq!(machine.shown(1), "2@1 1o 2i");
     // The old disk may return, and has no claim either.
     machine.fence(&[1]);
     machine.register(on(&[1], 1)).unwrap();
-    assert_eq!(machine.shown(0), "-@1 1k");
+    assert_eq!(machine.shown(0), "-@1 1o");
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn a_broker_is_unregistered_once_it_is_fenced() {
     assert_eq!(gone, Ok(Reply::UnregisterBroker));
     assert!(machine.image().broker(node).is_none());
     assert_eq!(machine.shown(0), "2@1 1o 2i");
-    assert_eq!(machine.shown(1), "-@1 1k");
+    assert_eq!(machine.shown(1), "-@1 1o");
     let unknown = DecideError::BrokerNotRegistered { node };
     assert_eq!(
         machine.commit(&Request::UnregisterBroker(node)),
@@ -299,7 +299,7 @@ fn a_broker_is_unregistered_once_it_is_fenced() {
     );
     // It comes back as a new one.
     machine.restart(1);
-    assert_eq!(machine.shown(1), "-@1 1k");
+    assert_eq!(machine.shown(1), "-@1 1o");
 }
 
 #[test]
