@@ -154,6 +154,11 @@ impl File {
         on_arm!(&self.0, FileArm, file => file.size().await)
     }
 
+    /// Returns the size in bytes, or `None` if the file was deleted while it is open.
+    pub fn linked_size(&self) -> io::Result<Option<u64>> {
+        on_arm!(&self.0, FileArm, file => file.linked_size())
+    }
+
     /// Returns whether somebody holds a reader of this file: its descriptor would outlive the file.
     pub fn has_readers(&self) -> bool {
         on_arm!(&self.0, FileArm, file => file.has_readers())

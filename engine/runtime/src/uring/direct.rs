@@ -1,40 +1,41 @@
-//! A file open for direct I/O: data by the shard's own ring, all that is rare by glommio.
+//! A file open for direct I/O, by the shard's own ring.
+//!
+//! glommio's `DmaFile` is not used. Opening one reads the queue of device MAJOR:0 in sysfs and panics if that is a
+//! partition, and its `pre_allocate` always starts at byte 0, for which XFS needs the whole range to be free. glommio
+//! only gets the descriptor to resize and to close it, because both can take long.
 
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::OpenOptionsExt;
 use std::rc::Rc;
 
-use glommio::GlommioError;
-use glommio::io::{DmaFile, OpenOptions};
+use glommio::io::BufferedFile;
 use types::size::{block_ceil, block_floor};
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
-use super::context;
 use super::disk::DiskRing;
+use super::{context, sys};
 
 /// A direct descriptor of one shard. A clone shares it.
 #[derive(Clone)]
-pub(super) struct DirectFile(Rc<DmaFile>);
+pub(super) struct DirectFile(Rc<BufferedFile>);
 
 impl DirectFile {
-    /// Opens a file that is open already: the same one, whatever happens to its name meanwhile.
-    /// (glommio's open panics when a name vanishes between two of its steps; a name in /proc does not.)
-    pub(super) async fn open(
-        file: &fs::File,
-        writable: bool,
-        flags: libc::c_int,
-    ) -> io::Result<Self> {
+    /// Opens a file that is open already: the same one, whatever happens to its name meanwhile. This does not wait
+    /// for the disk, because the kernel has the inode.
+    pub(super) fn open(file: &fs::File, writable: bool, flags: libc::c_int) -> io::Result<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let mut options = OpenOptions::new();
-        options.read(true).write(writable).custom_flags(flags);
-        let opening = context::with(|context| context.reactor.through(options.dma_open(path)));
-        match opening.await {
-            Ok(opened) => Ok(Self(Rc::new(opened))),
-            // Its own conversion loses the number, which says whether to try again.
-            Err(GlommioError::EnhancedIoError { source, .. }) => Err(source),
-            Err(other) => Err(other.into()),
-        }
+        // Before Linux 6.6, tmpfs refuses direct I/O. It has no disk, so that makes no difference.
+        let direct = if sys::is_on_tmpfs(file.as_fd())? {
+            0
+        } else {
+            libc::O_DIRECT
+        };
+        let mut options = fs::OpenOptions::new();
+        options.read(true).write(writable);
+        let opened = options.custom_flags(flags | direct).open(path)?;
+        Ok(Self(Rc::new(sys::ring_file(opened.into()))))
     }
 
     /// Reads up to `len` bytes from `position` on, as whole blocks that are cut to them.
@@ -68,11 +69,9 @@ impl DirectFile {
         disk_ring().sync_data(&self.0).await
     }
 
-    /// Reserves space up to `end`, and extends the size to it.
-    pub(super) async fn allocate(&self, end: u64) -> io::Result<()> {
-        let allocating = self.0.pre_allocate(end, false);
-        let allocating = context::with(|context| context.reactor.through(allocating));
-        Ok(allocating.await?)
+    /// Reserves space for a range, and extends the size over it.
+    pub(super) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        disk_ring().allocate(&self.0, position, len).await
     }
 
     pub(super) async fn set_len(&self, len: u64) -> io::Result<()> {
@@ -83,7 +82,10 @@ impl DirectFile {
 
     /// Closes the descriptor, or leaves that to the last of its clones.
     pub(super) async fn close(self) -> io::Result<()> {
-        let closing = self.0.close_rc();
+        let Some(file) = Rc::into_inner(self.0) else {
+            return Ok(());
+        };
+        let closing = file.close();
         let closing = context::with(|context| context.reactor.through(closing));
         closing.await?;
         Ok(())

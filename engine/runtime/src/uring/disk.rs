@@ -2,8 +2,8 @@
 //!
 //! A wake-up by glommio's rings takes eleven system calls, a memory barrier on every core and an
 //! interrupt; 45 us. A completion in this ring shows in the shard's epoll instance, beside its sockets,
-//! and takes three calls: submission, sleep, collection. What is rare (opening, reserving space,
-//! closing) stays with glommio.
+//! and takes three calls: submission, sleep, collection. Resizing and closing are rare, and stay with
+//! glommio.
 
 #![expect(
     unsafe_code,
@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use glommio::io::DmaFile;
+use glommio::io::BufferedFile;
 use io_uring::squeue::Entry;
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode};
@@ -57,7 +57,7 @@ struct Operations {
 
 struct Slot {
     state: State,
-    _file: Rc<DmaFile>,
+    _file: Rc<BufferedFile>,
     buffer: Option<AlignedBuffer>,
 }
 
@@ -95,7 +95,7 @@ impl DiskRing {
     /// Reads into a buffer; returns it and how much was read.
     pub(super) async fn read(
         self: Rc<Self>,
-        file: &Rc<DmaFile>,
+        file: &Rc<BufferedFile>,
         mut buffer: AlignedBuffer,
         position: u64,
     ) -> io::Result<(AlignedBuffer, usize)> {
@@ -112,7 +112,7 @@ impl DiskRing {
     /// was written.
     pub(super) async fn write(
         self: Rc<Self>,
-        file: &Rc<DmaFile>,
+        file: &Rc<BufferedFile>,
         buffer: AlignedBuffer,
         from: usize,
         position: u64,
@@ -128,16 +128,29 @@ impl DiskRing {
     }
 
     /// Makes completed writes and the size durable.
-    pub(super) async fn sync_data(self: Rc<Self>, file: &Rc<DmaFile>) -> io::Result<()> {
+    pub(super) async fn sync_data(self: Rc<Self>, file: &Rc<BufferedFile>) -> io::Result<()> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd()))
             .flags(FsyncFlags::DATASYNC)
             .build();
         self.run(file, None, &entry).await.0.map(drop)
     }
 
+    /// Reserves space for a range, and extends the size over it.
+    pub(super) async fn allocate(
+        self: Rc<Self>,
+        file: &Rc<BufferedFile>,
+        position: u64,
+        len: u64,
+    ) -> io::Result<()> {
+        let entry = opcode::Fallocate::new(Fd(file.as_raw_fd()), len)
+            .offset(position)
+            .build();
+        self.run(file, None, &entry).await.0.map(drop)
+    }
+
     fn run(
         self: Rc<Self>,
-        file: &Rc<DmaFile>,
+        file: &Rc<BufferedFile>,
         buffer: Option<AlignedBuffer>,
         entry: &Entry,
     ) -> Operation {
@@ -145,7 +158,12 @@ impl DiskRing {
         Operation { ring: self, key }
     }
 
-    fn begin(&self, file: &Rc<DmaFile>, buffer: Option<AlignedBuffer>, entry: &Entry) -> usize {
+    fn begin(
+        &self,
+        file: &Rc<BufferedFile>,
+        buffer: Option<AlignedBuffer>,
+        entry: &Entry,
+    ) -> usize {
         let slot = Slot {
             state: State::Waiting(None),
             _file: Rc::clone(file),

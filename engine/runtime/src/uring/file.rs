@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,7 +60,7 @@ impl File {
             }
             let is_writable = mode.get() != OpenMode::ReadOnly;
             Ok(Self {
-                direct: DirectFile::open(reader.file(), is_writable, 0).await?,
+                direct: DirectFile::open(reader.file(), is_writable, 0)?,
                 synced: OnceCell::new(),
                 cached: OnceCell::new(),
                 reader,
@@ -100,7 +100,7 @@ impl File {
         if let Some(synced) = self.synced.get() {
             return synced.write(buffer, from, position).await;
         }
-        match DirectFile::open(self.reader.file(), true, libc::O_DSYNC).await {
+        match DirectFile::open(self.reader.file(), true, libc::O_DSYNC) {
             Ok(opened) => {
                 // Two first writes at a time: the later descriptor serves one write and is dropped.
                 self.synced.set(opened.clone()).ok();
@@ -144,12 +144,9 @@ impl File {
         self.direct.sync_data().await
     }
 
-    /// Reserves space up to the end of the range, and with it for anything before that has none.
+    /// Reserves space for a range.
     pub(crate) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        let end = position
-            .checked_add(len)
-            .ok_or(io::ErrorKind::InvalidInput)?;
-        self.direct.allocate(end).await
+        self.direct.allocate(position, len).await
     }
 
     /// Sets the size, in a task of its own: glommio does it on a helper thread by descriptor number,
@@ -173,6 +170,12 @@ impl File {
     )]
     pub(crate) async fn size(&self) -> io::Result<u64> {
         Ok(self.reader.file().metadata()?.len())
+    }
+
+    /// Returns the size, or `None` if the file has no name any more.
+    pub(crate) fn linked_size(&self) -> io::Result<Option<u64>> {
+        let metadata = self.reader.file().metadata()?;
+        Ok((metadata.nlink() > 0).then_some(metadata.len()))
     }
 
     /// Returns whether somebody else has a reader.

@@ -15,6 +15,7 @@
 //! | io_uring, its registration and locked memory are tried first: glommio panics without them | `preflight` |
 //! | A panic in the blocking pool never resolves and breaks the pool: it is carried to the awaiter | `task` |
 //! | 4,096 always, whatever the device says; buffers are zeroed; sizes by fstat | `buffer`, `file` |
+//! | Its direct files panic on device 259:0 and allocate from byte 0: they are not used | `direct` |
 //! | Files are closed explicitly; a dropped one is closed in the reactor's next turn | `file` |
 //! | Listeners without SO_REUSEPORT, accepted descriptors close on exec, back-off without descriptors | `tcp` |
 //! | Polling every socket through the ring interrupts the shard for every message: epoll collects | `poller` |

@@ -10,7 +10,10 @@ use super::sys;
 /// The unit of the page cache.
 const PAGE_SIZE: u64 = 4096;
 
-/// Set once the kernel has said that it has no `cachestat` (before Linux 6.5).
+/// Set once `cachestat` has been refused: before Linux 6.5, or by a system call filter that does not know it.
+static LACKS_CACHESTAT: AtomicBool = AtomicBool::new(false);
+
+/// Set once `mincore`, which takes its place, has been refused too.
 static UNKNOWN: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether all of a range is in the page cache.
@@ -21,26 +24,32 @@ pub(super) fn is_resident(file: &File, position: u64, length: u64) -> bool {
     if UNKNOWN.load(Ordering::Relaxed) {
         return false;
     }
-    match sys::cache_stat(file.as_fd(), position, length) {
-        Ok(stat) => stat.cached >= pages(position, length),
-        Err(error) => {
-            if error.raw_os_error() == Some(libc::ENOSYS) {
-                UNKNOWN.store(true, Ordering::Relaxed);
-            }
-            false
+    if !LACKS_CACHESTAT.load(Ordering::Relaxed) {
+        match sys::cache_stat(file.as_fd(), position, length) {
+            Ok(stat) => return stat.cached >= pages(position, length),
+            Err(error) if is_refusal(&error) => LACKS_CACHESTAT.store(true, Ordering::Relaxed),
+            Err(_) => return false,
         }
     }
+    sys::is_in_core(file.as_fd(), position, length).unwrap_or_else(|error| {
+        if is_refusal(&error) && !UNKNOWN.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "neither cachestat nor mincore is allowed: fetches do not use the page cache");
+        }
+        false
+    })
+}
+
+/// Returns whether a system call is missing or forbidden, so that it would fail again.
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::ENOSYS | libc::EPERM | libc::EACCES)
+    )
 }
 
 /// Returns whether the kernel tells what is in the page cache, as far as it was asked.
 pub(super) fn is_known() -> bool {
     !UNKNOWN.load(Ordering::Relaxed)
-}
-
-/// Makes the next questions be answered as on a kernel without `cachestat`.
-#[cfg(test)]
-pub(super) fn pretend_unknown(unknown: bool) {
-    UNKNOWN.store(unknown, Ordering::Relaxed);
 }
 
 /// Returns how many pages a range touches.

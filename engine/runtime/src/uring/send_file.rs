@@ -145,7 +145,7 @@ impl FileSender {
         let Some(place) = place else {
             return Ok(None);
         };
-        let direct = match DirectFile::open(reader.file(), false, 0).await {
+        let direct = match DirectFile::open(reader.file(), false, 0) {
             Ok(direct) => direct,
             Err(error) if descriptors::is_shortage(&error) => return Ok(None),
             Err(error) => return Err(error),

@@ -264,11 +264,46 @@ pub(super) struct CacheStat {
     recently_evicted: u64,
 }
 
+/// The same on all architectures.
+pub(super) const SYS_CACHESTAT: libc::c_long = 451;
+
+/// Makes a system call fail with `EPERM` on this thread and on those that it starts, as a service manager would.
+#[cfg(test)]
+pub(super) fn refuse(call: libc::c_long) {
+    let step = |code: u32, k: u32, jf: u8| libc::sock_filter {
+        code: u16::try_from(code).unwrap(),
+        jt: 0,
+        jf,
+        k,
+    };
+    let mut steps = [
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        step(libc::BPF_JMP | libc::BPF_JEQ, call.try_into().unwrap(), 1),
+        step(
+            libc::BPF_RET,
+            libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned(),
+            0,
+        ),
+        step(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    let program = libc::sock_fprog {
+        len: 4,
+        filter: steps.as_mut_ptr(),
+    };
+    // SAFETY: no memory is passed.
+    let result = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) };
+    check(result.into()).unwrap();
+    let mode = u64::from(libc::SECCOMP_MODE_FILTER);
+    // SAFETY: `program` and its steps are readable during the call.
+    let result = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };
+    check(result.into()).unwrap();
+}
+
 /// Counts the pages of a file range that are in the page cache.
 ///
-/// *Errors*: `ENOSYS` before Linux 6.5, `EOPNOTSUPP` for file systems without a page cache.
+/// *Errors*: `ENOSYS` before Linux 6.5, `EPERM` under most system call filters, `EOPNOTSUPP` for file
+/// systems without a page cache.
 pub(super) fn cache_stat(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::Result<CacheStat> {
-    const SYS_CACHESTAT: libc::c_long = 451;
     let range = [position, length];
     let mut stat = CacheStat::default();
     // SAFETY: `range` is readable as two integers, `stat` writable as five, the layout the kernel has.
@@ -282,6 +317,40 @@ pub(super) fn cache_stat(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::
         )
     };
     check(result).map(|_| stat)
+}
+
+/// Returns whether all pages of a file range are in the page cache, by `mincore` on a mapping that is never touched.
+pub(super) fn is_in_core(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::Result<bool> {
+    if length == 0 {
+        return Ok(true);
+    }
+    // SAFETY: no memory is passed.
+    let page_size = check(unsafe { libc::sysconf(libc::_SC_PAGESIZE) })?;
+    let skipped = position % ByteCount::from(page_size).0;
+    let start = libc::off_t::try_from(position - skipped).map_err(io::Error::other)?;
+    let size = usize::try_from(length.saturating_add(skipped)).map_err(io::Error::other)?;
+    let mut pages = vec![0_u8; size.div_ceil(page_size)];
+    let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
+    // SAFETY: a new mapping, at a place of the kernel's choice, that allows no access.
+    let mapped =
+        unsafe { libc::mmap(anywhere, size, libc::PROT_NONE, libc::MAP_SHARED, fd, start) };
+    if mapped == libc::MAP_FAILED {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: `pages` is writable for one byte for each page of the mapping.
+    let result = check(unsafe { libc::mincore(mapped, size, pages.as_mut_ptr()) }.into());
+    // SAFETY: mapped above, and nothing points into it.
+    check(unsafe { libc::munmap(mapped, size) }.into())?;
+    result.map(|_| pages.iter().all(|page| page & 1 == 1))
+}
+
+pub(super) fn is_on_tmpfs(fd: BorrowedFd<'_>) -> io::Result<bool> {
+    let mut stat = MaybeUninit::<libc::statfs>::zeroed();
+    // SAFETY: `stat` is valid for writing.
+    check(unsafe { libc::fstatfs(fd.as_raw_fd(), stat.as_mut_ptr()) }.into())?;
+    // SAFETY: zeroed, and any value is valid.
+    let stat = unsafe { stat.assume_init() };
+    Ok(i128::from(stat.f_type) == i128::from(libc::TMPFS_MAGIC))
 }
 
 /// Has reads of a descriptor bring just what they ask for into the page cache.

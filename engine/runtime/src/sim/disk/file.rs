@@ -272,6 +272,15 @@ impl File {
         Ok(self.handle.inode.lock().content.size())
     }
 
+    #[expect(
+        clippy::unnecessary_wraps,
+        reason = "the arm contract: the real one asks the kernel"
+    )]
+    pub(crate) fn linked_size(&self) -> io::Result<Option<u64>> {
+        let state = self.handle.inode.lock();
+        Ok(state.linked.then(|| state.content.size()))
+    }
+
     pub(crate) fn has_readers(&self) -> bool {
         Arc::strong_count(&self.handle) > 1
     }

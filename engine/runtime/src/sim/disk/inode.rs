@@ -58,7 +58,7 @@ pub(crate) struct State {
     pub(crate) content: Content,
     extents: Extents,
     /// Whether a name leads to it.
-    linked: bool,
+    pub(crate) linked: bool,
     handles: u64,
 }
 

@@ -273,3 +273,20 @@ fn a_dropped_write_leaves_the_file_usable() {
         file.close().await.unwrap();
     });
 }
+
+/// XFS needs free space for all of the range that is passed to it, also for the part that is allocated already.
+#[test]
+fn only_the_given_range_is_allocated() {
+    use std::os::unix::fs::MetadataExt;
+    on_shard("allocated_range", |dir| async move {
+        let path = dir.join("file");
+        let file = File::open(&path, OpenMode::CreateNew).await.unwrap();
+        file.allocate(16 << 20, 1 << 20).await.unwrap();
+        assert_eq!(file.linked_size().unwrap(), Some(17 << 20));
+        let taken = std::fs::metadata(&path).unwrap().blocks() * 512;
+        assert!((1 << 20..2 << 20).contains(&taken), "{taken}");
+        crate::remove_file(&path).await.unwrap();
+        assert_eq!(file.linked_size().unwrap(), None);
+        file.close().await.unwrap();
+    });
+}

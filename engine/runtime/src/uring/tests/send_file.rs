@@ -205,22 +205,46 @@ fn a_range_past_the_end_of_the_file_is_an_error() {
     });
 }
 
-/// Before Linux 6.5 nothing is known to be resident, and everything must still arrive.
+/// Runs a test in a process of its own, because a refusal is remembered for the whole process. Returns whether this
+/// is that process; the calls fail with `EPERM` in it.
+fn is_refused(test: &str, calls: &[libc::c_long]) -> bool {
+    if super::support::is_child() {
+        calls.iter().copied().for_each(sys::refuse);
+        return true;
+    }
+    let output = super::support::in_child(&format!("uring::tests::send_file::{test}"), |_| ());
+    assert!(output.status.success(), "{output:?}");
+    false
+}
+
 #[test]
-fn without_cachestat_everything_counts_as_cold() {
-    if !super::support::is_child() {
-        // The answer is remembered for the whole process, so it gets one of its own.
-        let name = "uring::tests::send_file::without_cachestat_everything_counts_as_cold";
-        let output = super::support::in_child(name, |_| ());
-        assert!(output.status.success(), "{output:?}");
+fn without_cachestat_cached_ranges_are_still_recognized() {
+    let name = "without_cachestat_cached_ranges_are_still_recognized";
+    if !is_refused(name, &[sys::SYS_CACHESTAT]) {
         return;
     }
     on_shard("no_cachestat", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
-        warm(&reader, 0, FILE_SIZE).await;
-        residency::pretend_unknown(true);
         assert!(!is_resident(&reader, 0, 4096));
+        warm(&reader, 0, FILE_SIZE).await;
+        assert!(is_resident(&reader, 5_000, 300_000));
+        sends_the_range(&reader, 0, 3_000_000).await;
+    });
+}
+
+#[test]
+fn without_mincore_too_everything_counts_as_cold() {
+    let name = "without_mincore_too_everything_counts_as_cold";
+    if !is_refused(name, &[sys::SYS_CACHESTAT, libc::SYS_mincore]) {
+        return;
+    }
+    on_shard("no_mincore", |dir| async move {
+        let file = cold_file(&dir.join("file")).await;
+        let reader = file.reader();
+        warm(&reader, 0, FILE_SIZE).await;
+        assert!(!is_resident(&reader, 0, 4096));
+        assert!(!residency::is_known());
         sends_the_range(&reader, 0, 3_000_000).await;
     });
 }
