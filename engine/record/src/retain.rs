@@ -59,8 +59,9 @@ struct Survey {
 
 /// Keeps the records of a stored batch that `stays` says yes to.
 ///
-/// Tombstones among them may go at `horizon`, unless the batch has said before when. A batch that would
-/// become larger than `size_max` stays as it was.
+/// Tombstones among them may go at `horizon`, unless the batch has said before when. That time makes the
+/// timestamps longer, so a batch does not get it if it would become larger than `size_max` or decompress to more
+/// than [`DECOMPRESSED_SIZE_MAX`]. A batch that is too large even without it stays as it was.
 ///
 /// *Errors*: [`RetainError`].
 /// *Cost*: the body is decompressed, and compressed again by the same codec if something changes.
@@ -76,17 +77,36 @@ pub fn retain(
     if survey.count == 0 {
         return Ok(Retained::Nothing);
     }
-    let new_base = survey.new_base(header, horizon);
-    if survey.count == header.record_count() && new_base.is_none() {
+    if let Some(base) = survey.new_base(header, horizon)
+        && let Some(changed) = rewrite(header, &body, &survey, Some(base), size_max)?
+    {
+        return Ok(Retained::Changed(changed));
+    }
+    if survey.count == header.record_count() {
         return Ok(Retained::Unchanged);
     }
-    let records = write_records(header, &body, &survey, new_base)?;
+    let changed = rewrite(header, &body, &survey, None, size_max)?;
+    Ok(changed.map_or(Retained::Unchanged, Retained::Changed))
+}
+
+/// Returns a batch of the records that stay, or `None` if it would be too large to be read.
+fn rewrite(
+    header: &BatchHeader,
+    body: &[u8],
+    survey: &Survey,
+    new_base: Option<TimestampMs>,
+    size_max: ByteCount,
+) -> Result<Option<Bytes>, RetainError> {
+    let records = write_records(header, body, survey, new_base)?;
+    if ByteCount::of(&records) > DECOMPRESSED_SIZE_MAX {
+        return Ok(None);
+    }
     let compression = header.attributes().compression();
     let compression = compression.map_err(DecompressError::from)?;
     let mut target = vec![0; BATCH_HEADER_SIZE];
     compress(compression, &records, &mut target).map_err(BuildError::Compression)?;
     if ByteCount::of(&target) > size_max {
-        return Ok(Retained::Unchanged);
+        return Ok(None);
     }
     let mut new = *header;
     new.record_count = I32::new(survey.count);
@@ -97,7 +117,7 @@ pub fn retain(
         new.base_timestamp = I64::new(base.0);
         new.attributes = U16::new(header.attributes.get() | Attributes::DELETE_HORIZON);
     }
-    Ok(Retained::Changed(seal(target, new)?))
+    Ok(Some(seal(target, new)?))
 }
 
 /// Returns a stored batch without its records: its offsets, its epoch, its producer's sequences.

@@ -169,3 +169,18 @@ fn a_batch_without_records_keeps_its_place_and_its_sequences() {
         assert_eq!(again, Retained::Nothing);
     }
 }
+
+#[test]
+fn a_batch_gets_no_delete_horizon_that_would_make_it_too_large_to_decompress() {
+    let limit = record::DECOMPRESSED_SIZE_MAX;
+    let mut records: Vec<Simple> = (0..50).map(|key| (0, key, None)).collect();
+    records.push((0, 50, Some(vec![0; limit.as_usize() - 500])));
+    let bytes = build(&records, Compression::Zstd);
+    assert_eq!(keep(&bytes, |_| true), Retained::Unchanged);
+    // Records are removed all the same.
+    let smaller = changed(keep(&bytes, |offset| offset > 0));
+    let batch = checked(&smaller);
+    assert_eq!(batch.header().record_count(), 50);
+    assert_eq!(batch.header().delete_horizon(), None);
+    assert!(decompress(&batch.batch(), limit).is_ok());
+}
