@@ -47,7 +47,7 @@
 //! | `recovery`, `load`, `holes` | after a start |
 //! | `compaction` | keeping only the last record of each key |
 //! | `failure`, `fault`, `health` | what an error of a file takes out of service, and what is told of it |
-//! | `producers`, `producer_counts`, `epochs`, `snapshot` | what is known of a log besides its batches |
+//! | `producers`, `displaced`, `producer_counts`, `epochs`, `snapshot` | what is known of a log besides its batches |
 //! | `metadata_log` | the log of the cluster's metadata |
 
 #![deny(clippy::indexing_slicing)]
@@ -56,6 +56,7 @@ mod catalog;
 mod compaction;
 mod config;
 mod cut;
+mod displaced;
 mod epochs;
 mod error;
 mod failure;

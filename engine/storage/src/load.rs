@@ -13,7 +13,7 @@ use crate::error::ReadError;
 use crate::health::{check_access, note_holes};
 use crate::holes::Hole;
 use crate::index::{Entry, IndexKey, IndexTail};
-use crate::layout::{index_name, is_compacted_name, segment_of};
+use crate::layout::{any_segment_of, index_name, is_compacted_name, segment_of};
 use crate::log_core::{LogCore, Past, Place};
 use crate::log_end::LogEnd;
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
@@ -157,7 +157,7 @@ async fn closed_segments(
     core: &LogCore,
     end: &LogEnd,
 ) -> Result<Vec<(Offset, u64)>, ReadError> {
-    if end.first_segment == end.segment && !end.has_gaps {
+    if end.segment == Offset::ZERO && !end.has_gaps {
         return Ok(Vec::new());
     }
     let directory = shared.layout.log(&core.id);
@@ -173,13 +173,10 @@ async fn closed_segments(
             // The journal would have put it in its place.
             runtime::remove_file(&directory.join(&entry.name)).await?;
         }
-        let Some(segment) = segment_of(&entry.name) else {
-            continue;
-        };
-        if segment < end.first_segment {
+        if any_segment_of(&entry.name).is_some_and(|segment| segment < end.first_segment) {
             // Its deletion was cut short.
             runtime::remove_file(&directory.join(&entry.name)).await?;
-        } else if segment < end.segment {
+        } else if let Some(segment) = segment_of(&entry.name).filter(|&it| it < end.segment) {
             let file = shared.files.open(&shared.layout, &core.id, segment).await?;
             closed.push((segment, file.file.size().await?));
         }

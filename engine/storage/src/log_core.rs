@@ -11,6 +11,7 @@ use runtime::{Permit, Semaphore, Sender, Watch};
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use crate::config::LogConfig;
+use crate::displaced::Displaced;
 use crate::epochs::Epochs;
 use crate::error::Offline;
 use crate::fault::Fault;
@@ -271,9 +272,14 @@ pub(crate) struct LogState {
     pub(crate) closed: BTreeMap<Offset, u64>,
     /// How often compaction has put another file in the place of some of them, in this run.
     pub(crate) edition: u64,
+    /// How many of them were repaired in this run.
+    pub(crate) repairs: u64,
+    /// See [`crate::Log::keep_tombstones_from`].
+    pub(crate) tombstones_kept_from: Option<Offset>,
     /// One whose index file is that of the file before.
     pub(crate) stale_index: Option<Offset>,
     pub(crate) producers: Producers,
+    pub(crate) displaced: Displaced,
     /// Index entries not yet in their files, by segment.
     pub(crate) indexes: BTreeMap<Offset, IndexTail>,
     /// What was checked, or written by this run, by segment.
@@ -437,8 +443,11 @@ impl LogState {
             holes: Holes::default(),
             closed: BTreeMap::new(),
             edition: 0,
+            repairs: 0,
+            tombstones_kept_from: None,
             stale_index: None,
             producers: Producers::default(),
+            displaced: Displaced::default(),
             indexes: BTreeMap::from([(end.segment, IndexTail::default())]),
             verified: BTreeMap::new(),
             cursors: VecDeque::new(),

@@ -35,5 +35,11 @@ types::mutants! {
         OlderEpochDropped,
         /// The journal is told of a high watermark above what it has of the log.
         WatermarkAheadOfSync,
+        /// Compaction removes tombstones although it has skipped a damaged segment before them.
+        TombstoneRemovedPastDamage,
+        /// The last segment stays on disk although all of its records are deleted.
+        EmptiedSegmentKept,
+        /// A truncation does not restore the producer state that the removed batches displaced.
+        TruncationForgetsProducers,
     }
 }

@@ -201,7 +201,8 @@ impl Producers {
 
     /// Forgets batches behind a cut.
     ///
-    /// A producer without a batch left is forgotten: nothing is known of it at that end of the log.
+    /// A producer without a batch left is forgotten. The caller restores the batches that the removed ones had
+    /// displaced.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while let Some(&(last, id)) = self.silent.last()
             && last > end
@@ -213,6 +214,17 @@ impl Producers {
                 self.restore(id, state);
             }
         }
+    }
+
+    pub(crate) fn get(&self, id: ProducerId) -> Option<&ProducerState> {
+        self.states.get(&id)
+    }
+
+    /// Walks the producers that have a batch that reaches beyond `end`.
+    pub(crate) fn beyond(&self, end: Offset) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
+        let latest = self.silent.iter().rev();
+        let beyond = latest.take_while(move |&&(last, _)| last > end);
+        beyond.filter_map(|&(_, id)| Some((id, self.states.get(&id)?)))
     }
 
     /// Returns how many there are.

@@ -43,7 +43,14 @@ impl Reserve {
     pub(crate) async fn take(&self) -> io::Result<()> {
         if self.size > 0 && !self.is_kept.get() {
             let file = File::open(&self.path, OpenMode::Create).await?;
-            file.allocate(0, self.size).await?;
+            match file.allocate(0, self.size).await {
+                // An earlier run has left it, and XFS needs free space even for a range that is allocated.
+                Err(error) if is_disk_full(&error) && file.size().await? > 0 => {
+                    file.set_len(0).await?;
+                    file.allocate(0, self.size).await?;
+                }
+                allocated => allocated?,
+            }
             file.close().await?;
             self.is_kept.set(true);
         }
@@ -218,10 +225,15 @@ impl Space {
         self.is_full.wait_until(|is_full| !is_full).await;
     }
 
+    /// Waits until appends are refused.
+    pub(crate) async fn until_full(&self) {
+        self.is_full.wait_until(|is_full| *is_full).await;
+    }
+
     /// Restores the reserve whenever the disk was full and has room again; never returns.
     pub(crate) async fn watch(&self) -> io::Result<std::convert::Infallible> {
         loop {
-            self.is_full.wait_until(|is_full| *is_full).await;
+            self.until_full().await;
             runtime::sleep(RETRY_INTERVAL).await;
             if self.waiting.get() == 0 && self.reserve.keep().await? {
                 tracing::info!("the disk has free space again: accepting writes");

@@ -177,10 +177,10 @@ impl ShardStore {
         };
         core.take_offline(Offline::Removed);
         // Whatever is under way for it ends first, so that no file comes back.
-        let io = core.io.acquire(1).await;
         let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
-        let syncing = core.syncing.acquire(1).await;
         let loading = core.loading.acquire(1).await;
+        let io = core.io.acquire(1).await;
+        let syncing = core.syncing.acquire(1).await;
         let released = core.state.borrow_mut().tail.cut_from(types::Offset::ZERO);
         shared.release_tail(released);
         shared.files.forget(incarnation, None);

@@ -153,6 +153,19 @@ impl Tail {
         self.batches.range(index..)
     }
 
+    /// Moves the batches from `base` on to a new segment that starts there, as far as they were in one segment.
+    pub(crate) fn move_to_segment(&mut self, base: Offset) {
+        let index = self.batches.partition_point(|batch| batch.next <= base);
+        let Some((segment, position)) = self.batches.get(index).map(|it| (it.segment, it.position))
+        else {
+            return;
+        };
+        let moved = self.batches.range_mut(index..);
+        for batch in moved.take_while(|batch| batch.segment == segment) {
+            (batch.segment, batch.position) = (base, batch.position - position);
+        }
+    }
+
     /// Drops the batches that end at or below `offset`; returns their size.
     pub(crate) fn release_below(&mut self, offset: Offset) -> TailSize {
         let mut released = TailSize::default();

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use types::Offset;
 
+use super::mark::Mark;
 use super::plan::Segment;
 use crate::error::Offline;
 use crate::failure::is_dispensable;
@@ -19,6 +20,7 @@ use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::journal::Entry;
 use crate::layout::{compacted_name, index_name};
 use crate::log_core::{Appends, LogCore, Place, RESHAPING_MAX};
+use crate::mutants::{self, Mutant};
 use crate::segment::{put_in_place, write_index};
 use crate::shared::Shared;
 
@@ -36,8 +38,16 @@ pub(super) struct Compacted {
     pub(super) has_gaps: bool,
     /// How often the log had been truncated when the segments were read.
     pub(super) truncations: u32,
-    /// If it is known, no segment may have been replaced since.
-    pub(super) edition: Option<u64>,
+    pub(super) cause: Cause,
+}
+
+/// Why segments are replaced, with the state of the log that the new file depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause {
+    /// No segment may have been repaired since: the pass has not seen the records that came back.
+    Compaction { repairs: u64 },
+    /// No segment may have been replaced since.
+    Repair { edition: u64 },
 }
 
 /// Takes a log out of service if it is left between the journal and the files.
@@ -68,8 +78,12 @@ impl Compacted {
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
         let is_there = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
+        let is_unchanged = match self.cause {
+            Cause::Compaction { repairs } => state.repairs == repairs,
+            Cause::Repair { edition } => state.edition == edition,
+        };
         state.truncations == self.truncations
-            && self.edition.is_none_or(|edition| state.edition == edition)
+            && is_unchanged
             && state.appends == Appends::Open
             && self.first() >= state.first_segment
             && self.group.iter().all(is_there)
@@ -90,6 +104,15 @@ impl Compacted {
             return Ok(false);
         }
         let directory = shared.layout.log(&core.id);
+        if matches!(self.cause, Cause::Repair { .. })
+            && !mutants::is_on(Mutant::TombstoneRemovedPastDamage)
+        {
+            // The other replica may have records that were compacted away here, so the log is compacted from
+            // its start again before any tombstone is removed.
+            let remove = async || Mark::remove(&directory).await;
+            shared.find_room(core, "repair", remove).await?;
+            core.state.borrow_mut().repairs += 1;
+        }
         let path = directory.join(compacted_name(self.first(), self.number));
         let opened = shared.files.open_new(&path).await;
         let file = opened.map_err(|error| shared.fail_log(core, "compaction", &error))?;

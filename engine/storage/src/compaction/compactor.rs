@@ -19,8 +19,8 @@ use crate::error::{Error, Offline, ReadError};
 use crate::log::Log;
 use crate::log_core::LogCore;
 use crate::log_id::LogId;
+use crate::mutants::{self, Mutant};
 use crate::segment::{first_timestamp, index_at};
-use crate::shared::Shared;
 use crate::store::ShardStore;
 
 /// What compaction may take of one shard.
@@ -37,10 +37,36 @@ pub struct CompactionLimits {
 struct Memory {
     /// Up to where it is compacted, and the count of its truncations then.
     mark: Option<Mark>,
+    /// The first segment that a pass has skipped. It was not compacted with all records below the mark.
+    skipped: Option<Offset>,
+    /// How many of the log's segments had been repaired when the mark was set.
+    repairs: u64,
     /// The timestamps that its new segments begin with.
     first_timestamps: BTreeMap<Offset, TimestampMs>,
     ratio: f64,
     damaged: Vec<Offset>,
+}
+
+impl Memory {
+    /// Moves the mark to where a pass has come, or back to a skipped segment that can be read again.
+    fn note_pass(&mut self, mut mark: Mark, damaged: Vec<Offset>) {
+        let first_damaged = damaged.iter().copied().min();
+        let is_readable = |&skipped: &Offset| first_damaged.is_none_or(|first| first > skipped);
+        if let Some(skipped) = self.skipped.filter(is_readable) {
+            mark.clean = mark.clean.min(skipped);
+        }
+        if !mutants::is_on(Mutant::TombstoneRemovedPastDamage) {
+            self.skipped = first_damaged;
+        }
+        (self.mark, self.damaged) = (Some(mark), damaged);
+    }
+
+    /// Returns the mark for the next start, which does not know what was skipped.
+    fn stored_mark(&self) -> Option<Mark> {
+        let mark = self.mark?;
+        let clean = self.skipped.map_or(mark.clean, |it| it.min(mark.clean));
+        Some(Mark { clean, ..mark })
+    }
 }
 
 /// A log that is to be compacted.
@@ -210,7 +236,16 @@ impl Compactor {
 
     /// Returns up to where a log is compacted.
     async fn clean_end(&self, log: &Log) -> Result<Offset, Error> {
-        let known = self.with(log, |memory| memory.mark);
+        let repairs = log.core.state.borrow().repairs;
+        let known = self.with(log, |memory| {
+            if memory.repairs != repairs {
+                *memory = Memory {
+                    repairs,
+                    ..Memory::default()
+                };
+            }
+            memory.mark
+        });
         let mark = if known.is_some() {
             known
         } else {
@@ -238,7 +273,7 @@ impl Compactor {
         });
         if !is_known && mark.clean > Offset::ZERO {
             // The next start could not tell that the truncation has left it.
-            keep(&log.shared, &log.core, mark).await;
+            self.store_mark(log).await;
         }
         let start = log.core.state.borrow().start;
         Ok(mark.clean.max(start))
@@ -274,18 +309,22 @@ impl Compactor {
         let began = runtime::now();
         self.pace.start();
         let truncations = outlook.truncations;
+        let (repairs, skipped) = self.with(log, |memory| (memory.repairs, memory.skipped));
         let pass = Pass {
             shared,
             core,
             pace: &self.pace,
             truncations,
+            repairs,
         };
         let horizon = TimestampMs(now.0.saturating_add(millis(rules.delete_retention)));
         let secret = [runtime::random_u64(), runtime::random_u64()];
+        let for_followers = core.state.borrow().tombstones_kept_from;
         let rules = Rules {
             keys: KeyMap::new(secret, self.limits.keys_size_max),
             mapped: Offset::ZERO,
             start: core.state.borrow().start,
+            tombstones_kept_from: skipped.into_iter().chain(for_followers).min(),
             now,
             horizon,
             anchors: anchors(core),
@@ -297,24 +336,26 @@ impl Compactor {
             counters.pass_time_max = counters.pass_time_max.max(took);
         });
         let mark = Mark { truncations, clean };
-        self.with(log, |memory| {
-            memory.mark = Some(mark);
-            memory.damaged = damaged;
-        });
-        keep(shared, core, mark).await;
+        self.with(log, |memory| memory.note_pass(mark, damaged));
+        self.store_mark(log).await;
         tracing::info!(log = %core.id, up_to = %clean, ?took, "compacted");
         Ok(())
     }
-}
 
-/// Writes a mark down; a log without one is only compacted once more.
-async fn keep(shared: &Shared, core: &LogCore, mark: Mark) {
-    let directory = shared.layout.log(&core.id);
-    let written = shared
-        .space
-        .try_with_reserve(async || mark.write(&directory).await);
-    if let Err(error) = written.await {
-        tracing::debug!(log = %core.id, %error, "where compaction came to is not kept");
+    /// Writes the mark of a log to its file; a log without one is only compacted once more.
+    async fn store_mark(&self, log: &Log) {
+        let (shared, core) = (&log.shared, &log.core);
+        // A repair removes the file while it holds all permits.
+        let _reshaping = core.reshaping.acquire(1).await;
+        let (mark, repairs) = self.with(log, |memory| (memory.stored_mark(), memory.repairs));
+        let Some(mark) = mark.filter(|_| core.state.borrow().repairs == repairs) else {
+            return;
+        };
+        let directory = shared.layout.log(&core.id);
+        let write = async || mark.write(&directory).await;
+        if let Err(error) = shared.space.try_with_reserve(write).await {
+            tracing::debug!(log = %core.id, %error, "the progress of compaction is not stored");
+        }
     }
 }
 

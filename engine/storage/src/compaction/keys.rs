@@ -7,6 +7,12 @@ use super::hash::hash;
 /// Two words of hash, and the offset plus one: all zero is a free slot.
 type Slot = [u64; 3];
 
+/// A full table is replaced by one that is this many times as large. Both exist while the keys are moved.
+const GROWTH: usize = 8;
+
+/// The first table has at most this many slots.
+const FIRST_SLOTS_MAX: usize = 64;
+
 /// Returns how many keys fit: a quarter of the slots stays free, so that a search is short.
 fn capacity(slots: usize) -> usize {
     slots / 4 * 3
@@ -18,6 +24,7 @@ fn capacity(slots: usize) -> usize {
 pub(crate) struct KeyMap {
     secret: [u64; 2],
     slots: Vec<Slot>,
+    slots_max: usize,
     count: usize,
 }
 
@@ -28,12 +35,14 @@ pub(crate) struct Full;
 impl KeyMap {
     /// Makes an empty map that takes at most `size_max`, or what a few keys need.
     ///
-    /// *Cost*: memory is taken as keys come.
+    /// *Cost*: memory is taken as keys come. During the last growth it exceeds `size_max` by an eighth.
     pub(crate) fn new(secret: [u64; 2], size_max: ByteCount) -> Self {
-        let slots = size_max.as_usize() / size_of::<Slot>();
+        let slots_max = (size_max.as_usize() / size_of::<Slot>()).max(8);
+        let first = table_sizes(slots_max).last().unwrap_or(slots_max);
         Self {
             secret,
-            slots: vec![[0; 3]; slots.max(8)],
+            slots: vec![[0; 3]; first],
+            slots_max,
             count: 0,
         }
     }
@@ -43,11 +52,12 @@ impl KeyMap {
     /// *Errors*: [`Full`]; a key that is known is always taken.
     pub(crate) fn note(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let hash = hash(self.secret, key);
-        let index = self.find(hash);
+        let mut index = self.find(hash);
         let slot = self.slots.get(index).copied().unwrap_or_default();
         if slot == [0; 3] {
             if self.count >= capacity(self.slots.len()) {
-                return Err(Full);
+                self.grow()?;
+                index = self.find(hash);
             }
             self.count += 1;
         }
@@ -55,6 +65,19 @@ impl KeyMap {
         let place = offset.get().cast_unsigned() + 1;
         if let Some(slot) = self.slots.get_mut(index) {
             *slot = [low, high, place];
+        }
+        Ok(())
+    }
+
+    fn grow(&mut self) -> Result<(), Full> {
+        let larger = table_sizes(self.slots_max).take_while(|&size| size > self.slots.len());
+        let size = larger.last().ok_or(Full)?;
+        let old = std::mem::replace(&mut self.slots, vec![[0; 3]; size]);
+        for slot in old.into_iter().filter(|slot| *slot != [0; 3]) {
+            let index = self.find([slot[0], slot[1]]);
+            if let Some(free) = self.slots.get_mut(index) {
+                *free = slot;
+            }
         }
         Ok(())
     }
@@ -85,6 +108,12 @@ impl KeyMap {
     }
 }
 
+/// Lists the sizes that the table takes as it grows, the largest first.
+fn table_sizes(slots_max: usize) -> impl Iterator<Item = usize> {
+    let smaller = |&size: &usize| (size > FIRST_SLOTS_MAX).then_some(size / GROWTH);
+    std::iter::successors(Some(slots_max), smaller)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -93,6 +122,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_table_grows_with_the_keys_and_not_with_the_limit() {
+        let mut map = KeyMap::new([1, 2], ByteCount::mib(128));
+        for count in 1..=5_000_u32 {
+            map.note(&count.to_le_bytes(), Offset::ZERO.advance(count))
+                .unwrap();
+            assert!(map.slots.len() <= FIRST_SLOTS_MAX.max(map.count() * 12));
+        }
+        for count in 1..=5_000_u32 {
+            let want = Offset::ZERO.advance(count);
+            assert_eq!(map.last(&count.to_le_bytes()), Some(want));
+        }
+    }
 
     proptest! {
         #[test]

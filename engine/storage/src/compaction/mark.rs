@@ -11,6 +11,8 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::names::remove_if_there;
+
 const FILE_NAME: &str = "compacted";
 const MAGIC: [u8; 8] = *b"rrcomp\n\0";
 const VERSION: u32 = 1;
@@ -67,6 +69,12 @@ impl Mark {
         place.copy_from_slice(self.to_raw().as_bytes());
         file.write_at(buffer, 0).await?;
         file.close().await
+    }
+
+    /// Removes the mark of a log, durably.
+    pub(super) async fn remove(directory: &Path) -> io::Result<()> {
+        remove_if_there(&directory.join(FILE_NAME)).await?;
+        runtime::sync_dir(directory).await
     }
 
     /// Reads the mark of a log; `None` if there is none that holds.

@@ -177,6 +177,7 @@ impl Log {
             keys,
             mapped: offset(mapped),
             start: Offset::ZERO,
+            tombstones_kept_from: None,
             now: TimestampMs(self.now),
             horizon: TimestampMs(self.now + DELETE_RETENTION_MS),
             anchors,

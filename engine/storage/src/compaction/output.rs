@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use runtime::{AlignedBuffer, File, OpenMode};
 use types::size::{block_ceil, block_floor};
@@ -9,12 +10,23 @@ use types::{BLOCK_SIZE, ByteCount};
 
 use crate::mutants::{self, Mutant};
 use crate::names::remove_if_there;
+use crate::shared::Shared;
 
 /// How much is written at a time.
 const PIECE_SIZE: usize = 1024 * 1024;
 
+/// The free space of the disk is checked again after at most so many bytes, because others write too.
+const UNCHECKED_SIZE_MAX: u64 = 4 * 1024 * 1024;
+
 /// A file that is written from its beginning to its end.
+///
+/// Its size is not known in advance, so it grows as long as the disk has room. It leaves as much free as the
+/// store's reserve, so that it does not cause appends to be refused. If they are refused anyway, it may use all
+/// that is left: compaction may be the only way to free space.
 pub(super) struct Output {
+    shared: Rc<Shared>,
+    /// The file may grow to this size before the free space is checked again.
+    allowed: u64,
     path: PathBuf,
     file: File,
     /// What does not fill a block yet, and where that block begins.
@@ -24,9 +36,11 @@ pub(super) struct Output {
 
 impl Output {
     /// Makes the file.
-    pub(super) async fn create(path: PathBuf) -> io::Result<Self> {
+    pub(super) async fn create(shared: &Rc<Shared>, path: PathBuf) -> io::Result<Self> {
         let file = File::open(&path, OpenMode::Create).await?;
         Ok(Self {
+            shared: Rc::clone(shared),
+            allowed: 0,
             path,
             file,
             partial: Vec::new(),
@@ -54,14 +68,34 @@ impl Output {
     }
 
     async fn write_blocks(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
-        let buffer = AlignedBuffer::filled(size, |buffer| {
+        let size = ByteCount(block_ceil(ByteCount::of(bytes).0));
+        self.check_room(size.0).await?;
+        let buffer = AlignedBuffer::filled(size.as_usize(), |buffer| {
             let (place, _) = buffer.split_at_mut(bytes.len());
             place.copy_from_slice(bytes);
             bytes.len()
         });
         self.file.write_at(buffer, self.position).await?;
         self.position += block_floor(ByteCount::of(bytes).0);
+        Ok(())
+    }
+
+    async fn check_room(&mut self, size: u64) -> io::Result<()> {
+        if self.position + size <= self.allowed {
+            return Ok(());
+        }
+        let Shared { layout, space, .. } = &*self.shared;
+        let free = runtime::disk_space(layout.path()).await?.free.0;
+        let for_others = if space.is_full() {
+            0
+        } else {
+            self.shared.options.reserve_size.0
+        };
+        let room = free.saturating_sub(for_others);
+        if room < size {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.allowed = self.position + room.min(UNCHECKED_SIZE_MAX);
         Ok(())
     }
 

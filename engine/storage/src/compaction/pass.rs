@@ -17,7 +17,7 @@ use bytes::Bytes;
 use thiserror::Error;
 use types::{ByteCount, Offset};
 
-use super::commit::Compacted;
+use super::commit::{Cause, Compacted};
 use super::keys::KeyMap;
 use super::output::Output;
 use super::pace::Pace;
@@ -68,6 +68,8 @@ pub(super) struct Pass<'a> {
     pub(super) pace: &'a Pace,
     /// How often the log had been truncated when the pass began.
     pub(super) truncations: u32,
+    /// How many of its segments had been repaired then.
+    pub(super) repairs: u64,
 }
 
 /// A closed segment that is read piece by piece.
@@ -105,6 +107,7 @@ impl Pass<'_> {
             rules.keys = mapping.keys;
             if mapping.is_damaged {
                 damaged.push(segment.base);
+                rules.skip(segment.base);
             }
             if let Some(full_at) = mapping.full_at {
                 rules.mapped = full_at;
@@ -123,6 +126,7 @@ impl Pass<'_> {
             match rewritten {
                 Rewritten::Damaged(base) => {
                     damaged.push(base);
+                    rules.skip(base);
                     left.retain(|segment| segment.base != base);
                     continue;
                 }
@@ -143,7 +147,8 @@ impl Pass<'_> {
         if self.shared.is_closing() {
             return Err(Offline::Closed.into());
         }
-        if self.core.state.borrow().truncations != self.truncations {
+        let state = self.core.state.borrow();
+        if (state.truncations, state.repairs) != (self.truncations, self.repairs) {
             return Err(Stopped::Changed);
         }
         Ok(())
@@ -294,7 +299,9 @@ impl Pass<'_> {
             tombstones: removed,
             has_gaps: true,
             truncations: self.truncations,
-            edition: None,
+            cause: Cause::Compaction {
+                repairs: self.repairs,
+            },
         };
         Ok((rules, Rewritten::New(compacted)))
     }
@@ -338,7 +345,7 @@ impl Pass<'_> {
                 let output = match &mut *output {
                     Some(output) => output,
                     none => {
-                        let output = none.insert(self.create(path, group).await?);
+                        let output = none.insert(self.create(path).await?);
                         self.copy(&pieces, unchanged, output).await?;
                         output
                     }
@@ -350,10 +357,8 @@ impl Pass<'_> {
     }
 
     /// Makes the file for what stays of a group.
-    async fn create(&self, path: &Path, group: &[Segment]) -> Result<Output, Stopped> {
-        let size = group.iter().map(|segment| segment.length).sum();
-        self.find_room(size).await?;
-        let created = Output::create(path.to_path_buf()).await;
+    async fn create(&self, path: &Path) -> Result<Output, Stopped> {
+        let created = Output::create(self.shared, path.to_path_buf()).await;
         created.map_err(|error| self.write_failed(&error))
     }
 
@@ -399,17 +404,6 @@ impl Pass<'_> {
         let removed = remove_if_there(&path).await;
         removed.map_err(|error| self.write_failed(&error))?;
         self.check()
-    }
-
-    /// Makes sure that the disk has room for a file and what is kept back for others besides.
-    async fn find_room(&self, size: u64) -> Result<(), Stopped> {
-        let space = runtime::disk_space(self.shared.layout.path()).await;
-        let free = space.map_err(ReadError::Io)?.free.0;
-        let needed = size + self.shared.options.reserve_size.0;
-        if self.shared.space.is_full() || free < needed {
-            return Err(Stopped::NoRoom);
-        }
-        Ok(())
     }
 
     fn write_failed(&self, error: &io::Error) -> Stopped {

@@ -11,7 +11,7 @@ use runtime::File;
 use thiserror::Error;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
-use super::commit::Compacted;
+use super::commit::{Cause, Compacted};
 use super::compactor::closed_segments;
 use super::output::Output;
 use super::plan::Segment;
@@ -114,7 +114,7 @@ impl Log {
         let number = shared.next_file_number();
         let directory = shared.layout.log(&core.id);
         let path = directory.join(compacted_name(base, number));
-        let created = Output::create(path.clone()).await;
+        let created = Output::create(shared, path.clone()).await;
         let write_failed = |error: io::Error| {
             if runtime::is_disk_full(&error) {
                 return RepairError::NoRoom;
@@ -155,7 +155,7 @@ impl Log {
             // Only if it has any: a log that accepts gaps notices fewer damaged base offsets.
             has_gaps: offset_count < segment.next.get() - base.get(),
             truncations,
-            edition: Some(edition),
+            cause: Cause::Repair { edition },
         };
         if !repaired.commit(shared, core).await? {
             let removed = remove_if_there(&path).await;

@@ -1,7 +1,7 @@
 //! Which records stay: the rules of compaction, without I/O and without a clock.
 //!
 //! Of the records that were mapped, the last one of each key stays. A tombstone stays until the time that
-//! its batch got at its first compaction.
+//! its batch got at its first compaction, and until every segment before it has been compacted with it.
 //!
 //! Some batches stay without their records, because they say something that is nowhere else:
 //!
@@ -28,6 +28,8 @@ pub(crate) struct Rules {
     pub(crate) mapped: Offset,
     /// The log's start: what is below was deleted.
     pub(crate) start: Offset,
+    /// Tombstones from here on stay: a skipped segment, or a follower, may have the records that they delete.
+    pub(crate) tombstones_kept_from: Option<Offset>,
     /// The time of the pass.
     pub(crate) now: TimestampMs,
     /// When tombstones may go that get their time now.
@@ -100,6 +102,14 @@ impl Rules {
         })
     }
 
+    /// Notes that the pass leaves a segment out.
+    pub(crate) fn skip(&mut self, segment: Offset) {
+        if !mutants::is_on(Mutant::TombstoneRemovedPastDamage) {
+            let known = self.tombstones_kept_from;
+            self.tombstones_kept_from = Some(known.map_or(segment, |from| from.min(segment)));
+        }
+    }
+
     fn is_anchor(&self, batch: &CheckedBatch<'_>) -> bool {
         let first = batch.base_offset();
         let index = self.anchors.partition_point(|&anchor| anchor < first);
@@ -128,7 +138,10 @@ impl Rules {
         }
         let is_due = horizon.is_some_and(|horizon| horizon <= self.now)
             || mutants::is_on(Mutant::TombstoneRemovedEarly);
-        let goes = record.value.is_none() && is_due;
+        let is_needed = self
+            .tombstones_kept_from
+            .is_some_and(|from| from <= record.offset);
+        let goes = record.value.is_none() && is_due && !is_needed;
         if goes {
             *removed = record.offset.advance(1).max(*removed);
         }

@@ -4,6 +4,10 @@ use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::entry::Entry;
 
+/// Entries are at least the position divided by this apart, whatever the configured interval. The index of the
+/// largest segment (2 GiB) then has under 1.6 million entries, and stays below the size that is read.
+const SPACING_DIVISOR: u64 = 1 << 18;
+
 /// What is to be known of a batch to index it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Indexed {
@@ -52,6 +56,7 @@ impl IndexTail {
     /// the epoch changes.
     pub(crate) fn note(&mut self, batch: &Indexed, interval: u64) {
         let is_due = self.last.is_none_or(|(position, epoch)| {
+            let interval = interval.max(position / SPACING_DIVISOR);
             batch.position >= position + interval || batch.epoch != epoch
         });
         if is_due {
@@ -144,6 +149,19 @@ mod tests {
             .map(|e| (e.position, e.max_timestamp.0))
             .collect();
         assert_eq!(entries, vec![(0, -1), (100, 9), (120, 9)]);
+    }
+
+    #[test]
+    fn the_index_of_the_largest_segment_can_be_read_with_the_smallest_interval() {
+        let (mut tail, mut count) = (IndexTail::default(), 0);
+        let mut position = 0;
+        while position < 1 << 31 {
+            tail.note(&batch(0, position, 0, 0), 0);
+            count += tail.pending.drain(..).count();
+            // The smallest batch has 61 bytes. Those that certainly get no entry are left out.
+            position += 61 * (position / SPACING_DIVISOR / 61 / 2).max(1);
+        }
+        assert!(count * crate::index::ENTRY_SIZE < 60 << 20, "{count}");
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::handle::Log;
 use crate::index::IndexTail;
 use crate::journal::journalled_size_max;
 use crate::log_core::{Appends, Began, LogState, Place};
+use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
 use crate::tail::TailBatch;
 
@@ -90,6 +91,10 @@ impl Log {
         if let Some(producer) = new.producer {
             let batch = ProducerBatch::of(&producer, new.first, new.next, new.max_timestamp);
             state.has_producers = true;
+            if let Some(high_watermark) = state.told_watermark {
+                let displaced = &mut state.displaced;
+                displaced.note(&state.producers, &producer, new.next, high_watermark);
+            }
             state.producers.note(&producer, batch, now);
             let oldest = before(now, self.shared.options.producer_expiry);
             state.producers.expire(oldest);
@@ -123,7 +128,11 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
     let is_large = position + size > state.config.segment_size_max.0;
-    if position > 0 && (is_old || is_large || state.active.is_damaged) {
+    // Deleted records leave the disk only with their segment. The replicas of a partition start their segments at
+    // different offsets, so this also happens when the leader has deleted a whole one.
+    let has_deleted =
+        state.start > state.active.place.segment && !mutants::is_on(Mutant::EmptiedSegmentKept);
+    if position > 0 && (is_old || is_large || has_deleted || state.active.is_damaged) {
         roll(state);
     }
     if state.active.place.position == 0 {

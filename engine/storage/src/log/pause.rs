@@ -1,6 +1,7 @@
 //! Keeping compaction away from a log while somebody adds up its records.
 
 use runtime::Permit;
+use types::Offset;
 
 use super::handle::Log;
 use crate::log_core::RESHAPING_MAX;
@@ -21,6 +22,12 @@ impl Log {
         CompactionPause {
             _reshaping: self.core.reshaping.acquire(1).await,
         }
+    }
+
+    /// Keeps the tombstones from an offset on in every pass of compaction that starts from now on, for a follower
+    /// that has yet to copy them. `None` lifts this, and so does a restart.
+    pub fn keep_tombstones_from(&self, from: Option<Offset>) {
+        self.core.state.borrow_mut().tombstones_kept_from = from;
     }
 
     /// Returns whether somebody needs the segments as they are.

@@ -1,81 +1,46 @@
-//! Deleting the beginning of a log: by request, by age, by size.
+//! Retention by age and by size, and closing the last segment ahead of time.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use runtime::Queue;
+use runtime::{Either, Queue, race};
 use types::{Offset, TimestampMs};
 
+use super::delete::{first_kept, is_emptied};
 use super::extend::{is_old, roll};
 use super::handle::Log;
 use crate::error::{Error, Offline, ReadError};
 use crate::journal::{Entry, checkpoint_log};
-use crate::layout::{index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{Appends, LogState};
-use crate::mutants::{self, Mutant};
-use crate::names::remove_if_there;
 use crate::segment::{find_beginning, index_at};
 
-impl Log {
-    /// Moves the log's start up to `to`, or to the durable end if that is lower, and deletes the
-    /// segments that lie below it as a whole; returns the start.
-    ///
-    /// The new start is durable before anything is deleted, and when this returns.
-    ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`].
-    pub async fn delete_prefix(&self, to: Offset) -> Result<Offset, Error> {
-        load(&self.shared, &self.core).await?;
-        let first = {
-            let state = self.core.state.borrow();
-            to.min(state.durable).max(state.start)
-        };
-        self.close_segments_below(first).await?;
-        let reshaping = self.core.reshaping.acquire(1).await;
-        // The start stands still while the log is being cut.
-        self.wait_until_open().await?;
-        let (segment, first, is_durable) = {
-            let mut state = self.core.state.borrow_mut();
-            let first = first.min(state.durable).max(state.start);
-            let segment = first_kept(&state, first);
-            let known = if mutants::is_on(Mutant::DeletionToldEarly) {
-                state.start
-            } else {
-                state.durable_start
-            };
-            let is_durable = first == known && segment == state.first_segment;
-            state.start = first;
-            state.told_watermark = state.told_watermark.map(|told| told.max(first));
-            state.first_segment = segment;
-            (segment, first, is_durable)
-        };
-        // Said again if another deletion has said it, and is not durable yet: who is answered now must
-        // find it so after a crash.
-        if !is_durable {
-            self.place(Entry::Start { segment, first }).await?;
-            {
-                let state = &mut *self.core.state.borrow_mut();
-                // A truncation may have moved it back since.
-                state.durable_start = state.durable_start.max(first).min(state.start);
-            }
-            self.remove_segments_below(segment).await?;
-        }
-        drop(reshaping);
-        Ok(self.positions().start)
-    }
+/// A segment, whether it is on disk or not.
+#[derive(Clone, Copy, Debug)]
+struct Segment {
+    base: Offset,
+    /// The end of its durable records.
+    next: Offset,
+    length: u64,
+    is_last: bool,
+}
 
+impl Log {
     /// Deletes the oldest segments as far as the settings for age and size ask for it, and none that reaches
     /// beyond the high watermark.
     ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`].
+    /// *Errors*: as for [`Log::delete_prefix`].
     pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
-        self.roll_if_expired(now).await?;
-        let behind = self.core.state.borrow().active.place.segment;
-        self.close_segments_below(behind).await?;
         let by_age = self.first_not_expired(now).await?;
-        let by_size = self.first_within_size();
-        let to = by_age.max(by_size);
-        if to > self.core.state.borrow().start {
+        let to = by_age.max(self.first_within_size());
+        let is_due = {
+            let state = self.core.state.borrow();
+            // Earlier releases have left segments behind that lie below the start.
+            let has_leftovers = first_kept(&state, to) > state.first_segment;
+            to > state.start || has_leftovers || is_emptied(&state, to)
+        };
+        if is_due {
             self.delete_prefix(to).await?;
         }
         Ok(())
@@ -129,8 +94,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes out what segments below `first` end with: only whole ones are deleted.
-    async fn close_segments_below(&self, first: Offset) -> Result<(), Error> {
+    /// Writes out the rest of the segments below `first`, unless the disk is full.
+    pub(super) async fn close_segments_below(&self, first: Offset) -> Result<(), Error> {
         let is_open = {
             let state = self.core.state.borrow();
             let segment = state.written_at.segment;
@@ -146,27 +111,9 @@ impl Log {
                 let _unheard = done.send(checkpoint_log(&shared, &core).await);
             };
             runtime::spawn(Queue::Background, checkpoint).detach();
-            written.await.unwrap_or(Err(Offline::Closed))?;
-        }
-        Ok(())
-    }
-
-    /// Goes on to a new segment if the last one is wholly too old, so that it can be deleted.
-    async fn roll_if_expired(&self, now: TimestampMs) -> Result<(), ReadError> {
-        let Some(oldest) = self.oldest_kept(now) else {
-            return Ok(());
-        };
-        let segment = self.core.state.borrow().active.place.segment;
-        let newest = self.max_timestamp_of(segment).await?;
-        if newest >= oldest || newest == TimestampMs::NONE {
-            return Ok(());
-        }
-        let state = &mut *self.core.state.borrow_mut();
-        let place = state.active.place;
-        let is_settled = state.appends == Appends::Open && state.durable == state.end;
-        if place.segment == segment && place.position > 0 && is_settled {
-            roll(state);
-            state.active.began = None;
+            if let Either::Left(written) = race(written, self.shared.space.until_full()).await {
+                written.unwrap_or(Err(Offline::Closed))?;
+            }
         }
         Ok(())
     }
@@ -203,13 +150,16 @@ impl Log {
         let Some(oldest) = self.oldest_kept(now) else {
             return Ok(start);
         };
-        let segments = self.segments();
+        let segments = segments(&self.core.state.borrow());
         let mut kept = start;
-        for (segment, next) in segments {
-            let Some(next) = next.filter(|&next| next <= high_watermark) else {
+        for Segment { base, next, .. } in segments {
+            if next <= start {
+                continue;
+            }
+            if next > high_watermark {
                 break;
-            };
-            let newest = self.max_timestamp_of(segment).await?;
+            }
+            let newest = self.max_timestamp_of(base).await?;
             if newest >= oldest {
                 break;
             }
@@ -226,161 +176,36 @@ impl Log {
         let Some(size_max) = state.config.retention_size else {
             return state.start;
         };
-        let closed: u64 = state.closed.values().sum();
-        let mut size = closed + state.written_at.position + state.tail.size();
+        let segments = segments(&state);
+        let mut size: u64 = segments.iter().map(|segment| segment.length).sum();
         let mut kept = state.start;
-        let mut segments = state.closed.iter().peekable();
-        while let Some((_, length)) = segments.next() {
-            let next = segments.peek().map(|&(&segment, _)| segment);
-            let next = next.unwrap_or(state.written_at.segment);
-            if size - length < size_max.0 || next > state.high_watermark() {
+        for segment in segments {
+            size -= segment.length;
+            if size < size_max.0 || segment.is_last || segment.next > state.high_watermark() {
                 break;
             }
-            size -= length;
-            kept = next;
+            kept = kept.max(segment.next);
         }
         kept
     }
-
-    /// Lists all segments with the base of the one behind each; the last one has none.
-    fn segments(&self) -> Vec<(Offset, Option<Offset>)> {
-        let state = self.core.state.borrow();
-        let closed = state.closed.keys().copied();
-        let open = state.indexes.keys().copied();
-        let all: std::collections::BTreeSet<Offset> = closed.chain(open).collect();
-        let behind = all.iter().skip(1).copied().map(Some).chain([None]);
-        all.iter().copied().zip(behind).collect()
-    }
-
-    /// Deletes the files of segments below `segment`.
-    async fn remove_segments_below(&self, segment: Offset) -> Result<(), Error> {
-        let gone = {
-            let state = &mut *self.core.state.borrow_mut();
-            let kept = state.closed.split_off(&segment);
-            let gone = std::mem::replace(&mut state.closed, kept);
-            state.verified = state.verified.split_off(&segment);
-            state
-                .cursors
-                .retain(|cursor| cursor.place.segment >= segment);
-            gone
-        };
-        let directory = self.shared.layout.log(&self.core.id);
-        for &segment in gone.keys() {
-            self.shared
-                .files
-                .forget(self.core.id.incarnation, Some(segment));
-            self.shared
-                .indexes
-                .remove(self.core.id.incarnation, segment);
-            for name in [segment_name(segment), index_name(segment)] {
-                let path = directory.join(name);
-                // Where nothing is written over in its place, a removal takes room before it makes some.
-                let remove = async || remove_if_there(&path).await;
-                let removed = self.shared.space.try_with_reserve(remove).await;
-                removed.map_err(Error::io("removal", &path))?;
-            }
-        }
-        if gone.is_empty() {
-            return Ok(());
-        }
-        runtime::sync_dir(&directory)
-            .await
-            .map_err(Error::io("sync", directory))
-    }
 }
 
-/// Returns the first segment with anything at or behind `first`, of those that are on disk whole.
-fn first_kept(state: &LogState, first: Offset) -> Offset {
-    let mut kept = state.first_segment;
-    let bases = state
-        .closed
-        .keys()
-        .copied()
-        .chain([state.written_at.segment]);
-    for base in bases {
-        if base <= first {
-            kept = kept.max(base);
-        }
+/// Lists all segments, oldest first.
+fn segments(state: &LogState) -> Vec<Segment> {
+    let mut lengths: BTreeMap<Offset, u64> = state.closed.clone();
+    for place in [state.written_at, state.active.place] {
+        lengths.insert(place.segment, place.position);
     }
-    kept
-}
-
-#[cfg(test)]
-mod tests {
-    use record::{Batch, BatchBuilder, Compression, NewRecord, check_stored};
-    use runtime::LongWork;
-    use types::{Incarnation, LeaderEpoch, PartitionIndex, ShardId, TopicId, TopicPartition};
-
-    use super::*;
-    use crate::log_core::RESHAPING_MAX;
-    use crate::{AppendContext, Layout, LogConfig, LogId, ShardStore, StoreOptions};
-
-    async fn open(layout: &Layout) -> ShardStore {
-        let (shard, options) = (ShardId(0), StoreOptions::default());
-        let store = ShardStore::open(layout, shard, options, Vec::new(), LongWork::new());
-        store.await.unwrap()
+    if state.written_at.segment < state.active.place.segment {
+        let unwritten = state.tail.from(state.written);
+        lengths.extend(unwritten.map(|batch| (batch.segment, batch.position + batch.size())));
     }
-
-    /// Makes a log of so many records, one in each batch, all of them synced.
-    async fn filled(store: &ShardStore, count: i64) -> Rc<Log> {
-        let partition = TopicPartition {
-            topic: TopicId([7; 16]),
-            partition: PartitionIndex::new(0).unwrap(),
-        };
-        let incarnation = Incarnation(1);
-        let id = LogId {
-            partition,
-            incarnation,
-        };
-        let log = store.create_log(id, LogConfig::default());
-        let context = AppendContext {
-            now: TimestampMs(0),
-            leader_epoch: LeaderEpoch::ZERO,
-            first_sequence: crate::FirstSequence::Any,
-        };
-        for _ in 0..count {
-            let mut builder = BatchBuilder::new(Compression::None);
-            let record = NewRecord {
-                timestamp: TimestampMs(0),
-                key: None,
-                value: Some(b"value"),
-                headers: &[],
-            };
-            builder.push(&record).unwrap();
-            let bytes = builder.build().unwrap();
-            let batch = check_stored(Batch::parse(&bytes).unwrap()).unwrap();
-            log.append(&batch, context).unwrap();
-        }
-        log.durable_to(Offset::new(count).unwrap()).await.unwrap();
-        log
-    }
-
-    runtime::both_arms!(
-        a_deletion_and_a_truncation_that_waited_for_compaction_take_turns,
-        |dir| async move {
-            let store = open(&Layout::new(dir, 1)).await;
-            let log = filled(&store, 20).await;
-            let compaction = log.core.reshaping.acquire(RESHAPING_MAX).await;
-            let mut cutting = std::pin::pin!(log.truncate(Offset::new(5).unwrap()));
-            let mut deleting = std::pin::pin!(log.delete_prefix(Offset::new(15).unwrap()));
-            let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-            // Both come to where the compaction is; behind it the truncation is first to tell the journal.
-            let mut step = || {
-                assert!(cutting.as_mut().poll(&mut context).is_pending());
-                assert!(deleting.as_mut().poll(&mut context).is_pending());
-            };
-            step();
-            drop(compaction);
-            step();
-            cutting.await.unwrap();
-            deleting.await.unwrap();
-            // What a restart would find.
-            let end = log.core.state.borrow().placed_end;
-            assert_eq!(
-                (end.start, end.next),
-                (Offset::new(5).unwrap(), Offset::new(5).unwrap())
-            );
-            store.close().await.unwrap();
-        }
-    );
+    let following = lengths.keys().skip(1).copied().map(Some).chain([None]);
+    let segment = |((&base, &length), next): ((&Offset, &u64), Option<Offset>)| Segment {
+        base,
+        next: next.unwrap_or(state.end).min(state.durable),
+        length,
+        is_last: next.is_none(),
+    };
+    lengths.iter().zip(following).map(segment).collect()
 }

@@ -9,7 +9,7 @@
 use std::io;
 
 use types::size::block_ceil;
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset, ProducerId};
 
 use super::handle::Log;
 use crate::cut::cut_file;
@@ -22,11 +22,12 @@ use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{LogState, Place};
 use crate::names::remove_if_there;
+use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, place_of};
 use crate::tail::{TailBatch, TailSize};
 
 /// Where a log is cut.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Cut {
     place: Place,
     end: Offset,
@@ -35,6 +36,8 @@ struct Cut {
     epochs: Epochs,
     /// The last segment's index up to the cut, to be written anew.
     index: IndexTail,
+    /// The state at the new end of the producers that lose batches.
+    producers: Vec<(ProducerId, ProducerState)>,
 }
 
 impl Log {
@@ -124,6 +127,7 @@ impl Log {
         };
         let index = self.index_below(place).await?;
         drop(permit);
+        let producers = self.producers_at(end).await?;
         let state = self.core.state.borrow();
         let mut epochs = state.epochs.clone();
         epochs.truncate(end);
@@ -133,6 +137,7 @@ impl Log {
             truncations: state.truncations + 1,
             epochs,
             index,
+            producers,
         })
     }
 
@@ -186,11 +191,12 @@ impl Log {
     async fn carry_out(&self, cut: Cut) -> Result<(), Offline> {
         let permit = self.core.io.acquire(1).await;
         self.core.check_online()?;
-        let segment = cut.place.segment;
+        let (place, end) = (cut.place, cut.end);
+        let segment = place.segment;
         let released = {
             let state = &mut *self.core.state.borrow_mut();
             let released = state.tail.cut_from(cut.end);
-            cut_state(state, cut.clone());
+            cut_state(state, cut);
             released
         };
         self.shared.release_tail(released);
@@ -199,16 +205,16 @@ impl Log {
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
-        let cut_files = async || self.cut_files(cut.place).await;
+        let cut_files = async || self.cut_files(place).await;
         let (shared, core) = (&self.shared, &self.core);
         // An index of what is gone that is being written is written to its end, and no other is begun.
         drop(core.indexing.acquire(1).await);
         shared.find_room(core, "truncation", cut_files).await?;
         drop(permit);
-        if cut.place.position == 0 {
+        if place.position == 0 {
             // The segment before ends here, and no batch may come to say so: it gets its exact
             // length before the frames that tell it may go.
-            segment::write_out(&self.shared, &self.core, cut.end).await?;
+            segment::write_out(&self.shared, &self.core, end).await?;
         } else {
             // No snapshot of before is believed: without a new one the next start would read the whole log.
             self.shared.enlist_write_out(&self.core);
@@ -274,6 +280,7 @@ fn cut_state(state: &mut LogState, cut: Cut) {
         truncations,
         epochs,
         index,
+        producers,
     } = cut;
     state.truncations = truncations;
     let lowest_cut = state.lowest_cut.map_or(end, |cut| cut.min(end));
@@ -312,6 +319,10 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     state.durable_epoch = epochs.latest().0;
     state.epochs = epochs;
     state.producers.truncate(end);
+    for (id, producer) in producers {
+        state.producers.restore(id, producer);
+    }
+    state.displaced.truncate(end);
     state.holes.truncate(end);
     state.snapshots.expire();
     for (_, file_end) in &mut state.journal_files {

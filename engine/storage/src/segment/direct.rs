@@ -17,7 +17,7 @@ use types::size::{block_ceil, block_floor};
 use types::{ByteCount, Offset};
 
 use super::flush;
-use super::write::{PIECE_SIZE_MAX, prepare, write_out};
+use super::write::{PIECE_SIZE_MAX, Stop, prepare, while_full, write_out};
 use crate::error::Offline;
 use crate::journal::{Entry, journalled_size_max};
 use crate::log_core::{DirectRun, LogCore, Place};
@@ -52,18 +52,28 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
 
 /// Writes the batches at a log's `placed` mark to their segment, and syncs them there.
 async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
-    core.check_online()?;
-    let (batch, before) = core.next_to_place();
-    core.wait(|progress| progress.durable >= before).await?;
-    write_out(shared, core, batch.first).await?;
-    begin_segment(shared, core, batch.segment).await?;
-    // One write in flight per log, over all paths.
-    let permit = core.io.acquire(1).await;
-    core.check_online()?;
-    let written = write_run(shared, core, next_run(shared, core)).await?;
-    core.state.borrow_mut().direct.written = Some(written);
-    drop(permit);
-    Ok(())
+    while_full(shared, core, async || try_write_next(shared, core).await).await
+}
+
+async fn try_write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop> {
+    loop {
+        core.check_online()?;
+        let (batch, before) = core.next_to_place();
+        core.wait(|progress| progress.durable >= before).await?;
+        write_out(shared, core, batch.first).await?;
+        begin_segment(shared, core, batch.segment).await?;
+        // One write in flight per log, over all paths.
+        let permit = core.io.acquire(1).await;
+        core.check_online()?;
+        if core.next_to_place().0.segment != batch.segment {
+            // A deletion has moved the batch to a new segment.
+            continue;
+        }
+        let written = write_run(shared, core, next_run(shared, core)).await?;
+        core.state.borrow_mut().direct.written = Some(written);
+        drop(permit);
+        return Ok(());
+    }
 }
 
 /// Has the journal know the segment before there is a file: one that a crash leaves would later stand
@@ -73,11 +83,18 @@ async fn begin_segment(
     core: &Rc<LogCore>,
     segment: Offset,
 ) -> Result<(), Offline> {
-    if core.state.borrow().placed_end.segment == segment {
+    let is_begun = {
+        let state = core.state.borrow();
+        state.placed_end.segment == segment && state.written_at.segment == segment
+    };
+    if is_begun {
         return Ok(());
     }
     let permit = core.io.acquire(1).await;
     core.check_online()?;
+    if core.next_to_place().0.segment != segment {
+        return Ok(());
+    }
     if core.state.borrow().written_at.segment != segment {
         flush::close_segment(shared, core, segment).await?;
     }
@@ -106,7 +123,7 @@ async fn write_run(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
     batches: Vec<TailBatch>,
-) -> Result<DirectRun, Offline> {
+) -> Result<DirectRun, Stop> {
     let first = batches.first().expect("something is to be placed");
     let place = Place {
         segment: first.segment,

@@ -40,6 +40,45 @@ pub(crate) async fn write_out(
     core: &Rc<LogCore>,
     until: Offset,
 ) -> Result<(), Offline> {
+    while_full(shared, core, async || {
+        write_below(shared, core, until).await
+    })
+    .await?;
+    shared.relist_oldest(core);
+    Ok(())
+}
+
+/// Why an attempt to write ended early.
+pub(super) enum Stop {
+    /// There is no room for the segment, or for more of it. Nothing is half done.
+    Full(io::Error),
+    Offline(Offline),
+}
+
+impl From<Offline> for Stop {
+    fn from(why: Offline) -> Self {
+        Self::Offline(why)
+    }
+}
+
+/// Repeats an attempt while the disk is full. The log's `io` permit is free between the attempts, so that a
+/// deletion can remove the segment that is waiting for room.
+pub(super) async fn while_full(
+    shared: &Shared,
+    core: &LogCore,
+    attempt: impl AsyncFn() -> Result<(), Stop>,
+) -> Result<(), Offline> {
+    let attempt = async || match attempt().await {
+        Ok(()) => Ok(Ok(())),
+        Err(Stop::Offline(why)) => Ok(Err(why)),
+        Err(Stop::Full(error)) => Err(error),
+    };
+    shared
+        .find_room(core, "segment allocation", attempt)
+        .await?
+}
+
+async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
     // One write in flight per log, over all paths.
     let permit = core.io.acquire(1).await;
     loop {
@@ -59,7 +98,6 @@ pub(crate) async fn write_out(
     }
     flush::flush_due(shared, core).await?;
     drop(permit);
-    shared.relist_oldest(core);
     Ok(())
 }
 
@@ -99,7 +137,7 @@ fn segment_behind(core: &LogCore) -> Option<Offset> {
 }
 
 /// Opens the segment that `written_at` stands in, and reserves space for `size` bytes from there on;
-/// returns what stands before them in their first block, too. Waits while the disk is full.
+/// returns what stands before them in their first block, too.
 ///
 /// The caller holds the log's `io` permit.
 pub(super) async fn prepare(
@@ -107,7 +145,7 @@ pub(super) async fn prepare(
     core: &Rc<LogCore>,
     Place { segment, position }: Place,
     size: u64,
-) -> Result<(Rc<SegmentFile>, Vec<u8>), Offline> {
+) -> Result<(Rc<SegmentFile>, Vec<u8>), Stop> {
     assert_eq!(core.state.borrow().written_at, Place { segment, position });
     let open = async || {
         if position > 0 {
@@ -120,15 +158,22 @@ pub(super) async fn prepare(
         }
         created
     };
-    let file = shared.find_room(core, "opening a segment", open).await?;
-    allocate(shared, core, &file, position + size).await?;
+    let stop = |what: &str, error: io::Error| match core.check_online() {
+        Err(why) => Stop::Offline(why),
+        Ok(()) if runtime::is_disk_full(&error) => Stop::Full(error),
+        Ok(()) => shared.fail_log(core, what, &error).into(),
+    };
+    let file = open().await;
+    let file = file.map_err(|error| stop("opening a segment", error))?;
+    let allocated = allocate(shared, core, &file, position + size).await;
+    allocated.map_err(|error| stop("segment allocation", error))?;
     let partial = take_partial(core, &file, position)
         .await
         .map_err(|error| shared.fail("reading a segment's last block", &error))?;
     Ok((file, partial))
 }
 
-async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> Result<(), Offline> {
+async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> Result<(), Stop> {
     let Place { segment, position } = piece.place;
     let (file, partial) = prepare(shared, core, piece.place, piece.size).await?;
     let end = position + piece.size;
@@ -185,13 +230,8 @@ async fn take_partial(core: &LogCore, file: &SegmentFile, position: u64) -> io::
     Ok(partial.to_vec())
 }
 
-/// Reserves space up to `end`; waits while the disk is full.
-async fn allocate(
-    shared: &Rc<Shared>,
-    core: &LogCore,
-    file: &SegmentFile,
-    end: u64,
-) -> Result<(), Offline> {
+/// Reserves space up to `end`.
+async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64) -> io::Result<()> {
     if file.allocated.get() >= end {
         return Ok(());
     }
@@ -199,18 +239,13 @@ async fn allocate(
     let needed = block_ceil(end);
     let largest = block_ceil(core.state.borrow().config.segment_size_max.0);
     let step = from.clamp(ALLOCATION_MIN, ALLOCATION_STEP_MAX);
-    let reserve = async || {
-        // What is kept back for a full disk is given out sparingly.
-        let to = if shared.space.is_full() {
-            needed
-        } else {
-            (from + step).min(largest).max(needed)
-        };
-        file.file.allocate(from, to - from).await.map(|()| to)
+    // What is kept back for a full disk is given out sparingly.
+    let to = if shared.space.is_full() {
+        needed
+    } else {
+        (from + step).min(largest).max(needed)
     };
-    let allocated = shared
-        .find_room(core, "segment allocation", reserve)
-        .await?;
-    file.allocated.set(allocated);
+    file.file.allocate(from, to - from).await?;
+    file.allocated.set(to);
     Ok(())
 }

@@ -21,7 +21,7 @@ use types::{ByteCount, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::support::*;
 
 /// What a test knows of a record: its offset, key and value.
-type Known = (i64, String, Option<String>);
+pub(crate) type Known = (i64, String, Option<String>);
 
 const RULES: Compaction = Compaction {
     dirty_ratio_min: 0.0,
@@ -38,7 +38,7 @@ pub(crate) fn compacted(segment_size: ByteCount) -> LogConfig {
     }
 }
 
-async fn open(dir: &Path) -> Node {
+pub(crate) async fn open(dir: &Path) -> Node {
     open_with(dir, compacted(ByteCount::kib(16))).await
 }
 
@@ -49,7 +49,7 @@ async fn open_with(dir: &Path, config: LogConfig) -> Node {
 }
 
 /// A batch of records; without a value they are tombstones.
-fn keyed(records: &[(&str, Option<&str>)], compression: Compression, at: i64) -> Bytes {
+pub(crate) fn keyed(records: &[(&str, Option<&str>)], compression: Compression, at: i64) -> Bytes {
     let mut builder = BatchBuilder::new(compression);
     push(&mut builder, records, at);
     builder.build().unwrap()
@@ -81,7 +81,7 @@ fn noise(seed: u64) -> String {
 }
 
 /// Appends `count` batches of three records over `keys` keys, with a value of 300 bytes each.
-async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
+pub(crate) async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
     for number in from..from + count {
         let name = |place: u64| format!("key {}", (number * 7 + place * 3) % keys);
         let value = |place: u64| format!("{number} {place} {}", noise(number * 3 + place));
@@ -98,7 +98,7 @@ async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
 }
 
 /// Compacts until nothing is due.
-async fn compact(node: &Node, now: i64) -> usize {
+pub(crate) async fn compact(node: &Node, now: i64) -> usize {
     compact_within(node, now, ByteCount::kib(64)).await
 }
 
@@ -141,7 +141,7 @@ fn records_of(bytes: &[u8]) -> Vec<Known> {
 }
 
 /// Reads from an offset to the end as a consumer does: records below it are left out.
-async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
+pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
     let mut found = Vec::new();
     let mut next = offset(from);
     while next < log.positions().durable {
@@ -164,11 +164,11 @@ fn last_of_each_key(all: &[Known]) -> Vec<Known> {
     all.iter().filter(is_last).cloned().collect()
 }
 
-fn is_a(name: &str, extension: &str) -> bool {
+pub(crate) fn is_a(name: &str, extension: &str) -> bool {
     Path::new(name).extension() == Some(extension.as_ref())
 }
 
-async fn file_names(dir: &Path) -> Vec<String> {
+pub(crate) async fn file_names(dir: &Path) -> Vec<String> {
     let directory = dir.join("data/logs").join(log_id(0).directory_name());
     let listed = runtime::list_dir(&directory).await.unwrap();
     listed.into_iter().map(|entry| entry.name).collect()

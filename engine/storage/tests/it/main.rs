@@ -11,6 +11,8 @@ mod compaction;
 mod crash;
 mod damage;
 #[cfg(test)]
+mod deletion;
+#[cfg(test)]
 mod directories;
 #[cfg(test)]
 mod directory;
@@ -48,8 +50,16 @@ mod power;
 #[cfg(test)]
 mod producers;
 #[cfg(test)]
+#[cfg(feature = "sim")]
+mod rewind;
+#[cfg(test)]
 mod segment_age;
 #[cfg(test)]
 mod support;
 #[cfg(test)]
+mod tombstones;
+#[cfg(test)]
 mod unknown_logs;
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod way_out;

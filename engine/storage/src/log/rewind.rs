@@ -1,0 +1,248 @@
+//! Producer state after a truncation: as it would be if the removed batches had never arrived.
+//!
+//! The state has only the last five batches of each producer, so the removed ones may have displaced batches that
+//! stay. Each affected producer is followed backwards: through its state, then through [`Displaced`], and only
+//! then through the log itself.
+//!
+//! [`Displaced`]: crate::displaced::Displaced
+
+use std::collections::{BTreeMap, VecDeque};
+
+use record::{Batches, Producer, check_stored};
+use types::limits::PRODUCER_BATCHES_MAX;
+use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+use super::handle::Log;
+use super::read::ReadLimits;
+use crate::displaced::Written;
+use crate::error::ReadError;
+use crate::mutants::{self, Mutant};
+use crate::producers::{ProducerBatch, ProducerState};
+use crate::segment::FirstBatch;
+
+/// The log is read backwards in windows of offsets, which double in length between these bounds.
+const WINDOW_MIN: i64 = 16;
+const WINDOW_MAX: i64 = 64 * 1024;
+
+const READ_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The search ends after so many bytes, because the replica does not follow its leader meanwhile. Kafka reads up
+/// to one segment, which has this size by default.
+const SEARCH_SIZE_MAX: ByteCount = ByteCount::mib(1024);
+
+/// A window counts as at least so much, also if compaction has emptied it.
+const WINDOW_COST_MIN: ByteCount = ByteCount::kib(16);
+
+/// The batches of one producer, as far as they have been followed backwards.
+struct Trail {
+    /// The oldest batch found so far, whether it stays or not.
+    oldest: Written,
+    /// Those that stay, oldest first.
+    kept: VecDeque<ProducerBatch>,
+    seen: TimestampMs,
+    /// The batch before `oldest` is not in the log any more.
+    is_broken: bool,
+}
+
+impl Trail {
+    /// Returns whether no older batch belongs to the state.
+    fn is_complete(&self) -> bool {
+        let Written { epoch, batch, .. } = self.oldest;
+        let is_first = batch.first_sequence == Sequence::ZERO
+            && (epoch == ProducerEpoch(0) || !self.kept.is_empty());
+        self.is_broken || is_first || self.kept.len() == PRODUCER_BATCHES_MAX
+    }
+
+    /// Adds the previous batch of the producer, for a log that will end at `end`.
+    fn extend(&mut self, previous: Written, end: Offset) {
+        self.oldest = previous;
+        if previous.batch.next <= end {
+            self.kept.push_front(previous.batch);
+        }
+    }
+
+    /// Returns whether a batch is the one that the producer sent right before the oldest. With any other one as
+    /// its last, the producer's next batch would be refused as out of order.
+    fn is_preceded_by(&self, older: &Written) -> bool {
+        let Written { epoch, batch, .. } = self.oldest;
+        if older.epoch == epoch {
+            older.batch.last_sequence.after(1) == batch.first_sequence
+        } else {
+            older.epoch < epoch && self.kept.is_empty()
+        }
+    }
+}
+
+/// The producers that a truncation to `end` affects.
+struct Rewind {
+    end: Offset,
+    trails: BTreeMap<ProducerId, Trail>,
+}
+
+impl Rewind {
+    fn begin(&mut self, id: ProducerId, state: &ProducerState) {
+        let epoch = state.epoch;
+        let mut newest_first = state.batches.iter().rev();
+        let Some(&batch) = newest_first.next() else {
+            return;
+        };
+        let mut trail = Trail {
+            oldest: Written { id, epoch, batch },
+            kept: VecDeque::with_capacity(PRODUCER_BATCHES_MAX),
+            seen: state.seen,
+            is_broken: false,
+        };
+        for &batch in newest_first {
+            trail.extend(Written { id, epoch, batch }, self.end);
+        }
+        self.trails.insert(id, trail);
+    }
+
+    fn wants(&self, written: &Written) -> bool {
+        let trail = self.trails.get(&written.id);
+        trail.is_some_and(|it| !it.is_complete() && written.batch.next <= it.oldest.batch.first)
+    }
+
+    /// Takes in a batch. Those of one producer are passed from the newest to the oldest.
+    fn note(&mut self, written: Written) {
+        let is_wanted = self.wants(&written);
+        let Some(trail) = self.trails.get_mut(&written.id).filter(|_| is_wanted) else {
+            return;
+        };
+        if trail.is_preceded_by(&written) {
+            trail.extend(written, self.end);
+        } else {
+            trail.is_broken = true;
+        }
+    }
+
+    /// Walks the oldest known batch of each producer that needs an older one.
+    fn open_ends(&self) -> impl Iterator<Item = ProducerBatch> {
+        let open = self.trails.values().filter(|trail| !trail.is_complete());
+        open.map(|trail| trail.oldest.batch)
+    }
+
+    fn finish(self) -> Vec<(ProducerId, ProducerState)> {
+        let remembered = self.trails.into_iter().filter(|it| !it.1.kept.is_empty());
+        let state = |trail: Trail| ProducerState {
+            epoch: trail.oldest.epoch,
+            seen: trail.seen,
+            batches: trail.kept,
+        };
+        remembered.map(|(id, trail)| (id, state(trail))).collect()
+    }
+}
+
+/// The wanted batches of a range of offsets.
+struct Window {
+    found: Vec<Written>,
+    size: ByteCount,
+    newest: Option<TimestampMs>,
+}
+
+impl Log {
+    /// Returns the state at `end` of each producer that has a batch beyond it and one below it.
+    ///
+    /// The caller holds appends back. The search stops at damage, and at records that are so old that their
+    /// producers have expired.
+    ///
+    /// *Errors*: [`ReadError`], but not for damage.
+    pub(super) async fn producers_at(
+        &self,
+        end: Offset,
+    ) -> Result<Vec<(ProducerId, ProducerState)>, ReadError> {
+        if mutants::is_on(Mutant::TruncationForgetsProducers) {
+            return Ok(Vec::new());
+        }
+        let trails = BTreeMap::new();
+        let mut rewind = Rewind { end, trails };
+        {
+            let state = self.core.state.borrow();
+            for (id, producer) in state.producers.beyond(end) {
+                rewind.begin(id, producer);
+            }
+            for written in state.displaced.beyond(end) {
+                rewind.note(written);
+            }
+        }
+        self.search(&mut rewind).await?;
+        Ok(rewind.finish())
+    }
+
+    async fn search(&self, rewind: &mut Rewind) -> Result<(), ReadError> {
+        let expiry = self.shared.options.producer_expiry.as_millis();
+        let expiry = i64::try_from(expiry).unwrap_or(i64::MAX);
+        let (mut searched_from, mut length, mut size) = (self.positions().end, WINDOW_MIN, 0);
+        while let Some(latest) = rewind.open_ends().map(|batch| batch.first).max() {
+            let (start, until) = (self.positions().start, latest.min(searched_from));
+            if until <= start || size >= SEARCH_SIZE_MAX.0 {
+                break;
+            }
+            let from = Offset::new(until.get() - length).map_or(start, |from| from.max(start));
+            let window = match self.read_window(rewind, from, until).await {
+                Ok(window) => window,
+                Err(ReadError::Corrupt { .. } | ReadError::OutOfRange { .. }) => break,
+                Err(error) => return Err(error),
+            };
+            for written in window.found.into_iter().rev() {
+                rewind.note(written);
+            }
+            let has_expired = |batch: ProducerBatch| {
+                let age = |newest: TimestampMs| batch.timestamp.0.saturating_sub(newest.0);
+                window.newest.is_some_and(|newest| age(newest) > expiry)
+            };
+            if rewind.open_ends().all(has_expired) {
+                break;
+            }
+            size += window.size.max(WINDOW_COST_MIN).0;
+            (searched_from, length) = (from, (length * 2).min(WINDOW_MAX));
+        }
+        Ok(())
+    }
+
+    async fn read_window(
+        &self,
+        rewind: &Rewind,
+        mut from: Offset,
+        until: Offset,
+    ) -> Result<Window, ReadError> {
+        let limits = ReadLimits {
+            size_max: READ_SIZE_MAX,
+            until,
+            first_batch: FirstBatch::Whole,
+        };
+        let mut window = Window {
+            found: Vec::new(),
+            size: ByteCount::ZERO,
+            newest: None,
+        };
+        while from < until {
+            let read = self.read(from, limits).await?;
+            for chunk in read.chunks {
+                let bytes = chunk.read().await?;
+                for batch in Batches::new(&bytes).flatten() {
+                    let timestamp = Some(batch.header().max_timestamp());
+                    let timestamp = timestamp.filter(|&it| it > TimestampMs::NONE);
+                    window.newest = window.newest.max(timestamp);
+                    let found = written(batch).filter(|written| rewind.wants(written));
+                    window.found.extend(found);
+                }
+                runtime::yield_if_due().await;
+            }
+            window.size.0 += read.size.0;
+            from = read.end.unwrap_or(until);
+        }
+        Ok(window)
+    }
+}
+
+fn written(batch: record::Batch<'_>) -> Option<Written> {
+    let producer = Producer::of(batch.header())?;
+    let checked = check_stored(batch).ok()?;
+    let (first, next) = (checked.base_offset(), checked.end_offset());
+    Some(Written {
+        id: producer.id,
+        epoch: producer.epoch,
+        batch: ProducerBatch::of(&producer, first, next, checked.max_timestamp()),
+    })
+}

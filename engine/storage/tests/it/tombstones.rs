@@ -1,0 +1,150 @@
+//! A tombstone stays as long as a record that it deletes may exist or come back.
+
+use std::path::Path;
+
+use record::Compression;
+use runtime::both_arms;
+use storage::{CompactionLimits, Compactor, Log};
+use types::{ByteCount, TimestampMs};
+
+use crate::compaction::{compact, compacted, consume, fill, keyed, open};
+use crate::damage::{found_in, only_segment};
+use crate::support::*;
+
+/// Every tombstone that has a delete horizon is due by then.
+const LATER: i64 = NOW.0 + 1_000_000;
+
+async fn open_two(dir: &Path) -> Node {
+    let config = compacted(ByteCount::kib(16));
+    let node = Node::open_with(dir, tiny_options(), 2, config).await;
+    let node = node.unwrap();
+    // The other replica has not been compacted.
+    node.log(1).set_config(small_segments(ByteCount::kib(16)));
+    node
+}
+
+/// Writes a value of the key `gone`, and a tombstone for it some segments later. Returns the tombstone's offset.
+async fn write_and_delete(log: &Log) -> i64 {
+    let record = |key, value| keyed(&[(key, value)], Compression::None, NOW.0);
+    append_durably(log, &record("gone", Some("old"))).await;
+    append_durably(log, &record("stays", Some("value"))).await;
+    fill(log, 0, 40, 5).await;
+    let tombstone = append_durably(log, &record("gone", None)).await;
+    fill(log, 40, 40, 5).await;
+    tombstone.first.get()
+}
+
+async fn values_of_gone(log: &Log, from: i64) -> Vec<Option<String>> {
+    let records = consume(log, from, 10_000).await.into_iter();
+    let gone = records.filter(|record| record.1 == "gone");
+    gone.map(|record| record.2).collect()
+}
+
+async fn write_and_compact(log: &Log, compactor: &Compactor, now: i64) {
+    fill(log, 100, 40, 5).await;
+    for _ in 0..10 {
+        if compactor
+            .run_next(TimestampMs(now))
+            .await
+            .unwrap()
+            .is_none()
+        {
+            return;
+        }
+    }
+    panic!("compaction does not come to an end");
+}
+
+fn compactor(node: &Node) -> Compactor {
+    let limits = CompactionLimits {
+        keys_size_max: ByteCount::kib(64),
+        bytes_per_second: None,
+    };
+    Compactor::new(node.store.clone(), limits)
+}
+
+/// Damages the batch of the key `stays`.
+async fn damage(dir: &Path) {
+    let first = keyed(&[("gone", Some("old"))], Compression::None, NOW.0);
+    flip(&only_segment(dir, 0), ByteCount::of(&first).0 + 66).await;
+}
+
+both_arms!(
+    a_tombstone_stays_until_the_damaged_segment_before_it_is_compacted,
+    |dir| async move {
+        for (case, is_repaired, restarts) in
+            [("a", true, false), ("b", true, true), ("c", false, true)]
+        {
+            let dir = dir.join(case);
+            let node = open_two(&dir).await;
+            let tombstone = write_and_delete(&node.log(0)).await;
+            write_and_delete(&node.log(1)).await;
+            node.close().await;
+            open_two(&dir).await.close().await;
+            damage(&dir).await;
+
+            let mut node = open_two(&dir).await;
+            let mut compacting = compactor(&node);
+            for now in [NOW.0, LATER] {
+                write_and_compact(&node.log(0), &compacting, now).await;
+            }
+            assert_eq!(values_of_gone(&node.log(0), tombstone).await, [None]);
+            if is_repaired {
+                let other = node.log(1);
+                let find = async |from, until| found_in(&other, from, until).await;
+                node.log(0).repair(offset(0), find).await.unwrap();
+            }
+            if restarts {
+                drop(compacting);
+                node.close().await;
+                if !is_repaired {
+                    // As if the file were restored from a backup.
+                    damage(&dir).await;
+                }
+                node = open_two(&dir).await;
+                compacting = compactor(&node);
+            }
+            write_and_compact(&node.log(0), &compacting, LATER).await;
+            assert_eq!(values_of_gone(&node.log(0), 0).await, [], "case {case}");
+            node.close().await;
+        }
+    }
+);
+
+both_arms!(
+    a_value_that_a_repair_brings_back_is_removed_with_its_tombstone,
+    |dir| async move {
+        let node = open_two(&dir).await;
+        write_and_delete(&node.log(0)).await;
+        write_and_delete(&node.log(1)).await;
+        compact(&node, NOW.0).await;
+        assert_eq!(values_of_gone(&node.log(0), 0).await, [None]);
+        node.close().await;
+        // The length of the first batch, so that all of the segment is fetched again.
+        flip(&only_segment(&dir, 0), 8).await;
+
+        let node = open_two(&dir).await;
+        let (log, other) = (node.log(0), node.log(1));
+        let find = async |from, until| found_in(&other, from, until).await;
+        log.repair(offset(0), find).await.unwrap();
+        assert_eq!(values_of_gone(&log, 0).await, [Some("old".into()), None]);
+        write_and_compact(&log, &compactor(&node), LATER).await;
+        assert_eq!(values_of_gone(&log, 0).await, []);
+        node.close().await;
+    }
+);
+
+both_arms!(tombstones_are_kept_for_a_follower, |dir| async move {
+    let node = open(&dir).await;
+    let log = node.log(0);
+    let tombstone = write_and_delete(&log).await;
+    log.keep_tombstones_from(Some(offset(tombstone)));
+    for now in [NOW.0, LATER] {
+        write_and_compact(&log, &compactor(&node), now).await;
+    }
+    assert_eq!(values_of_gone(&log, 0).await, [None]);
+    log.keep_tombstones_from(Some(offset(tombstone + 1)));
+    write_and_compact(&log, &compactor(&node), LATER).await;
+    assert_eq!(values_of_gone(&log, 0).await, []);
+    node.close().await;
+});
