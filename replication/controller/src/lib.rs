@@ -50,6 +50,7 @@
 //! | [`image`] | the state; `apply` changes it |
 //! | [`Brokers`], [`LogEnds`] | what only the leading controller knows, in memory |
 //! | [`quota`] | for whom quotas are, of what, and which is in force |
+//! | `recovery` | the image after a majority of the voters was lost |
 //! | [`snapshot`] | an image as bytes |
 //! | [`schema`] | what the controller asks about config names and values |
 
@@ -64,6 +65,7 @@ mod log_ends;
 pub mod mutants;
 pub mod quota;
 pub mod record;
+mod recovery;
 pub mod request;
 pub mod schema;
 mod settings;
@@ -78,6 +80,7 @@ pub use error::DecideError;
 pub use image::Image;
 pub use log_ends::{LogEnd, LogEnds};
 pub use record::Record;
+pub use recovery::RecoveryTime;
 pub use request::{Decision, Reply, Request};
 pub use schema::{ConfigRefusal, ConfigSchema, ResourceKind};
 pub use settings::Settings;

@@ -20,6 +20,7 @@ mod partitions;
 mod placement;
 mod quotas;
 mod reassignments;
+mod recovery;
 mod registration;
 mod replay;
 mod simulation;
