@@ -5,6 +5,19 @@ types::mutants! {
     pub enum Mutant {
         /// A voter that loses its vote is removed from the quorum instead of becoming a learner.
         DemotedVoterRemoved,
+        /// A removed broker stays a member of the quorum.
+        RemovedBrokerStaysMember,
+        /// A node is dialed at one address only: the configured one, else the registered one.
+        OneAddressDialed,
+        /// A member of a larger quorum that is started alone waits for ever.
+        LoneMemberWaits,
+
+        /// A recovery of the quorum keeps the epochs, IDs, incarnations and ISRs of the surviving log.
+        RecoveryKeepsImage,
+        /// A running node applies recovered metadata, and deletes the logs that are missing from it.
+        RecoveryAppliedWhileRunning,
+        /// A broker aborts when it looks up its own address after it was removed.
+        OwnRegistrationExpected,
 
         /// A forwarded request that gets no response is executed again without its options.
         ForwardFallsBack,

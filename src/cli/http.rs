@@ -16,11 +16,9 @@ const SIZE_MAX: u64 = 512 << 20;
 pub(super) fn get(address: &str, path: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let mut read = || -> std::io::Result<()> {
-        let found = address.to_socket_addrs()?.next();
-        let found = found.ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-        let mut stream = TcpStream::connect_timeout(&found, PATIENCE)?;
+        let mut stream = connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        let host = found.ip();
+        let host = stream.peer_addr()?.ip();
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"
@@ -33,4 +31,16 @@ pub(super) fn get(address: &str, path: &str) -> Result<String, Failure> {
         Some((_, body)) => Ok(body.to_owned()),
         None => Err(format!("{address}: no HTTP").into()),
     }
+}
+
+/// Connects to the first address of a name that accepts.
+fn connect(address: &str) -> std::io::Result<TcpStream> {
+    let mut failure = std::io::ErrorKind::AddrNotAvailable.into();
+    for resolved in address.to_socket_addrs()? {
+        match TcpStream::connect_timeout(&resolved, PATIENCE) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
 }

@@ -169,14 +169,7 @@ fn run_node(
         failure: Mutex::new(None),
         log_lines_lost,
     });
-    let shared = Arc::clone(&plan);
-    runtime::launch(&launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
-    let failure = plan
-        .failure
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take();
-    match failure {
+    match run_shards(&launch, &plan)? {
         None => Ok(()),
         Some(StartError::Listen { address, source }) => {
             Err(cannot_listen(&plan, options, address, source))
@@ -189,6 +182,21 @@ fn run_node(
             Err(format!("{told}; {way_out} {paths}").into())
         }
         Some(error) => Err(error.into()),
+    }
+}
+
+/// Runs the node until it ends; returns why, unless it was told to.
+fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartError>, Failure> {
+    loop {
+        let shared = Arc::clone(plan);
+        runtime::launch(launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
+        let mut failure = plan.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        match failure.take() {
+            Some(StartError::QuorumRecovered) => {
+                tracing::warn!("the controller quorum was recovered: restarting with its metadata");
+            }
+            failure => return Ok(failure),
+        }
     }
 }
 

@@ -1,31 +1,50 @@
 //! A connection to another node: where it is, and the proof that this one belongs to its cluster.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use controller::Image;
 use peer::{Connected, Error, Identity, Purpose};
+use runtime::Resolver;
 use types::{NodeId, ShardId};
 
 use super::settings::ClusterSettings;
-use crate::config::Address;
+use crate::mutants::{Mutant, is_on};
 
 /// How often a node is tried whose process may be ending.
 const ATTEMPTS: u32 = 5;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(5);
+
+/// An attempt that takes longer goes on beside the next one.
+///
+/// *Source*: RFC 8305, "Connection Attempt Delay".
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// A host name or IP address, and a port.
+type HostPort = (String, u16);
+
+type Registry = Box<dyn Fn(NodeId) -> Option<HostPort>>;
 
 /// Connects one shard to other nodes.
 pub struct Dialer {
     settings: Arc<ClusterSettings>,
     identity: Cell<Identity>,
     image: Rc<RefCell<Image>>,
-    /// Where nodes are that have not registered yet, as they said.
-    introduced: RefCell<BTreeMap<NodeId, (String, u16)>>,
+    /// Finds registered addresses in place of `image`.
+    registry: OnceCell<Registry>,
+    /// The address that each node gave in its last introduction.
+    introduced: RefCell<BTreeMap<NodeId, HostPort>>,
+    /// The address of the last successful connection to each node.
+    reached: RefCell<BTreeMap<NodeId, SocketAddr>>,
+    resolver: Resolver,
 }
 
 impl Dialer {
@@ -38,7 +57,10 @@ impl Dialer {
             settings,
             identity: Cell::new(identity),
             image,
+            registry: OnceCell::new(),
             introduced: RefCell::default(),
+            reached: RefCell::default(),
+            resolver: Resolver::default(),
         }
     }
 
@@ -61,38 +83,87 @@ impl Dialer {
         });
     }
 
-    /// Notes where a node is that cannot be found otherwise yet.
+    /// Takes registered addresses from elsewhere than the shard's image, which is empty until the logs are open.
+    pub fn use_registry(&self, registry: impl Fn(NodeId) -> Option<HostPort> + 'static) {
+        self.registry.get_or_init(|| Box::new(registry));
+    }
+
+    /// Notes the address that a node has given.
     pub fn introduce(&self, node: NodeId, host: String, port: u16) {
         self.introduced.borrow_mut().insert(node, (host, port));
     }
 
-    /// Returns where a node is reached: a voter as the configuration has it, any other as it registered.
-    fn place(&self, node: NodeId) -> Option<(String, u16)> {
+    /// Returns every address that is known of a node. Any of them may be outdated.
+    fn addresses(&self, node: NodeId) -> Vec<HostPort> {
         let listed = self.settings.voters.iter().find(|voter| voter.node == node);
-        if let Some(voter) = listed {
-            let address: &Address = &voter.address;
-            return Some((address.host().to_owned(), address.port()));
+        let listed = listed.map(|it| (it.address.host().to_owned(), it.address.port()));
+        let registered = match self.registry.get() {
+            Some(registry) => registry(node),
+            None => registered_address(&self.image.borrow(), node),
+        };
+        let introduced = self.introduced.borrow().get(&node).cloned();
+        let known = [listed, registered, introduced].into_iter().flatten();
+        if is_on(Mutant::OneAddressDialed) {
+            return known.take(1).collect();
         }
-        let image = self.image.borrow();
-        let endpoint = image
-            .broker(node)
-            .and_then(|broker| broker.internal_endpoints.first());
-        let registered = endpoint.map(|endpoint| (endpoint.host.clone(), endpoint.port));
-        registered.or_else(|| self.introduced.borrow().get(&node).cloned())
+        // The last good address comes first, since it needs no name server.
+        let reached = self.reached_at(node);
+        let mut addresses = Vec::from_iter(reached.map(|it| (it.ip().to_string(), it.port())));
+        for address in known {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
     }
 
-    /// Connects to a shard of a node.
+    fn reached_at(&self, node: NodeId) -> Option<SocketAddr> {
+        self.reached.borrow().get(&node).copied()
+    }
+
+    /// Connects to a shard of a node, at whichever of its addresses it responds.
     ///
-    /// *Errors*: [`Error`].
+    /// *Errors*: [`Error`]: that of the last good address, or else the most telling one.
     pub async fn dial(
         &self,
         node: NodeId,
         purpose: Purpose,
         shard: ShardId,
     ) -> Result<Connected, Error> {
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, "its address is not known");
-        let (host, port) = self.place(node).ok_or_else(unknown)?;
-        let address = resolve(host, port).await?;
+        let reached = self.reached_at(node);
+        let (tried, errors) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));
+        let try_address = async |address: SocketAddr| {
+            let dialled = self.dial_at(address, node, purpose, shard).await;
+            let failed = |error| errors.borrow_mut().push((Some(address) == reached, error));
+            dialled.map_err(failed).ok()
+        };
+        let try_host = async |(host, port): HostPort| {
+            let found = self.resolver.resolve(&host, port).await;
+            let failed = |error: io::Error| errors.borrow_mut().push((false, error.into()));
+            let mut found = found.map_err(failed).ok()?;
+            found.retain(|&address| tried.borrow_mut().insert(address));
+            first_success(found.into_iter().map(&try_address).collect()).await
+        };
+        let attempts = self.addresses(node).into_iter().map(&try_host).collect();
+        if let Some(connected) = first_success(attempts).await {
+            return Ok(connected);
+        }
+        let rank = |(is_reached, error): &(bool, Error)| {
+            let has_responded = !matches!(error, Error::Io(_) | Error::TimedOut);
+            (*is_reached, has_responded, !is_refused(error))
+        };
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "its address is not known").into();
+        let error = errors.take().into_iter().max_by_key(rank);
+        Err(error.map_or_else(unknown, |(_, error)| error))
+    }
+
+    async fn dial_at(
+        &self,
+        address: SocketAddr,
+        node: NodeId,
+        purpose: Purpose,
+        shard: ShardId,
+    ) -> Result<Connected, Error> {
         let (identity, secret) = (self.identity.get(), &self.settings.secret);
         // Boxed: who asks waits for it seldom, and is small otherwise.
         let dialled = Box::pin(peer::dial(address, &identity, secret, purpose, shard));
@@ -102,16 +173,21 @@ impl Dialer {
             let text = format!("node {other} answers at {address}, not node {node}");
             return Err(io::Error::other(text).into());
         }
+        self.reached.borrow_mut().insert(node, address);
         Ok(connected)
     }
-}
 
-impl Dialer {
     /// Finds out whether the process of a node has ended whose connection was lost: nobody listens where it
     /// was. Of a whole machine that is gone, nothing is heard.
     pub async fn has_ended(&self, node: NodeId) -> bool {
+        let (purpose, shard) = (Purpose::Quorum, ShardId(0));
         for _ in 0..ATTEMPTS {
-            match self.dial(node, Purpose::Quorum, ShardId(0)).await {
+            // Outdated addresses and name servers must not delay a failover.
+            let dialled = match self.reached_at(node) {
+                Some(address) => self.dial_at(address, node, purpose, shard).await,
+                None => self.dial(node, purpose, shard).await,
+            };
+            match dialled {
                 Ok(_) => return false,
                 Err(error) if is_refused(&error) => return true,
                 // The system is taking it down.
@@ -122,18 +198,110 @@ impl Dialer {
     }
 }
 
+/// Returns the address for other nodes that a broker has registered.
+pub fn registered_address(image: &Image, node: NodeId) -> Option<HostPort> {
+    let endpoint = image.broker(node)?.internal_endpoints.first()?;
+    Some((endpoint.host.clone(), endpoint.port))
+}
+
 /// Returns whether nobody listens where a node should be: its process has ended.
 pub(super) fn is_refused(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-async fn resolve(host: String, port: u16) -> io::Result<SocketAddr> {
-    if let Ok(address) = host.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(address, port));
+/// Returns the result of the first attempt that succeeds. Each one starts when an earlier one fails, or after
+/// [`ATTEMPT_DELAY`].
+async fn first_success<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Option<T> {
+    let mut waiting = attempts.into_iter();
+    let mut running: Vec<Pin<Box<F>>> = Vec::new();
+    loop {
+        running.extend(waiting.next().map(Box::pin));
+        if running.is_empty() {
+            return None;
+        }
+        let next_result = poll_fn(|context| {
+            for index in 0..running.len() {
+                if let Poll::Ready(result) = running[index].as_mut().poll(context) {
+                    drop(running.remove(index));
+                    return Poll::Ready(result);
+                }
+            }
+            Poll::Pending
+        });
+        let result = if waiting.len() == 0 {
+            next_result.await
+        } else {
+            let result = runtime::timeout(ATTEMPT_DELAY, next_result).await;
+            result.unwrap_or(None)
+        };
+        if result.is_some() {
+            return result;
+        }
     }
-    let found = runtime::offload(move || {
-        let mut found = (host.as_str(), port).to_socket_addrs()?;
-        found.next().ok_or_else(|| io::ErrorKind::NotFound.into())
-    });
-    found.await
+}
+
+#[cfg(test)]
+#[cfg(feature = "uring")]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use runtime::{LaunchOptions, Listener, Mesh};
+
+    use super::*;
+    use crate::config::NodeConfig;
+
+    static SILENT_LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+
+    /// The name `two` has two addresses. Lookups of other names never return.
+    fn look_up(host: &str) -> io::Result<Vec<IpAddr>> {
+        if host == "two" {
+            return Ok([2, 1].map(|it| Ipv4Addr::new(127, 0, 0, it).into()).into());
+        }
+        SILENT_LOOKUPS.fetch_add(1, Ordering::Relaxed);
+        loop {
+            std::thread::park();
+        }
+    }
+
+    fn identity(node: i32) -> Identity {
+        Identity {
+            node: NodeId(node),
+            cluster: None,
+            shards: 1,
+        }
+    }
+
+    #[test]
+    fn a_node_is_reached_at_the_second_address_of_a_name_while_other_lookups_hang() {
+        let test = |_: Mesh<(), ()>| async {
+            let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+            let port = listener.local_addr().port();
+            let voters = format!("quorum.voters=1@one:1,2@silent:{port},3@mute:{port}");
+            let config = NodeConfig::parse("", &["node.id=1".to_owned(), voters]).unwrap();
+            let settings = Arc::new(ClusterSettings::with_secret(&config, "secret").unwrap());
+            let dialer = Dialer {
+                resolver: Resolver::with(look_up),
+                ..Dialer::new(Arc::clone(&settings), identity(1), Rc::default())
+            };
+            let dial = |node| dialer.dial(NodeId(node), Purpose::Calls, ShardId(0));
+            for node in [2, 3, 2, 3] {
+                let dialled = runtime::timeout(Duration::from_millis(10), dial(node)).await;
+                assert!(dialled.is_err());
+            }
+            // Both helper threads would be blocked now if they ran the lookups.
+            runtime::offload(|| ()).await;
+
+            dialer.introduce(NodeId(2), "two".to_owned(), port);
+            let admitted = runtime::spawn(runtime::Queue::Latency, async move {
+                let accepted = listener.accept().await.unwrap();
+                let admitted = peer::admit(accepted, &identity(2), &settings.secret).await;
+                admitted.unwrap().peer
+            });
+            assert_eq!(dial(2).await.unwrap().peer, identity(2));
+            assert_eq!(admitted.await, identity(1));
+            assert!(SILENT_LOOKUPS.load(Ordering::Relaxed) <= 2);
+        };
+        runtime::launch(&LaunchOptions::default(), test).unwrap();
+    }
 }

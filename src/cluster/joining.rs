@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::{NodeId, VoterId};
-use wire::cluster::calls::{Introduction, Welcome};
+use wire::cluster::calls::Welcome;
 
 use super::calls::{CallError, Calls};
 use super::service::{NodeService, voters_differ};
 use crate::causes::with_causes;
+use crate::drivers::controller::ControllerDriver;
 
 /// How long another node may take to say who it is.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -24,7 +25,8 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const ASK_AGAIN_AFTER_MAX: Duration = Duration::from_secs(5);
 
 /// So often it is said for whom the node waits.
-const REMIND_AFTER: u32 = 300;
+const REMIND_AFTER: Duration = Duration::from_secs(30);
+const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
 /// How a node without a cluster goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,8 +68,9 @@ pub async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> Beg
     let own = member.node();
     let voters = calls.dialer().settings().voter_ids();
     let mut told = Told::default();
-    for round in 0_u32.. {
-        let heard = ask_voters(calls, member).await;
+    let mut remind_at = runtime::now().after(FIRST_REMINDER);
+    loop {
+        let heard = ask_voters(calls, member, &[]).await;
         if let Some(cluster) = heard.cluster {
             return Beginning::Joins(cluster);
         }
@@ -77,47 +80,48 @@ pub async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> Beg
             return Beginning::Founds;
         }
         told.tell(heard.refused);
-        if round % REMIND_AFTER == 10 && !heard.silent.is_empty() {
-            let nodes: Vec<String> = heard.silent.iter().map(NodeId::to_string).collect();
+        if runtime::now() >= remind_at {
+            remind_at = runtime::now().after(REMIND_AFTER);
+            // If all of them respond, the first one is yet to found the cluster.
+            let founder = voters.first().filter(|_| heard.silent.is_empty());
+            let awaited = heard.silent.iter().chain(founder);
+            let nodes: Vec<String> = awaited.map(NodeId::to_string).collect();
             let nodes = nodes.join(", ");
             tracing::info!(nodes, "waiting for other nodes of the cluster");
         }
         runtime::sleep(ASK_AGAIN_AFTER).await;
     }
-    unreachable!("it is asked for ever")
 }
 
 /// Has the quorum know this member, and says what does not fit; again whenever it may have been forgotten.
-pub async fn introduce(calls: &Calls, member: VoterId, forgotten: impl AsyncFn()) {
+pub async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
     let mut told = Told::default();
     let mut pause = ASK_AGAIN_AFTER;
     loop {
-        let heard = ask_voters(calls, member).await;
+        let voters = controller.status().voters;
+        let voters: Vec<NodeId> = voters.iter().map(|it| it.id.node()).collect();
+        let heard = ask_voters(calls, member, &voters).await;
         let is_done = heard.is_known && heard.silent.is_empty();
         told.tell(heard.refused);
         told.tell(heard.differences);
         if is_done {
-            forgotten().await;
+            controller.forgotten().await;
             pause = ASK_AGAIN_AFTER;
             continue;
         }
-        runtime::sleep(pause).await;
+        runtime::race(runtime::sleep(pause), controller.forgotten()).await;
         if heard.is_known {
             pause = (pause * 2).min(ASK_AGAIN_AFTER_MAX);
         }
     }
 }
 
-async fn ask_voters(calls: &Calls, member: VoterId) -> Heard {
+/// Introduces this node to the configured voters, and to the `present` ones, which an operator may have changed.
+async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard {
     let settings = calls.dialer().settings();
-    let voters = settings.voter_ids();
-    let introduction = Introduction {
-        member: member.get().cast_signed(),
-        host: settings.advertised.host().to_owned(),
-        port: settings.advertised.port(),
-        voters: voters.iter().map(|node| node.0).collect(),
-    };
-    let own = voters.clone();
+    let introduction = settings.introduction(member);
+    let own = settings.voter_ids();
+    let voters: BTreeSet<NodeId> = own.iter().chain(present).copied().collect();
     let others = voters.into_iter().filter(|&node| node != member.node());
     let asked = others.map(async |node| (node, calls.ask(node, &introduction, PATIENCE).await));
     let mut heard = Heard::default();

@@ -19,6 +19,8 @@
 //! | `listener` | connections from other nodes |
 //! | `service`, `served` | what answers their requests, and what those do |
 //! | `office` | what only the leading controller does: leases, elections, members of the quorum |
+//! | `roster` | which nodes belong to the quorum, and which of them vote |
+//! | `introductions` | introductions that are passed on between a node and the controller |
 //! | `joining` | how a node without a cluster gets into one |
 //! | `warnings` | what is said in the log about other nodes |
 //! | `broker` | registration, heartbeats, the orderly end |
@@ -27,10 +29,12 @@ mod broker;
 mod calls;
 mod dialer;
 mod forwarder;
+mod introductions;
 mod joining;
 mod links;
 mod listener;
 mod office;
+mod roster;
 mod served;
 mod service;
 mod settings;
@@ -38,11 +42,12 @@ mod warnings;
 
 pub use broker::{Broker, place_message, place_of};
 pub use calls::{CallError, Calls};
-pub use dialer::Dialer;
+pub use dialer::{Dialer, registered_address};
 pub use joining::{Beginning, begin, introduce};
 pub use links::Links;
 pub use listener::{NodeListener, Shards};
-pub use office::{Office, wanted_voters};
+pub use office::Office;
+pub use roster::wanted_voters;
 pub use served::{clocks_differ, own_status};
 pub use service::{Done, NodeService, NodeWork};
 pub use settings::{ClusterSettings, SettingsError};

@@ -10,15 +10,16 @@ use controller::request::{
     BrokerStep, ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Election, Mode,
 };
 use controller::{
-    Brokers, Heartbeat, HeartbeatReply, Image, LogEnd, LogEnds, Reply, Request,
-    raise_replication_factor,
+    Brokers, Heartbeat, HeartbeatReply, LogEnd, LogEnds, Reply, Request, raise_replication_factor,
 };
-use quorum::{Change, Status};
+use quorum::Change;
 use runtime::{Queue, TaskGroup};
 use types::{Monotonic, NodeId, TopicPartition, VoterId};
-use wire::cluster::calls::NotDone;
+use wire::cluster::calls::{Introduction, NotDone};
 
 use super::dialer::Dialer;
+use super::introductions::Introductions;
+use super::roster::{Roster, Wishes};
 use super::warnings::Warnings;
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
@@ -32,12 +33,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const STALL: Duration = Duration::from_millis(100);
 
 /// How long those that wait take to be heard.
-const HEARING: Duration = Duration::from_millis(50);
+const HEARING: Duration = Duration::from_millis(150);
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-
-/// A member that had all of the leader's log within so many ticks may vote.
-const CAUGHT_UP_TICKS: u64 = 40;
 
 /// The controller's duties on this node, carried out while it leads the quorum.
 pub struct Office {
@@ -59,6 +57,8 @@ pub struct Office {
     offsets_factor: usize,
     /// How far logs reach whose partitions have no leader.
     log_ends: RefCell<LogEnds>,
+    roster: RefCell<Roster>,
+    introductions: Rc<Introductions>,
     /// What was said of the clocks of others.
     pub(super) clocks: Warnings,
     tasks: TaskGroup,
@@ -72,6 +72,8 @@ impl Office {
     ) -> Rc<Self> {
         Rc::new(Self {
             controller,
+            roster: RefCell::default(),
+            introductions: Introductions::new(Rc::clone(&dialer)),
             dialer,
             lease: config.session_timeout,
             brokers: RefCell::new(None),
@@ -100,6 +102,7 @@ impl Office {
             let brokers = Brokers::new(self.lease, &self.controller.image(), runtime::now());
             *self.brokers.borrow_mut() = Some(brokers);
             *self.log_ends.borrow_mut() = LogEnds::default();
+            *self.roster.borrow_mut() = Roster::default();
             self.balanced_at.set(runtime::now());
             self.look_for_ended();
             self.has_min_in_sync.set(self.min_in_sync.is_none());
@@ -170,10 +173,9 @@ impl Office {
         let now = runtime::now();
         let deadline = self.deadline();
         let next = now.after(LOOK_INTERVAL);
-        let next = deadline
-            .map_or(next, |deadline| deadline.min(next))
-            .max(now);
-        runtime::sleep_until(next).await;
+        // A deadline that has already passed reveals a stall before this call.
+        let next = deadline.map_or(next, |deadline| deadline.min(next));
+        runtime::sleep_until(next.max(now)).await;
         if runtime::now() >= next.after(STALL) {
             runtime::sleep(HEARING).await;
         }
@@ -186,7 +188,7 @@ impl Office {
         for request in silent {
             self.do_duty(&request).await;
         }
-        self.admit_voters();
+        self.update_members();
         self.commit_min_in_sync().await;
         self.replicate_offsets().await;
         let unbalanced = runtime::now().since(self.balanced_at.get());
@@ -268,8 +270,8 @@ impl Office {
         if let Some(Reply::RecoverPartitions(count @ 1..)) = recovered {
             tracing::warn!(
                 partitions = count,
-                "elected the replicas with the longest logs after a power failure: records with \
-                 durability=os may be lost"
+                "elected the replicas with the longest logs: records may be lost after a recovery of the \
+                 quorum, or with durability=os after a power failure"
             );
         }
         Ok(())
@@ -374,11 +376,28 @@ impl Office {
         false
     }
 
-    /// Lets the nodes vote that are to, once all of them have the log.
-    fn admit_voters(&self) {
+    /// Passes on the introduction of a node that may not know the leader's address, and responds to one that was
+    /// passed on with the leader's own.
+    pub(super) fn relay(&self, from: NodeId, member: VoterId, introduction: Introduction) {
+        let own = self.dialer.identity().node;
+        let Some(leader) = self.controller.status().leader else {
+            return;
+        };
+        let is_direct = from == member.node();
+        if leader.node() == own && !is_direct {
+            let introduction = self.dialer.settings().introduction(leader);
+            self.introductions.send(member.node(), introduction);
+        } else if is_direct && leader.node() != own && leader.node() != from {
+            self.introductions.send(leader.node(), introduction);
+        }
+    }
+
+    /// Makes the next change of the quorum's members, if one is due.
+    fn update_members(&self) {
         let listed = self.dialer.settings().voter_ids();
-        let voters = wanted_voters(&self.controller.image(), &listed);
-        let changes = next_voters(&self.controller.status(), &voters);
+        let wishes = Wishes::of(&self.controller.image(), &listed);
+        let status = self.controller.status();
+        let changes = (self.roster.borrow_mut()).next_change(&status, &wishes, runtime::now());
         if !changes.is_empty() {
             self.change(&changes);
         }
@@ -388,128 +407,5 @@ impl Office {
         if let Err(error) = self.controller.change_members(changes) {
             tracing::debug!(%error, "the members of the controller quorum cannot be changed now");
         }
-    }
-}
-
-/// Returns the nodes that are to vote: those that the configuration lists, but for what was decided of single ones.
-pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
-    let others = image.brokers().map(|(node, _)| node);
-    let others = others.filter(|node| !listed.contains(node) && image.vote(*node) == Some(true));
-    let listed = listed.iter().copied();
-    let listed = listed.filter(|&node| image.vote(node) != Some(false));
-    listed.chain(others).collect()
-}
-
-/// Returns the change after which the wanted nodes vote and no others, once it can be made: one voter and two that
-/// wait become three in one step, and a node with a new disk takes the place of its former self.
-fn next_voters(status: &Status, wanted: &[NodeId]) -> Vec<Change> {
-    let is_ready = |it: &&quorum::Replica| it.caught_up.is_some_and(|ago| ago <= CAUGHT_UP_TICKS);
-    let waiting = |node: NodeId| {
-        let mut waiting = status.observers.iter().filter(is_ready);
-        waiting.rfind(|it| it.id.node() == node).map(|it| it.id)
-    };
-    let mut changes = Vec::new();
-    for former in status.voters.iter().map(|it| it.id) {
-        if let Some(successor) = waiting(former.node()) {
-            changes.extend([Change::Remove(former), Change::AddVoter(successor)]);
-        }
-    }
-    // Such a node does not start before it votes, so this waits for no other change.
-    if !changes.is_empty() {
-        return changes;
-    }
-    let votes = |node: NodeId| status.voters.iter().any(|it| it.id.node() == node);
-    for &node in wanted.iter().filter(|&&node| !votes(node)) {
-        let Some(member) = waiting(node) else {
-            return Vec::new();
-        };
-        changes.push(Change::AddVoter(member));
-    }
-    let others = status.voters.iter().map(|it| it.id);
-    let others = others.filter(|id| !wanted.contains(&id.node()));
-    changes.extend(others.map(Change::Remove));
-    changes
-}
-
-#[cfg(test)]
-mod tests {
-    use quorum::Replica;
-
-    use super::*;
-
-    fn member(node: i32, directory: u8) -> VoterId {
-        VoterId::new(NodeId(node), [directory; 16])
-    }
-
-    fn replica(id: VoterId, caught_up: Option<u64>) -> Replica {
-        Replica {
-            id,
-            log_end: Some(1),
-            heard: Some(0),
-            caught_up,
-        }
-    }
-
-    fn status(voters: &[VoterId], observers: &[(VoterId, Option<u64>)]) -> Status {
-        Status {
-            leader: voters.first().copied(),
-            term: 1,
-            high_watermark: 1,
-            voters: voters.iter().map(|&id| replica(id, Some(0))).collect(),
-            observers: observers
-                .iter()
-                .map(|&(id, ago)| replica(id, ago))
-                .collect(),
-        }
-    }
-
-    #[test]
-    fn one_voter_becomes_three_at_once_when_both_others_have_the_log() {
-        let (one, two, three) = (member(1, 1), member(2, 2), member(3, 3));
-        let listed = [1, 2, 3].map(NodeId);
-        for others in [
-            vec![(two, Some(0))],
-            vec![(two, Some(0)), (three, None)],
-            vec![(two, Some(0)), (three, Some(CAUGHT_UP_TICKS + 1))],
-        ] {
-            assert_eq!(next_voters(&status(&[one], &others), &listed), []);
-        }
-        let all = status(&[one], &[(two, Some(0)), (three, Some(3))]);
-        let both = [Change::AddVoter(two), Change::AddVoter(three)];
-        assert_eq!(next_voters(&all, &listed), both);
-        assert_eq!(next_voters(&status(&[one, two, three], &[]), &listed), []);
-    }
-
-    #[test]
-    fn a_node_with_a_new_disk_takes_the_place_of_its_former_self() {
-        let (one, two, three) = (member(1, 1), member(2, 2), member(3, 3));
-        let again = member(3, 4);
-        let listed = [1, 2, 3].map(NodeId);
-        let present = status(
-            &[one, two, three],
-            &[(again, Some(0)), (member(9, 9), Some(0))],
-        );
-        let want = [Change::Remove(three), Change::AddVoter(again)];
-        assert_eq!(next_voters(&present, &listed), want);
-        // Also while another change waits for a node that does not run.
-        for listed in [[1, 3, 4], [1, 2, 4]] {
-            assert_eq!(next_voters(&present, &listed.map(NodeId)), want);
-        }
-    }
-
-    #[test]
-    fn a_node_that_is_no_longer_listed_leaves_when_its_successor_has_the_log() {
-        let [one, two, three, four] = [1, 2, 3, 4].map(|node| member(node, 1));
-        let voters = [one, two, three];
-        let listed = [1, 2, 4].map(NodeId);
-        assert_eq!(next_voters(&status(&voters, &[]), &listed), []);
-        let want = [Change::AddVoter(four), Change::Remove(three)];
-        let present = status(&voters, &[(four, Some(0))]);
-        assert_eq!(next_voters(&present, &listed), want);
-        let want = [Change::Remove(three)];
-        assert_eq!(
-            next_voters(&status(&voters, &[]), &[1, 2].map(NodeId)),
-            want
-        );
     }
 }

@@ -193,10 +193,14 @@ pub(super) trait Served: NodeCall {
 
 impl Served for calls::Introduction {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Welcome, NotDone> {
+        let member = VoterId::from_number(self.member.cast_unsigned());
+        let member = member.ok_or_else(|| NotDone::Refused("not a member's number".to_owned()))?;
+        // It differs from the sender if a voter has passed the introduction on.
+        let node = member.node();
         let voters = service.dialer.settings().voter_ids();
-        let difference = voters_differ(&voters, service.dialer.identity().node, &self.voters, from);
+        let difference = voters_differ(&voters, service.dialer.identity().node, &self.voters, node);
         if let Some(difference) = &difference {
-            service.refusals.tell(&from, difference.clone());
+            service.refusals.tell(&node, difference.clone());
         }
         let voters = voters.into_iter().map(|node| node.0).collect();
         let Some(office) = service.office.get() else {
@@ -204,7 +208,7 @@ impl Served for calls::Introduction {
                 // Two clusters might be founded.
                 return Err(NotDone::Refused(difference));
             }
-            service.dialer.introduce(from, self.host, self.port);
+            service.dialer.introduce(node, self.host, self.port);
             if service.is_founding.get() {
                 // Soon there is a cluster to join.
                 return Err(NotDone::NotController);
@@ -215,14 +219,12 @@ impl Served for calls::Introduction {
                 ..calls::Welcome::default()
             });
         };
-        let member = VoterId::from_number(self.member.cast_unsigned());
-        let member = member.filter(|member| member.node() == from);
-        let member = member.ok_or_else(|| NotDone::Refused("not a member's number".to_owned()))?;
         if let Some(present) = another_with_its_id(&office.controller().image(), member) {
-            service.refusals.tell(&from, present.clone());
+            service.refusals.tell(&node, present.clone());
             return Err(NotDone::Refused(present));
         }
-        service.dialer.introduce(from, self.host, self.port);
+        service.dialer.introduce(node, self.host.clone(), self.port);
+        office.relay(from, member, self);
         Ok(calls::Welcome {
             is_blank: false,
             is_known: office.take_in(member),

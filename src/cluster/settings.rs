@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use peer::Secret;
-use types::NodeId;
+use types::{NodeId, VoterId};
+use wire::cluster::calls::Introduction;
 
 use crate::config::{Address, AddressUse, NodeConfig, Voter};
 
@@ -77,6 +78,16 @@ impl ClusterSettings {
             voters,
             secret: Secret::new(secret),
         })
+    }
+
+    /// Returns the request with which this node tells another one its address.
+    pub(super) fn introduction(&self, member: VoterId) -> Introduction {
+        Introduction {
+            member: member.get().cast_signed(),
+            host: self.advertised.host().to_owned(),
+            port: self.advertised.port(),
+            voters: self.voter_ids().iter().map(|node| node.0).collect(),
+        }
     }
 
     /// Returns the nodes that are to vote, in order.

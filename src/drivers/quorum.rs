@@ -14,13 +14,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorum::{Change, Mark, Member, Output, ProposeError, Role, Status, TICK};
+use quorum::{Change, Mark, Member, MessageError, Output, ProposeError, Role, Status, TICK};
 use runtime::{LocalQueue, Queue, Sender, TaskGroup, Watch, oneshot, race};
 use storage::MetadataLog;
 use types::quorum::{EntryId, LogContent, Snapshot};
 use types::{ByteCount, Monotonic, NodeId, VoterId};
 
 use crate::causes::with_causes;
+use crate::mutants::{Mutant, is_on};
 
 /// After this many entries the log is replaced by a snapshot, or when it takes so much: a start reads all
 /// of it, and its entries stay in memory.
@@ -37,7 +38,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A leader sends something many times in this time.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// The bits of an index from this one on change only when the quorum is recovered.
+pub const RECOVERY_SHIFT: u32 = 32;
 
 /// Messages of members, with the one that sent it or shall get it.
 pub type Messages = LocalQueue<(VoterId, Vec<u8>)>;
@@ -74,6 +78,16 @@ pub enum QuorumError {
     /// The log or the state failed: this node takes no part in the quorum any more.
     #[error("this node has left the controller quorum")]
     Left,
+}
+
+/// Why a node takes no part in the quorum any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// The metadata log or the state failed, for this reason.
+    Failed(String),
+    /// The quorum was recovered from a log that may lack changes which this node has acted on. The recovered log is on
+    /// disk, and the node has to start again from it.
+    Recovered,
 }
 
 /// A proposal that is neither committed nor superseded.
@@ -116,9 +130,11 @@ pub struct QuorumDriver<S> {
     snapshot: Cell<u64>,
     /// No snapshot is tried before this index.
     snapshot_from: Cell<u64>,
-    has_left: Cell<bool>,
-    /// When another member sent something last.
-    heard_at: Cell<Monotonic>,
+    departure: RefCell<Option<Departure>>,
+    /// The last time at which the state is known to have had everything that the leader had committed.
+    current_at: Cell<Monotonic>,
+    /// A commit index of the leader that is not applied yet, and when it arrived.
+    awaited: Cell<Option<(u64, Monotonic)>>,
     /// Since when a sync is under way.
     syncing_since: Cell<Option<Monotonic>>,
 }
@@ -151,8 +167,9 @@ impl<S: State + 'static> QuorumDriver<S> {
             applied: Cell::new(applied),
             snapshot: Cell::new(applied),
             snapshot_from: Cell::new(0),
-            has_left: Cell::new(false),
-            heard_at: Cell::new(runtime::now()),
+            departure: RefCell::default(),
+            current_at: Cell::new(runtime::now()),
+            awaited: Cell::new(None),
             syncing_since: Cell::new(None),
         };
         driver.carry_out()?;
@@ -171,26 +188,46 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Waits until the state contains everything that was committed before this start.
     pub async fn catch_up(&self) -> Result<(), QuorumError> {
-        let is_over = |&is_current: &bool| is_current || self.has_left.get();
+        let is_over = |&is_current: &bool| is_current || self.has_left();
         let is_current = self.is_current.wait_until(is_over).await;
         is_current.then_some(()).ok_or(QuorumError::Left)
     }
 
-    /// Waits until this node takes part in the quorum no more, because its log or its state failed.
-    pub async fn left(&self) {
-        self.is_current.wait_until(|_| self.has_left.get()).await;
+    /// Waits until this node takes part in the quorum no more.
+    pub async fn left(&self) -> Departure {
+        loop {
+            let changed = self.is_current.changed();
+            if let Some(departure) = self.departure.borrow().clone() {
+                return departure;
+            }
+            changed.await;
+        }
     }
 
-    /// Waits until no other member has sent anything for long, though this one needs them. They may have gone on
-    /// without it: after they changed who votes, or were made anew.
+    fn has_left(&self) -> bool {
+        self.departure.borrow().is_some()
+    }
+
+    /// Waits until the leader's commits have not arrived for a while. The others may have gone on without this
+    /// member, or they cannot reach it at the address that they know.
     pub async fn forgotten(&self) {
-        loop {
-            runtime::sleep(SILENCE_MAX).await;
-            let is_silent = runtime::now().since(self.heard_at.get()) >= SILENCE_MAX;
-            if is_silent && !self.leads.get() {
-                return;
-            }
+        runtime::sleep(SILENCE_MAX).await;
+        while self.staleness() < SILENCE_MAX {
+            runtime::sleep(SILENCE_MAX / 4).await;
         }
+    }
+
+    /// Returns for how long the state may have been behind the leader's.
+    pub fn staleness(&self) -> Duration {
+        if self.leads.get() {
+            return Duration::ZERO;
+        }
+        runtime::now().since(self.current_at.get())
+    }
+
+    /// Returns whether the quorum works without any other node.
+    pub fn is_self_sufficient(&self) -> bool {
+        self.member.borrow().is_self_sufficient()
     }
 
     pub fn state(&self) -> &S {
@@ -253,7 +290,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     /// Proposes an entry that was decided on the present state; returns its index once it is committed and
     /// applied here.
     pub async fn propose(&self, data: Vec<u8>) -> Result<u64, QuorumError> {
-        if self.has_left.get() {
+        if self.has_left() {
             return Err(QuorumError::Left);
         }
         let id = self.member.borrow_mut().propose(data)?;
@@ -267,7 +304,7 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Carries out what the last input led to.
     fn go_on(&self) {
-        if !self.has_left.get()
+        if !self.has_left()
             && let Err(error) = self.carry_out()
         {
             self.leave(&error);
@@ -276,12 +313,19 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Ends the part that this node has in the quorum. It goes on with the metadata that it has.
     fn leave(&self, error: &dyn std::error::Error) {
-        let reason = with_causes(error);
+        self.fail(with_causes(error));
+    }
+
+    fn fail(&self, reason: String) {
         tracing::error!(
             reason,
             "the metadata log failed: no more changes are accepted"
         );
-        self.has_left.set(true);
+        self.depart(Departure::Failed(reason));
+    }
+
+    fn depart(&self, departure: Departure) {
+        self.departure.borrow_mut().get_or_insert(departure);
         self.proposal.take();
         self.leads.set(false);
         self.needs_ticks.set(false);
@@ -337,7 +381,15 @@ impl<S: State + 'static> QuorumDriver<S> {
             self.is_current.set(true);
         }
         let leads = is_current && member.role() == Role::Leader;
+        let is_applied = |&(index, _): &(u64, Monotonic)| index <= self.applied.get();
+        if let Some((_, arrived_at)) = self.awaited.get().filter(is_applied) {
+            self.awaited.set(None);
+            if self.is_current.get() {
+                self.current_at.set(arrived_at);
+            }
+        }
         if self.leads.get() != leads {
+            self.current_at.set(runtime::now());
             self.leads.set(leads);
         }
         if member.is_snapshot_wanted() {
@@ -362,7 +414,7 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Syncs whatever waits for it, all at a time, and writes snapshots.
     async fn write(&self) {
-        while !self.has_left.get() {
+        while !self.has_left() {
             self.has_work.wait_until(|&has_work| has_work).await;
             self.has_work.set(false);
             if let Some(mark) = self.unsynced.take() {
@@ -403,7 +455,14 @@ impl<S: State + 'static> QuorumDriver<S> {
             self.installing.replace(Some(content));
             return Err(error);
         }
-        self.applied.set(content.snapshot.last.index);
+        let before = self.applied.replace(content.snapshot.last.index);
+        let is_recovered =
+            before >> RECOVERY_SHIFT != content.snapshot.last.index >> RECOVERY_SHIFT;
+        // Once the node has been current, it has opened its logs by the metadata from before the recovery.
+        if is_recovered && self.is_current.get() && !is_on(Mutant::RecoveryAppliedWhileRunning) {
+            self.depart(Departure::Recovered);
+            return Ok(());
+        }
         self.snapshot.set(content.snapshot.last.index);
         match self.state.restore(&content.snapshot) {
             Ok(()) => self.finish_proposal(content.snapshot.last),
@@ -420,7 +479,7 @@ impl<S: State + 'static> QuorumDriver<S> {
             applied - self.snapshot.get() >= SNAPSHOT_ENTRIES || self.log.size() >= SNAPSHOT_SIZE;
         let is_due = has_grown && applied >= self.snapshot_from.get();
         let is_wanted = self.member.borrow().is_snapshot_wanted();
-        if self.has_left.get() || self.installing.borrow().is_some() || !(is_due || is_wanted) {
+        if self.has_left() || self.installing.borrow().is_some() || !(is_due || is_wanted) {
             return;
         }
         let content = self.member.borrow_mut().snapshot(self.state.encode());
@@ -436,16 +495,36 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     async fn receive(&self, inbox: &Messages) {
         while let Some((from, message)) = inbox.pop().await {
-            self.heard_at.set(runtime::now());
+            if self.has_left() {
+                continue;
+            }
             let received = self.member.borrow_mut().receive(from, &message);
             match received {
+                Ok(()) => self.note_contact(from),
                 // For this node's former disk, until the new one has taken its vote.
-                Ok(()) | Err(quorum::MessageError::Misdirected { .. }) => {}
+                Err(MessageError::Misdirected { .. }) => {}
+                Err(error @ MessageError::EntriesLost { .. }) => {
+                    tracing::warn!(%error, "the metadata log is an older copy or damaged: fetching the rest from the other nodes");
+                }
+                Err(error @ MessageError::Diverged { .. }) => self.fail(format!(
+                    "the metadata log differs from that of the controller, node {}, because a voter was restored from \
+                     an older copy or the quorum was recovered twice ({error}); move this node's data aside and \
+                     start it with an empty data directory",
+                    from.node()
+                )),
                 Err(error) => {
                     tracing::warn!(%from, %error, "a message of the controller quorum was dropped");
                 }
             }
             self.go_on();
+        }
+    }
+
+    fn note_contact(&self, from: VoterId) {
+        let member = self.member.borrow();
+        if self.awaited.get().is_none() && member.role() == (Role::Follower { leader: from }) {
+            let commit = member.leader_commit();
+            self.awaited.set(Some((commit, runtime::now())));
         }
     }
 

@@ -1,15 +1,16 @@
 //! The start of a node that is one of several: it listens for the others, gets into the controller quorum,
 //! and registers its broker.
 
+use std::io;
 use std::iter;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use controller::image::{Endpoint, LEVEL_NEWEST, Run};
 use peer::{Admitted, Identity};
-use runtime::{LocalQueue, Mesh, Queue};
+use runtime::{Either, Listener, LocalQueue, Mesh, Queue, Resolver, Watch, race};
 use storage::{DataDir, MetadataLog};
 use types::quorum::{LogContent, Membership};
 use types::{Incarnation, NodeId, VoterId};
@@ -22,7 +23,7 @@ use super::start_error::StartError;
 use super::worker::Worker;
 use crate::cluster::{
     Beginning, Broker, Calls, ClusterSettings, Dialer, Links, NodeListener, NodeService, Office,
-    Shards, begin, introduce, wanted_voters,
+    Shards, begin, introduce, registered_address, wanted_voters,
 };
 use crate::drivers::controller::ControllerDriver;
 use crate::drivers::quorum::{Messages, QuorumDriver};
@@ -52,6 +53,8 @@ pub(super) struct Joined {
     addresses: Addresses,
     /// Whether it had no cluster before this start.
     is_new: bool,
+    /// Set when the controller has refused the running broker for good.
+    is_rejected: Rc<Watch<bool>>,
 }
 
 /// Where a node is reached, but for other nodes.
@@ -117,14 +120,20 @@ pub(super) async fn join(
     let office = Office::new(Rc::clone(&controller), dialer, &shard.config);
     ways.service.open(Rc::clone(&office));
     let calls = Rc::clone(&ways.calls);
-    let forgotten = Rc::clone(&controller);
+    let member = Rc::clone(&controller);
     shard.tasks.spawn(Queue::Background, async move {
-        introduce(&calls, id, async || forgotten.forgotten().await).await;
+        introduce(&calls, id, &member).await;
     });
-    let reminder = runtime::spawn(Queue::Background, remind(settings.voter_ids()));
-    controller.catch_up().await?;
-    await_own_vote(&controller, id).await;
-    drop(reminder);
+    let quorum = controller.quorum();
+    let entered = async {
+        // It fails only if the node has left the quorum, which is reported below.
+        let _left = reminding(&controller, "the metadata", quorum.catch_up()).await;
+        let vote = await_own_vote(&controller, id);
+        reminding(&controller, "the vote of this node's former disk", vote).await;
+    };
+    if let Either::Left(departure) = race(quorum.left(), entered).await {
+        return Err(departure.into());
+    }
     let broker = Broker::new(
         ways.calls,
         Rc::clone(&ways.service),
@@ -140,6 +149,7 @@ pub(super) async fn join(
         broker: Rc::new(broker),
         addresses,
         is_new: is_blank,
+        is_rejected: Rc::new(Watch::new(false)),
     })
 }
 
@@ -152,13 +162,27 @@ async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
     }
 }
 
-/// Says from time to time for whom a node waits that belongs to a cluster.
-async fn remind(voters: Vec<NodeId>) {
-    let voters: Vec<String> = voters.iter().map(NodeId::to_string).collect();
-    let voters = voters.join(", ");
+/// Waits for a step of the start, and logs from time to time what holds it up.
+async fn reminding<T>(
+    controller: &ControllerDriver,
+    awaited: &str,
+    step: impl Future<Output = T>,
+) -> T {
+    let mut step = std::pin::pin!(step);
     loop {
-        runtime::sleep(REMIND_AFTER).await;
-        tracing::info!(voters, "waiting until a majority of the voters runs");
+        if let Ok(done) = runtime::timeout(REMIND_AFTER, &mut step).await {
+            return done;
+        }
+        let status = controller.status();
+        if let Some(leader) = status.leader {
+            tracing::info!(controller = %leader.node(), "waiting for {awaited}");
+        } else if status.voters.is_empty() {
+            tracing::info!("waiting for the controller to connect to this node's cluster.listen");
+        } else {
+            let voters = status.voters.iter().map(|it| it.id.node().to_string());
+            let voters = voters.collect::<Vec<_>>().join(", ");
+            tracing::info!(voters, "waiting until a majority of the voters runs");
+        }
     }
 }
 
@@ -183,9 +207,7 @@ async fn listen(
         Rc::clone(&inbox),
         ToShards(shard.mesh.clone()),
     );
-    let address = listen_address(settings)?;
-    let bound = runtime::bind_retrying(address).await;
-    let bound = bound.map_err(|source| StartError::ListenForNodes { address, source })?;
+    let bound = bind(settings).await?;
     shard.tasks.spawn(Queue::Latency, listener.serve(bound));
     Ok(Ways {
         calls: Rc::new(Calls::new(Rc::clone(&dialer))),
@@ -238,16 +260,32 @@ fn take_part(
     tasks.spawn(Queue::Latency, async move {
         hearing.hear_ended(&ended).await;
     });
-    Ok(Rc::new(ControllerDriver::new(quorum, shard.mesh.clone())))
+    let controller = Rc::new(ControllerDriver::new(quorum, shard.mesh.clone()));
+    let registry = Rc::downgrade(&controller);
+    (ways.dialer).use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
+    Ok(controller)
 }
 
-fn listen_address(settings: &ClusterSettings) -> Result<SocketAddr, StartError> {
+/// Listens for other nodes on the first address of the configured name that belongs to this machine.
+async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
     let listen = &settings.listen;
-    let found = (listen.host(), listen.port()).to_socket_addrs();
-    let found = found.map(|mut found| found.next()).ok().flatten();
-    found.ok_or_else(|| StartError::Unresolved {
+    let mut failure = StartError::Unresolved {
         address: listen.to_string(),
-    })
+    };
+    let resolver = Resolver::default();
+    let found = resolver.resolve(listen.host(), listen.port()).await;
+    for address in found.unwrap_or_default() {
+        let source = match runtime::bind_retrying(address).await {
+            Ok(listener) => return Ok(listener),
+            Err(source) => source,
+        };
+        let is_taken = source.kind() == io::ErrorKind::AddrInUse;
+        failure = StartError::ListenForNodes { address, source };
+        if is_taken {
+            break;
+        }
+    }
+    Err(failure)
 }
 
 /// Returns where the metrics of a node are; if that is any address of its machine, at this host.
@@ -268,6 +306,17 @@ impl Joined {
         (Arc::clone(&self.settings), self.dialer.identity())
     }
 
+    /// Returns a future that ends when the node cannot go on in its cluster, with the reason.
+    pub(super) fn expelled(&self) -> impl Future<Output = StartError> + use<> {
+        let (controller, is_rejected) = (Rc::clone(&self.controller), Rc::clone(&self.is_rejected));
+        async move {
+            match race(controller.quorum().left(), is_rejected.wait_until(|&it| it)).await {
+                Either::Left(departure) => departure.into(),
+                Either::Right(_) => StartError::RegistrationLost,
+            }
+        }
+    }
+
     /// Registers the broker and keeps it alive; from then on the node carries out its duties.
     pub(super) async fn register(
         &self,
@@ -279,7 +328,8 @@ impl Joined {
             .tasks
             .spawn(Queue::Latency, Rc::clone(&self.office).run());
         let message = self.registration(shard.config.rack.clone(), start);
-        self.broker.register(message.clone()).await?;
+        let registered = self.broker.register(message.clone());
+        reminding(&self.controller, "the broker's registration", registered).await?;
         let again = RegisterBroker {
             intact_logs: Vec::new(),
             lost_logs: Vec::new(),
@@ -287,9 +337,10 @@ impl Joined {
             unsynced_logs: Vec::new(),
             ..message
         };
-        let broker = Rc::clone(&self.broker);
+        let (broker, is_rejected) = (Rc::clone(&self.broker), Rc::clone(&self.is_rejected));
         shard.tasks.spawn(Queue::Latency, async move {
             broker.keep_alive(again).await;
+            is_rejected.set(true);
         });
         self.service.work_with(Box::new(ForOthers::of(node)));
         let opened = shard.broker.set(Rc::clone(&self.broker));
@@ -306,11 +357,15 @@ impl Joined {
         let deadline = runtime::now().after(FORMING_MAX);
         loop {
             let wanted = wanted_voters(&self.controller.image(), &listed);
-            let voters = self.controller.status().voters;
-            let votes = |node: &NodeId| voters.iter().any(|it| it.id.node() == *node);
+            let status = self.controller.status();
+            let has = |members: &[quorum::Replica], node: NodeId| {
+                members.iter().any(|it| it.id.node() == node)
+            };
+            // Once the cluster has formed, a listed node that is no member has been removed.
+            let is_expected = |node| status.voters.len() == 1 || has(&status.observers, node);
             let missing: Vec<String> = wanted
                 .iter()
-                .filter(|node| !votes(node))
+                .filter(|&&node| !has(&status.voters, node) && is_expected(node))
                 .map(ToString::to_string)
                 .collect();
             if missing.is_empty() {

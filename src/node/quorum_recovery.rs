@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use controller::{RecoveryTime, snapshot};
 use storage::{DataDirs, MetadataLog};
 use types::quorum::{EntryId, EntryKind, LogContent, Membership};
 use types::{NodeId, VoterId};
@@ -10,10 +11,8 @@ use super::metadata::metadata;
 use super::start_error::StartError;
 use crate::config::NodeConfig;
 use crate::drivers::metadata::{Metadata, MetadataError};
-use crate::drivers::quorum::State as _;
-
-/// How far the log goes on behind its end: no other member that is left may have an entry there.
-const INDICES_SKIPPED: u64 = 1 << 32;
+use crate::drivers::quorum::{RECOVERY_SHIFT, State as _};
+use crate::mutants::{Mutant, is_on};
 
 /// Makes a node that does not run the only voter, with everything that its log has: whether all of it was committed,
 /// nobody else can say any more. Returns which node it is.
@@ -42,10 +41,20 @@ fn with_sole_voter(
     for entry in data {
         metadata.apply(entry.id, &entry.data)?;
     }
+    let time = RecoveryTime::new(runtime::wall_clock());
     let EntryId { term, index } = content.last();
+    // No other member has an entry that far on, and running nodes recognize a recovery by the jump.
+    let generation = ((index >> RECOVERY_SHIFT) + 1).max(time.seconds());
     let last = EntryId {
-        term: term.max(content.hard_state.term) + 1,
-        index: index + INDICES_SKIPPED,
+        term: time.term_after(term.max(content.hard_state.term)),
+        index: generation << RECOVERY_SHIFT,
     };
-    Ok(LogContent::with_sole_voter(id, last, metadata.encode()))
+    let mut image = snapshot::decode(&metadata.encode())?;
+    if !is_on(Mutant::RecoveryKeepsImage) {
+        let voters = quorum::last_voters(content).into_iter().map(VoterId::node);
+        let lost = voters.filter(|&node| node != id.node()).collect();
+        image = image.recovered(&lost, time);
+    }
+    let state = snapshot::encode(&image);
+    Ok(LogContent::with_sole_voter(id, last, state))
 }

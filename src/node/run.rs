@@ -18,6 +18,7 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -41,6 +42,7 @@ use crate::config::{ListenerAddress, NodeConfig};
 use crate::drivers::controller::ControllerDriver;
 use crate::drivers::quorum::{Messages, QuorumDriver};
 use crate::listeners::admin::{Admin, Pages};
+use crate::mutants::{Mutant, is_on};
 use crate::node::{StartError, Worker, directories};
 use crate::shard::{Opening, Shard, ShardRequest, ShardResponse};
 
@@ -49,6 +51,10 @@ const MESSAGES_MAX: usize = 1_024;
 
 /// How long a node that others have taken over from goes on answering.
 const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
+
+/// After a signal, a node without a cluster gets this long to complete its start and stop cleanly. A node of a cluster
+/// gives up at once, since other nodes may keep it waiting.
+const START_COMPLETES_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs one shard of a node from start to stop.
 pub async fn run_shard(mesh: Mesh<ShardRequest, ShardResponse>, plan: Arc<Plan>) {
@@ -75,7 +81,7 @@ pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
 async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
     let shard = &node.shard;
     let (path, others) = plan.config.first_data_dir();
-    let mut first = DataDirs::open_first(path, others, shard.node()).await?;
+    let first = DataDirs::open_first(path, others, shard.node()).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
     let asked_to_stop = Rc::new(Watch::new(false));
     let pages = Pages::new(
@@ -102,36 +108,35 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let signals = hear_signals(Arc::clone(plan), Rc::clone(&asked_to_stop));
     let signals = runtime::spawn(Queue::Latency, signals);
 
-    let open = async {
-        let member = open_member(node, plan, &listening, &mut first).await?;
-        open_logs(node, plan, first, member).await
+    let given_up = async {
+        asked_to_stop.wait_until(|&asked| asked).await;
+        if plan.cluster.is_none() {
+            runtime::sleep(START_COMPLETES_WITHIN).await;
+        }
     };
-    let stopped = asked_to_stop.wait_until(|&asked| asked);
-    // Other nodes may keep one waiting for as long as they like.
-    let data = match (&plan.cluster, stopped) {
-        (None, _) => open.await?,
-        (Some(_), stopped) => match Box::pin(race(open, stopped)).await {
-            Either::Left(opened) => opened?,
-            Either::Right(_) => {
-                stop_shards(node).await;
-                return Ok(());
-            }
-        },
+    let open = open(node, plan, &listening, first);
+    let (data, expelled) = match Box::pin(race(open, given_up)).await {
+        Either::Left(opened) => opened?,
+        Either::Right(()) => {
+            stop_shards(node).await;
+            return Ok(());
+        }
     };
     (plan.announce)(Milestone::Ready);
     begin_heartbeat(&node.shard, plan, &asked_to_stop);
 
-    let asked = asked_to_stop.wait_until(|&asked| asked);
-    match (&plan.cluster, shard.controller.get()) {
-        // Its partitions would be led by metadata that never changes again.
-        (Some(_), Some(controller)) => {
-            if let Either::Right(()) = race(asked, controller.left()).await {
-                return Err(StartError::LeftQuorum);
-            }
+    // Its partitions would be led by metadata that never changes again.
+    if let Either::Right(error) = race(asked_to_stop.wait_until(|&asked| asked), expelled).await {
+        if !matches!(error, StartError::QuorumRecovered) {
+            return Err(error);
         }
-        _ => {
-            asked.await;
+        // The node starts again at once, and the other nodes are in no state to take over.
+        drop((accepting, acceptor));
+        data.close_clean(&stop_shards(node).await).await?;
+        if !asked_to_stop.get() {
+            *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
         }
+        return Ok(());
     }
     if let Some(broker) = shard.broker.get() {
         hand_over(node).await;
@@ -145,6 +150,28 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     data.close_clean(&is_clean).await?;
     drop(signals);
     Ok(())
+}
+
+/// Ends when a node cannot go on in its cluster, with the reason.
+type Expelled = Pin<Box<dyn Future<Output = StartError>>>;
+
+/// Does everything between listening and serving.
+async fn open(
+    node: &Rc<Worker>,
+    plan: &Plan,
+    listening: &Listening,
+    mut first: DataDir,
+) -> Result<(DataDirs, Expelled), StartError> {
+    let member = open_member(node, plan, listening, &mut first).await?;
+    let mut expelled: Expelled = match &member {
+        Member::Alone { .. } => Box::pin(std::future::pending()),
+        Member::OfSeveral(joined) => Box::pin(joined.expelled()),
+    };
+    let opening = Box::pin(open_logs(node, plan, first, member));
+    match race(opening, &mut expelled).await {
+        Either::Left(opened) => Ok((opened?, expelled)),
+        Either::Right(error) => Err(error),
+    }
 }
 
 /// Announces that all shards turn, as often as the plan wants. Not while the node stops: a service manager
@@ -425,12 +452,12 @@ async fn open_controller(
     let metadata = metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await?;
-    if log.1.snapshot.membership.voters.len() > 1 {
-        return Err(StartError::Alone);
-    }
     // Nobody sends to the one, or is sent to from the other.
     let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
     let quorum = QuorumDriver::open(id, log, metadata, outbox)?;
+    if !quorum.is_self_sufficient() && !is_on(Mutant::LoneMemberWaits) {
+        return Err(StartError::Alone);
+    }
     quorum.start(&shard.tasks, inbox);
     let controller = ControllerDriver::new(quorum, shard.mesh.clone());
     controller.catch_up().await?;

@@ -7,6 +7,7 @@ use runtime::PeerGone;
 use crate::cluster::CallError;
 use crate::drivers::ControlError;
 use crate::drivers::metadata::MetadataError;
+use crate::drivers::quorum::Departure;
 
 /// Why a node did not start, or did not stop well.
 #[derive(Debug, thiserror::Error)]
@@ -52,9 +53,27 @@ pub enum StartError {
         "clients cannot connect to {address}: set advertised to the address at which they reach this node"
     )]
     NotAdvertised { address: SocketAddr },
-    #[error("the metadata log failed, and without it this node cannot take part in the cluster")]
-    LeftQuorum,
+    #[error(
+        "the metadata log failed, and without it this node cannot take part in the cluster: {reason}"
+    )]
+    LeftQuorum { reason: String },
+    /// The node has stopped in order, and is to be started again.
+    #[error("the controller quorum was recovered: this node has to start again with its metadata")]
+    QuorumRecovered,
+    #[error(
+        "the controller refuses to register this broker again: check that no other node has its node.id"
+    )]
+    RegistrationLost,
     /// A shard ended before the others.
     #[error("a shard ended unexpectedly")]
     Shard(#[from] PeerGone),
+}
+
+impl From<Departure> for StartError {
+    fn from(departure: Departure) -> Self {
+        match departure {
+            Departure::Failed(reason) => Self::LeftQuorum { reason },
+            Departure::Recovered => Self::QuorumRecovered,
+        }
+    }
 }

@@ -27,6 +27,7 @@ mod limits;
 mod listeners;
 mod logging;
 mod lone_node;
+mod membership;
 mod metadata_damage;
 mod moving;
 mod offsets_topic;

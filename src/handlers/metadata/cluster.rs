@@ -11,6 +11,7 @@ use wire::messages::{api_versions, describe_cluster, describe_quorum};
 
 use crate::handlers::message::{answer, decode, outcome};
 use crate::handlers::{features, voters};
+use crate::mutants::{Mutant, is_on};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// The first version of ApiVersions in which a client says what it is made of.
@@ -99,18 +100,28 @@ pub(in crate::handlers) fn address(
             host: endpoint.host.clone(),
             port: endpoint.port,
         },
-        None => Address {
-            host: session.local().ip().to_canonical().to_string(),
-            port: session.local().port(),
-        },
+        None => dialled_address(session),
+    }
+}
+
+fn dialled_address(session: &Session) -> Address {
+    Address {
+        host: session.local().ip().to_canonical().to_string(),
+        port: session.local().port(),
     }
 }
 
 /// Returns where a client finds this broker.
 pub(in crate::handlers) fn own_address(shard: &Shard, session: &Session) -> Address {
     let image = shard.image();
-    let broker = image.broker(shard.node());
-    let broker = broker.expect("a broker registers before it serves");
+    let Some(broker) = image.broker(shard.node()) else {
+        // An operator has removed the broker while it stood still, and it is about to register again.
+        assert!(
+            !is_on(Mutant::OwnRegistrationExpected),
+            "a broker registers before it serves"
+        );
+        return dialled_address(session);
+    };
     address(shard, session, (shard.node(), broker))
 }
 

@@ -1,0 +1,263 @@
+//! Decides which nodes belong to the controller quorum, and which of them vote. It does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use controller::Image;
+use quorum::{Change, Replica, Status};
+use types::{Monotonic, NodeId, VoterId};
+
+use crate::mutants::{Mutant, is_on};
+
+/// A member that has responded within this many ticks runs. It may get a vote if it had the whole log then.
+const RECENT_TICKS: u64 = 40;
+
+/// A member that is no longer needed leaves the quorum after this long without running. A new leader has heard from
+/// nobody yet, and a new node is a member before its broker is registered.
+const ABSENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Returns the nodes that are to vote: those that the configuration lists, but for what was decided of single ones.
+pub fn wanted_voters(image: &Image, listed: &[NodeId]) -> Vec<NodeId> {
+    let others = image.brokers().map(|(node, _)| node);
+    let others = others.filter(|node| !listed.contains(node) && image.vote(*node) == Some(true));
+    let listed = listed.iter().copied();
+    let listed = listed.filter(|&node| image.vote(node) != Some(false));
+    listed.chain(others).collect()
+}
+
+/// The members that the configuration and the metadata call for.
+pub(super) struct Wishes {
+    voters: Vec<NodeId>,
+    /// Nodes whose vote an operator has removed.
+    dismissed: BTreeSet<NodeId>,
+    /// Nodes that keep their place while they are down.
+    needed: BTreeSet<NodeId>,
+}
+
+impl Wishes {
+    pub(super) fn of(image: &Image, listed: &[NodeId]) -> Self {
+        let is_dismissed = |node: &NodeId| image.vote(*node) == Some(false);
+        let needed = (image.brokers()).filter(|(node, it)| !(it.is_fenced && is_dismissed(node)));
+        let registered = image.brokers().map(|(node, _)| node);
+        Self {
+            voters: wanted_voters(image, listed),
+            dismissed: registered.filter(is_dismissed).collect(),
+            needed: needed.map(|(node, _)| node).collect(),
+        }
+    }
+}
+
+/// The leader's view of the members over time.
+#[derive(Default)]
+pub(super) struct Roster {
+    /// Members that neither run nor are needed.
+    absent_since: BTreeMap<VoterId, Monotonic>,
+}
+
+impl Roster {
+    /// Returns the next change that can be made safely; nothing if there is none.
+    pub(super) fn next_change(
+        &mut self,
+        status: &Status,
+        wishes: &Wishes,
+        now: Monotonic,
+    ) -> Vec<Change> {
+        let removals = self.removals(status, wishes, now);
+        // A node with a new disk does not start before it votes, so that waits for no other change.
+        let changes = [replacements(status), removals, vote_changes(status, wishes)];
+        let mut changes = changes.into_iter();
+        changes.find(|it| !it.is_empty()).unwrap_or_default()
+    }
+
+    /// Removing a voter that is down never costs the majority. If the node returns, it joins like a new one.
+    fn removals(&mut self, status: &Status, wishes: &Wishes, now: Monotonic) -> Vec<Change> {
+        if is_on(Mutant::RemovedBrokerStaysMember) {
+            return Vec::new();
+        }
+        let members = status.voters.iter().chain(&status.observers);
+        let absent = members.filter(|it| !runs(it) && !wishes.needed.contains(&it.id.node()));
+        let since = |id| self.absent_since.get(&id).copied().unwrap_or(now);
+        self.absent_since = absent.map(|it| (it.id, since(it.id))).collect();
+        let absent = self.absent_since.iter();
+        let gone = absent.filter(|&(_, &since)| now.since(since) >= ABSENCE_MAX);
+        gone.map(|(&id, _)| Change::Remove(id)).collect()
+    }
+}
+
+fn runs(member: &Replica) -> bool {
+    member.heard.is_some_and(|ago| ago <= RECENT_TICKS)
+}
+
+/// Finds the learner of a node, if it has the log.
+fn caught_up_learner(status: &Status, node: NodeId) -> Option<VoterId> {
+    let is_caught_up = |it: &&Replica| it.caught_up.is_some_and(|ago| ago <= RECENT_TICKS);
+    let mut learners = status.observers.iter().filter(is_caught_up);
+    learners.rfind(|it| it.id.node() == node).map(|it| it.id)
+}
+
+/// Gives the vote of a lost disk to the node's new one.
+fn replacements(status: &Status) -> Vec<Change> {
+    let replace = |former: &Replica| {
+        let successor = caught_up_learner(status, former.id.node())?;
+        Some([Change::Remove(former.id), Change::AddVoter(successor)])
+    };
+    status.voters.iter().filter_map(replace).flatten().collect()
+}
+
+fn vote_changes(status: &Status, wishes: &Wishes) -> Vec<Change> {
+    let has = |members: &[Replica], node: NodeId| members.iter().any(|it| it.id.node() == node);
+    let (mut promoted, mut missing) = (Vec::new(), Vec::new());
+    for &node in wishes.voters.iter().filter(|&&it| !has(&status.voters, it)) {
+        match caught_up_learner(status, node) {
+            Some(learner) => promoted.push(learner),
+            None => missing.push(node),
+        }
+    }
+    // A sole voter gets all others in one step, and never just one of two: two voters tolerate no failure.
+    let is_arriving = missing.iter().any(|&node| has(&status.observers, node));
+    if status.voters.len() == 1 && !missing.is_empty() && (is_arriving || promoted.len() < 2) {
+        return Vec::new();
+    }
+    // A voter that is merely no longer listed waits for its successor.
+    let loses_vote = |voter: &&Replica| {
+        let node = voter.id.node();
+        !wishes.voters.contains(&node) && (missing.is_empty() || wishes.dismissed.contains(&node))
+    };
+    let (mut demoted, staying): (Vec<_>, Vec<_>) = status.voters.iter().partition(loses_vote);
+    // A change without a running majority of the new voters would stop the quorum halfway.
+    let running = staying.iter().filter(|it| runs(it)).count() + promoted.len();
+    if 2 * running <= staying.len() + promoted.len() {
+        demoted.clear();
+    }
+    // As a learner, the node goes on receiving the metadata that its broker depends on.
+    let demote = if is_on(Mutant::DemotedVoterRemoved) {
+        Change::Remove
+    } else {
+        Change::AddLearner
+    };
+    let promoted = promoted.into_iter().map(Change::AddVoter);
+    promoted
+        .chain(demoted.iter().map(|it| demote(it.id)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Change::{AddLearner, AddVoter, Remove};
+
+    fn id(node: i32) -> VoterId {
+        VoterId::new(NodeId(node), [1; 16])
+    }
+
+    fn up(node: i32) -> Replica {
+        Replica {
+            id: id(node),
+            log_end: Some(1),
+            heard: Some(0),
+            caught_up: Some(0),
+        }
+    }
+
+    fn behind(node: i32) -> Replica {
+        let caught_up = Some(RECENT_TICKS + 1);
+        Replica {
+            caught_up,
+            ..up(node)
+        }
+    }
+
+    fn down(node: i32) -> Replica {
+        let heard = Some(RECENT_TICKS + 1);
+        Replica {
+            heard,
+            ..behind(node)
+        }
+    }
+
+    fn status(voters: &[Replica], observers: &[Replica]) -> Status {
+        Status {
+            leader: voters.first().map(|it| it.id),
+            term: 1,
+            high_watermark: 1,
+            voters: voters.to_vec(),
+            observers: observers.to_vec(),
+        }
+    }
+
+    fn wishes(voters: &[i32], dismissed: &[i32]) -> Wishes {
+        Wishes {
+            voters: voters.iter().copied().map(NodeId).collect(),
+            dismissed: dismissed.iter().copied().map(NodeId).collect(),
+            needed: (1..=9).map(NodeId).collect(),
+        }
+    }
+
+    fn next(voters: &[Replica], observers: &[Replica], wishes: &Wishes) -> Vec<Change> {
+        Roster::default().next_change(&status(voters, observers), wishes, Monotonic::ZERO)
+    }
+
+    #[test]
+    fn one_voter_becomes_three_at_once_when_both_others_have_the_log() {
+        let three = wishes(&[1, 2, 3], &[]);
+        assert_eq!(next(&[up(1)], &[up(2)], &three), []);
+        assert_eq!(next(&[up(1)], &[up(2), behind(3)], &three), []);
+        let both = [AddVoter(id(2)), AddVoter(id(3))];
+        assert_eq!(next(&[up(1)], &[up(2), up(3)], &three), both);
+        assert_eq!(next(&[up(1), up(2), up(3)], &[], &three), []);
+    }
+
+    #[test]
+    fn a_node_with_a_new_disk_takes_the_place_of_its_former_self() {
+        let again = Replica {
+            id: VoterId::new(NodeId(3), [4; 16]),
+            ..up(3)
+        };
+        let want = [Remove(id(3)), AddVoter(again.id)];
+        // Also while another change waits for a node that does not run.
+        for listed in [[1, 2, 3], [1, 3, 4], [1, 2, 4]] {
+            let voters = [up(1), up(2), down(3)];
+            assert_eq!(next(&voters, &[again, up(9)], &wishes(&listed, &[])), want);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_no_longer_listed_becomes_a_learner_when_its_successor_has_the_log() {
+        let voters = [up(1), up(2), up(3)];
+        let moved = wishes(&[1, 2, 4], &[]);
+        assert_eq!(next(&voters, &[], &moved), []);
+        let want = [AddVoter(id(4)), AddLearner(id(3))];
+        assert_eq!(next(&voters, &[up(4)], &moved), want);
+    }
+
+    #[test]
+    fn a_listed_node_that_is_gone_does_not_block_the_operator() {
+        let voters = [up(1), up(2)];
+        let added = wishes(&[1, 2, 3, 4], &[]);
+        assert_eq!(next(&voters, &[up(4)], &added), [AddVoter(id(4))]);
+        let removed = wishes(&[1, 3], &[2]);
+        assert_eq!(next(&voters, &[], &removed), [AddLearner(id(2))]);
+    }
+
+    #[test]
+    fn a_vote_stays_while_the_remaining_voters_have_no_running_majority() {
+        let removed = wishes(&[1, 3], &[2]);
+        assert_eq!(next(&[up(1), up(2), down(3)], &[], &removed), []);
+        let want = [AddLearner(id(2))];
+        assert_eq!(next(&[up(1), up(2), up(3)], &[], &removed), want);
+    }
+
+    #[test]
+    fn removed_brokers_leave_the_quorum_unless_they_run() {
+        let status = status(&[up(1), up(2), down(3)], &[down(4), up(5), down(6)]);
+        let wishes = Wishes {
+            needed: [1, 2, 6].map(NodeId).into(),
+            ..wishes(&[1, 2, 3], &[])
+        };
+        let mut roster = Roster::default();
+        assert_eq!(roster.next_change(&status, &wishes, Monotonic::ZERO), []);
+        let later = Monotonic::ZERO.after(ABSENCE_MAX);
+        let want = [Remove(id(3)), Remove(id(4))];
+        assert_eq!(roster.next_change(&status, &wishes, later), want);
+    }
+}
