@@ -9,6 +9,7 @@ mod live;
 mod pages;
 mod port;
 mod question;
+mod readiness;
 
 pub use pages::Pages;
 pub use port::Admin;

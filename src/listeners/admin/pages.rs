@@ -18,7 +18,7 @@ use crate::node::{Plan, Worker, unknown_logs};
 use super::http::{Asked, Part, Response};
 use super::lags::Lags;
 use super::question::{Inquiry, Question, Reply};
-use super::{files, live};
+use super::{files, live, readiness};
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable";
@@ -204,18 +204,30 @@ impl Pages {
         runtime::offload(notices).await
     }
 
-    /// Answers whether clients are served: a node is ready with a part of its partitions.
+    /// Responds whether clients are served, if only for some partitions, and the next node may be restarted.
     async fn readiness(&self) -> Response {
         let shard = &self.node.shard;
         let reports = shard.reports().await;
         let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
         if self.is_stopping.get() {
             Response::text(UNAVAILABLE, "stopping\n")
-        } else if is_ready {
-            Response::text("200 OK", format!("ready\n{}", problems(&reports)))
-        } else {
+        } else if !is_ready {
             Response::text(UNAVAILABLE, "starting\n")
+        } else if let Some(obstacle) = self.obstacle_in_cluster() {
+            Response::text(UNAVAILABLE, format!("{obstacle}\n{}", problems(&reports)))
+        } else {
+            Response::text("200 OK", format!("ready\n{}", problems(&reports)))
         }
+    }
+
+    fn obstacle_in_cluster(&self) -> Option<String> {
+        let shard = &self.node.shard;
+        let controller = shard.controller.get().filter(|_| shard.is_clustered())?;
+        let (staleness, timeout) = (
+            controller.quorum().staleness(),
+            shard.config.session_timeout,
+        );
+        readiness::obstacle(&shard.image(), shard.node(), staleness, timeout)
     }
 }
 
