@@ -3,6 +3,12 @@
 types::mutants! {
     /// A rule of the broker that can be broken on purpose.
     pub enum Mutant {
+        /// A data directory that may be an older copy keeps its replicas in the ISR and the ELR.
+        RestoredDiskTrusted,
+
+        /// Followers are not told when retention moves the log start.
+        NewLogStartNotSent,
+
         /// A voter that loses its vote is removed from the quorum instead of becoming a learner.
         DemotedVoterRemoved,
         /// A removed broker stays a member of the quorum.

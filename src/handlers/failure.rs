@@ -22,6 +22,8 @@ pub(super) fn append_code(refused: &AppendRefused) -> ErrorCode {
         AppendRefused::Gone => ErrorCode::UnknownTopicOrPartition,
         AppendRefused::NotLeader => ErrorCode::NotLeaderOrFollower,
         AppendRefused::TooFewInSync => ErrorCode::NotEnoughReplicas,
+        AppendRefused::TimedOut => ErrorCode::RequestTimedOut,
+        AppendRefused::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
         AppendRefused::Invalid(invalid) => invalid_code(invalid),
         AppendRefused::Recompress(_) => ErrorCode::InvalidRecord,
         AppendRefused::OutOfService(_) => ErrorCode::KafkaStorageError,

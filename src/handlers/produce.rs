@@ -34,6 +34,10 @@ const ZSTD_VERSION: i16 = 7;
 /// So many partitions of a request are not looked at for repetitions.
 const FEW_PARTITIONS: usize = 16;
 
+/// The owner of a partition applies the request's timeout. One that has not replied this much later is still waiting
+/// to append.
+const OWNER_GRACE: Duration = Duration::from_secs(1);
+
 /// A group whose batches have their places.
 enum Placing {
     Here {
@@ -67,7 +71,7 @@ pub(super) async fn produce(
     let answer = match view.acks() {
         0 => AppendAnswer::Appended,
         1 => AppendAnswer::Acknowledged(Acks::Leader),
-        _ => AppendAnswer::Acknowledged(Acks::InSync),
+        _ => AppendAnswer::Acknowledged(in_sync(shard, &view, request.received)),
     };
     let mut placings = Vec::with_capacity(sorted.groups().len());
     for Group {
@@ -76,29 +80,16 @@ pub(super) async fn produce(
         parts,
     } in sorted.into_groups()
     {
-        let partitions: Vec<TopicPartition> = parts.iter().map(|part| part.partition).collect();
-        let slots = slots.into_iter().zip(partitions).collect::<Vec<_>>();
         placings.push((slots, place(shard, owner, parts, answer).await));
     }
     // Here and not with the answer: the next request is not read before it is known to be allowed.
     let wait = meter.produced(size).await;
-    let deadline = deadline(shard, &view, request.received);
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     Reply::later(async move {
         let mut texts = Allowance::for_texts();
         for (slots, placing) in placings {
-            let finished = finish(&shard, placing, answer);
-            match deadline {
-                None => settle(&mut outcomes, &slots, finished.await, &mut texts),
-                Some(deadline) => match race(finished, runtime::sleep_until(deadline)).await {
-                    Either::Left(results) => settle(&mut outcomes, &slots, results, &mut texts),
-                    Either::Right(()) => {
-                        for (slot, partition) in slots {
-                            outcomes[slot].error_code = late(&shard, partition).code();
-                        }
-                    }
-                },
-            }
+            let results = finish(&shard, placing, answer).await;
+            settle(&mut outcomes, &slots, results, &mut texts);
         }
         match answer {
             AppendAnswer::Acknowledged(_) => {
@@ -117,11 +108,14 @@ pub(super) async fn produce(
     })
 }
 
-/// Returns until when other replicas may take their time; without any, a disk alone is waited for.
-fn deadline(shard: &Shard, view: &RequestView, received: Monotonic) -> Option<Monotonic> {
-    let waits = shard.is_clustered() && view.acks() == -1;
+/// Returns what `acks=all` waits for. Other replicas have until the request's timeout; without any, the disk takes
+/// as long as it takes.
+fn in_sync(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
+    if !shard.is_clustered() {
+        return Acks::InSync;
+    }
     let timeout = u64::try_from(view.timeout_ms()).unwrap_or(0);
-    waits.then(|| received.after(Duration::from_millis(timeout)))
+    Acks::InSyncBy(received.after(Duration::from_millis(timeout)))
 }
 
 /// Sorts the request's partitions by owner; those that cannot be served get their error here.
@@ -254,15 +248,6 @@ fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
     })
 }
 
-/// Says why a batch in its place was not committed in time. It may be later.
-fn late(shard: &Shard, partition: TopicPartition) -> ErrorCode {
-    if enough_in_sync(shard, partition) {
-        ErrorCode::RequestTimedOut
-    } else {
-        ErrorCode::NotEnoughReplicasAfterAppend
-    }
-}
-
 /// Puts the batches of one owner in their places.
 async fn place(
     shard: &Shard,
@@ -285,38 +270,53 @@ async fn place(
     )
 }
 
-/// Waits for what `answer` asks for; `None` if the owner is gone.
+/// Waits for what `answer` asks for. *Errors*: the code for all batches of an owner that is gone or stuck.
 async fn finish(
     shard: &Shard,
     placing: Placing,
     answer: AppendAnswer,
-) -> Option<Vec<Result<AppendedBatch, AppendRefused>>> {
+) -> Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode> {
     match placing {
-        Placing::Here { group, placed } => Some(match answer {
+        Placing::Here { group, placed } => Ok(match answer {
             AppendAnswer::Appended => placed,
             AppendAnswer::Acknowledged(acks) => acknowledge_each(shard, &group, placed, acks).await,
         }),
-        Placing::There(reply) => match reply.await {
-            Ok(ShardResponse::Appended(results)) => Some(results),
-            Ok(_) | Err(_) => None,
-        },
+        Placing::There(reply) => {
+            let reply = match answer {
+                AppendAnswer::Acknowledged(Acks::InSyncBy(deadline)) => {
+                    match race(reply, runtime::sleep_until(deadline.after(OWNER_GRACE))).await {
+                        Either::Left(reply) => reply,
+                        Either::Right(()) => return Err(ErrorCode::RequestTimedOut),
+                    }
+                }
+                _ => reply.await,
+            };
+            match reply {
+                Ok(ShardResponse::Appended(results)) => Ok(results),
+                // It is stopping.
+                Ok(_) | Err(_) => Err(ErrorCode::NotLeaderOrFollower),
+            }
+        }
     }
 }
 
-/// Writes the results of one owner to their slots; an owner that is gone is stopping.
+/// Writes the results of one owner to their slots.
 fn settle(
     outcomes: &mut [PartitionResponse],
-    slots: &[(usize, TopicPartition)],
-    results: Option<Vec<Result<AppendedBatch, AppendRefused>>>,
+    slots: &[usize],
+    results: Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode>,
     texts: &mut Allowance,
 ) {
-    let Some(results) = results else {
-        for &(slot, _) in slots {
-            outcomes[slot].error_code = ErrorCode::NotLeaderOrFollower.code();
+    let results = match results {
+        Ok(results) => results,
+        Err(code) => {
+            for &slot in slots {
+                outcomes[slot].error_code = code.code();
+            }
+            return;
         }
-        return;
     };
-    for (&(slot, _), result) in slots.iter().zip(results) {
+    for (&slot, result) in slots.iter().zip(results) {
         let outcome = &mut outcomes[slot];
         match result {
             Ok(placed) => {

@@ -18,6 +18,7 @@ use storage::{
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
 use crate::config::TopicConfig;
+use crate::mutants::{self, Mutant};
 use crate::partition::{Intake, Role, Stall, Unfit};
 
 /// A replica whose log is damaged gets so much of a healthy one at a time, or one batch.
@@ -79,6 +80,8 @@ pub enum Acks {
     Leader,
     /// All replicas in sync.
     InSync,
+    /// The same, if they have it by this time.
+    InSyncBy(Monotonic),
 }
 
 /// Why a batch was not appended, or may not be acknowledged.
@@ -93,6 +96,12 @@ pub enum AppendRefused {
     /// It would not be committed before more replicas are in sync.
     #[error("too few replicas are in sync")]
     TooFewInSync,
+    /// It is in the log, and may still be committed.
+    #[error("the batch was not committed in time")]
+    TimedOut,
+    /// The same, and the high watermark stands still.
+    #[error("the batch was not committed in time: too few replicas are in sync")]
+    TooFewInSyncAfterAppend,
     /// The batch is not what a producer may send.
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -353,7 +362,9 @@ impl Partition {
     /// Deletes the records that have expired, and lets the followers know the new log start.
     pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
         let applied = self.log.apply_retention(now).await;
-        self.note_moved();
+        if !mutants::is_on(Mutant::NewLogStartNotSent) {
+            self.note_moved();
+        }
         applied.map(drop)
     }
 
@@ -485,7 +496,15 @@ impl Partition {
             match acks {
                 Acks::Leader => self.log.acknowledged_to(placed.end).await,
                 Acks::InSync => self.log.committed_to(placed.end).await,
+                Acks::InSyncBy(deadline) => {
+                    let late = async { runtime::sleep_until(deadline).await };
+                    match race(self.log.committed_to(placed.end), late).await {
+                        Either::Left(committed) => committed,
+                        Either::Right(()) => return Err(self.late()),
+                    }
+                }
             }
+            .map_err(|why| self.refused(why.into()))
         };
         // Answers are waited for one after the other: by now another node may lead, or have led.
         let leads = |role: &Role| *role == Role::Leader(placed.taken_in);
@@ -501,8 +520,15 @@ impl Partition {
         if !leads(&self.role.get()) {
             return self.acknowledged_earlier(placed);
         }
-        reached.map_err(|why| self.refused(why.into()))?;
-        Ok(placed)
+        reached.map(|_| placed)
+    }
+
+    fn late(&self) -> AppendRefused {
+        if self.has_minimum.get() {
+            AppendRefused::TimedOut
+        } else {
+            AppendRefused::TooFewInSyncAfterAppend
+        }
     }
 
     /// Acknowledges a batch that was committed before its leader's epoch ended. Its response may have waited for

@@ -448,6 +448,8 @@ fn failure(refused: &AppendRefused) -> AppendFailure {
         | AppendRefused::OutOfService(_)
         | AppendRefused::Storage(AppendError::Offline(_)) => AppendFailure::NotOwner,
         AppendRefused::TooFewInSync
+        | AppendRefused::TooFewInSyncAfterAppend
+        | AppendRefused::TimedOut
         | AppendRefused::Invalid(_)
         | AppendRefused::Recompress(_)
         | AppendRefused::Storage(
