@@ -2,12 +2,13 @@
 //! do not, keeps leaders where they should be, gives committed offsets their replicas, and lets nodes into the quorum.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use controller::request::{
     BrokerStep, ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Election, Mode,
+    Registration,
 };
 use controller::{
     Brokers, Heartbeat, HeartbeatReply, LogEnd, LogEnds, Reply, Request, raise_replication_factor,
@@ -248,8 +249,24 @@ impl Office {
         Ok(brokers.answer(&image, heartbeat))
     }
 
-    /// Takes the ends of logs whose partitions have no leader. One is elected at once where the topic accepts to
-    /// lose records.
+    /// Returns the other brokers that restart together with one that registers ([`Brokers::hear_restart`]).
+    ///
+    /// *Errors*: the broker has to send its registration again.
+    pub(super) fn hear_restart(
+        &self,
+        registration: &Registration,
+    ) -> Result<BTreeSet<NodeId>, NotDone> {
+        let (image, node) = (self.controller.image(), registration.node);
+        if !registration.may_be_restored(image.broker(node).filter(|it| it.is_active())) {
+            return Ok(BTreeSet::new());
+        }
+        let mut brokers = self.brokers.borrow_mut();
+        let others =
+            (brokers.as_mut()).and_then(|it| it.hear_restart(&image, runtime::now(), node));
+        others.ok_or(NotDone::NotController)
+    }
+
+    /// Takes the ends of logs whose partitions have no leader, and elects where enough of them are known.
     pub(super) async fn hear_log_ends(
         &self,
         ends: impl Iterator<Item = (TopicPartition, LogEnd)>,
@@ -270,7 +287,7 @@ impl Office {
         if let Some(Reply::RecoverPartitions(count @ 1..)) = recovered {
             tracing::warn!(
                 partitions = count,
-                "elected the replicas with the longest logs: records may be lost after a recovery of the \
+                "elected the replicas with the longest logs; records can be missing only after a recovery of the \
                  quorum, or with durability=os after a power failure"
             );
         }

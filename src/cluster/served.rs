@@ -55,7 +55,9 @@ impl Served for calls::RegisterBroker {
             let raised = controller.carry_out(&raise).await;
             raised.map_err(|error| not_done(&error))?;
         }
-        let request = Request::RegisterBroker(registration(self, from));
+        let mut registration = registration(self, from);
+        registration.restarting = office.hear_restart(&registration)?;
+        let request = Request::RegisterBroker(registration);
         match controller.carry_out(&request).await {
             Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
                 let revision = controller.image().revision();
@@ -109,6 +111,8 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
                 .collect::<BTreeMap<_, _>>(),
             others: LogCondition::Intact,
         },
+        stopped_runs: message.stopped_runs,
+        recent_logs: (message.recent_logs.into_iter().filter_map(incarnation)).collect(),
         newest_log: incarnation(message.newest_log),
         level_max: u16::try_from(message.level_max).unwrap_or(0),
         ..Registration::new(node, run)

@@ -56,7 +56,7 @@ impl Conditions {
                     // is found again by every start.
                     has_unreported_loss: false,
                 };
-                // The controller itself knows an old copy of a directory, by the generation of its run.
+                // The controller itself recognizes a directory that may be an older copy (`restored.rs`).
                 let shutdown = Shutdown::Unclean {
                     is_same_boot: !has_lost_power,
                 };

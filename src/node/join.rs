@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller::image::{Endpoint, LEVEL_NEWEST, Run};
+use controller::image::{Endpoint, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
 use runtime::{Either, Listener, LocalQueue, Mesh, Queue, Resolver, Watch, race};
-use storage::{DataDir, MetadataLog};
+use storage::{DataDir, DataDirs, MetadataLog};
 use types::quorum::{LogContent, Membership};
 use types::{Incarnation, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
@@ -19,6 +19,7 @@ use wire::cluster::calls::{self, RegisterBroker};
 use super::conditions::Conditions;
 use super::for_others::ForOthers;
 use super::metadata::metadata;
+use super::restored;
 use super::start_error::StartError;
 use super::worker::Worker;
 use crate::cluster::{
@@ -67,8 +68,8 @@ pub(super) struct Addresses {
 
 /// What a start found, for the registration.
 pub(super) struct BrokerStart<'a> {
-    pub(super) run: Run,
-    pub(super) directories: Vec<&'a DataDir>,
+    pub(super) run_id: [u8; 16],
+    pub(super) data: &'a mut DataDirs,
     pub(super) conditions: Conditions,
     /// The newest log of all.
     pub(super) newest_log: Option<Incarnation>,
@@ -327,10 +328,20 @@ impl Joined {
         shard
             .tasks
             .spawn(Queue::Latency, Rc::clone(&self.office).run());
-        let message = self.registration(shard.config.rack.clone(), start);
+        let timeout = shard.config.session_timeout;
+        restored::succeed_later_run(&self.controller, start.data, timeout).await?;
+        let message = RegisterBroker {
+            stopped_runs: restored::stopped_runs(start.data).await,
+            recent_logs: restored::recent_logs(&self.controller, start.data).await,
+            ..self.registration(shard.config.rack.clone(), &start)
+        };
         let registered = self.broker.register(message.clone());
         reminding(&self.controller, "the broker's registration", registered).await?;
+        start.data.note_registered(start.run_id);
+        let recording = restored::record_sole_leaders(Rc::clone(shard), start.data);
+        shard.tasks.spawn(Queue::Background, recording);
         let again = RegisterBroker {
+            recent_logs: Vec::new(),
             intact_logs: Vec::new(),
             lost_logs: Vec::new(),
             offline_logs: Vec::new(),
@@ -383,7 +394,7 @@ impl Joined {
         }
     }
 
-    fn registration(&self, rack: Option<String>, start: BrokerStart<'_>) -> RegisterBroker {
+    fn registration(&self, rack: Option<String>, start: &BrokerStart<'_>) -> RegisterBroker {
         let endpoint = |it: &Endpoint| calls::Endpoint {
             listener: it.listener.clone(),
             host: it.host.clone(),
@@ -396,7 +407,7 @@ impl Joined {
         };
         let admin = self.addresses.admin;
         let admin = admin.map(|address| endpoint(&admin_endpoint(address, &internal.host)));
-        let directories = start.directories.iter();
+        let directories = start.data.all().filter_map(|(_, opened)| opened.ok());
         let directories: Vec<[u8; 16]> = directories.map(|dir| dir.directory_id().0).collect();
         let is_as_before = {
             let image = self.controller.image();
@@ -411,11 +422,11 @@ impl Joined {
         let intact_logs = if is_as_before {
             Vec::new()
         } else {
-            start.conditions.intact
+            start.conditions.intact.clone()
         };
         RegisterBroker {
-            run_generation: start.run.generation.cast_signed(),
-            run_id: start.run.id,
+            run_generation: start.data.first().generation().cast_signed(),
+            run_id: start.run_id,
             replaces: -1,
             rack,
             endpoints: self.addresses.advertised.iter().map(endpoint).collect(),
@@ -423,9 +434,11 @@ impl Joined {
             internal_endpoints: iter::once(internal).chain(admin).collect(),
             directories,
             intact_logs,
-            lost_logs: start.conditions.lost,
-            offline_logs: start.conditions.offline,
-            unsynced_logs: start.conditions.unsynced,
+            lost_logs: start.conditions.lost.clone(),
+            offline_logs: start.conditions.offline.clone(),
+            unsynced_logs: start.conditions.unsynced.clone(),
+            stopped_runs: Vec::new(),
+            recent_logs: Vec::new(),
             newest_log: start.newest_log.map_or(-1, |log| log.0.cast_signed()),
             level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
         }

@@ -27,6 +27,7 @@ mod peers;
 mod plan;
 mod quorum_recovery;
 mod repairs;
+mod restored;
 mod run;
 mod start_error;
 pub(crate) mod unknown_logs;

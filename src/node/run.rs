@@ -375,7 +375,7 @@ async fn open_logs(
     register(
         node,
         plan,
-        &data,
+        &mut data,
         (member, present),
         (conditions, newest_log),
     )
@@ -398,7 +398,7 @@ async fn open_logs(
 async fn register(
     node: &Rc<Worker>,
     plan: &Plan,
-    data: &DataDirs,
+    data: &mut DataDirs,
     (member, present): (Member, Option<BrokerEpoch>),
     (conditions, newest_log): (Conditions, Option<Incarnation>),
 ) -> Result<(), StartError> {
@@ -424,8 +424,8 @@ async fn register(
         }
         Member::OfSeveral(joined) => {
             let start = BrokerStart {
-                run,
-                directories: data.all().filter_map(|(_, dir)| dir.ok()).collect(),
+                run_id: run.id,
+                data,
                 conditions,
                 newest_log,
             };

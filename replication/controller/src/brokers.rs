@@ -16,7 +16,7 @@
 //!
 //! A controller that stood still takes the heartbeats that wait for it before it asks who is silent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{Monotonic, NodeId};
@@ -51,10 +51,21 @@ pub struct HeartbeatReply {
     pub should_shut_down: bool,
 }
 
+/// Whether the process of a registration still runs, as far as this controller knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Process {
+    /// It registered with an earlier controller, and has sent no heartbeat to this one.
+    Unknown,
+    Running,
+    /// It has ended, and the next one waits to register.
+    Restarting,
+}
+
 /// What is known of a broker's registration.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     epoch: BrokerEpoch,
+    process: Process,
     /// When the last heartbeat came.
     at: Monotonic,
     lease: Duration,
@@ -84,6 +95,9 @@ impl Brokers {
             now
         };
         brokers.know(image, now);
+        for heard in brokers.heard.values_mut() {
+            heard.process = Process::Unknown;
+        }
         brokers
     }
 
@@ -94,6 +108,7 @@ impl Brokers {
             let epoch = broker.epoch;
             let heard = Heard {
                 epoch,
+                process: Process::Running,
                 at: now,
                 lease: self.lease,
                 revision: 0,
@@ -127,6 +142,7 @@ impl Brokers {
         }
         self.know(image, now);
         let heard = self.heard.get_mut(&node).expect("it is known now");
+        heard.process = Process::Running;
         heard.at = heard.at.max(now);
         heard.lease = heartbeat.session_timeout.unwrap_or(self.lease);
         heard.revision = heard.revision.max(heartbeat.revision);
@@ -135,6 +151,37 @@ impl Brokers {
         }
         let step = self.next_step(image, broker, heartbeat);
         Ok(step.map(|step| Request::ChangeBroker { node, epoch, step }))
+    }
+
+    /// Notes that an active broker wants to register after an unclean shutdown. Returns the other brokers that do;
+    /// `None` if it has to wait until each active broker has been heard of or fenced.
+    ///
+    /// After a crash of all nodes, the image still has every replica in the ISR. Removed one by one, the first ones
+    /// would count as having missed records, and an election could not compare their logs.
+    pub fn hear_restart(
+        &mut self,
+        image: &Image,
+        now: Monotonic,
+        node: NodeId,
+    ) -> Option<BTreeSet<NodeId>> {
+        self.know(image, now);
+        let others = |process| {
+            let active = image.brokers().filter(|(_, broker)| broker.is_active());
+            let others = active
+                .map(|(other, _)| other)
+                .filter(|&other| other != node);
+            let found = others.filter(|other| self.heard[other].process == process);
+            found.collect::<BTreeSet<NodeId>>()
+        };
+        if others(Process::Unknown).is_empty() {
+            return Some(others(Process::Restarting));
+        }
+        let own = self.heard.get_mut(&node);
+        if let Some(own) = own.filter(|it| it.process != Process::Running) {
+            // Its lease must outlast those of the brokers that it waits for.
+            (own.process, own.at) = (Process::Restarting, now);
+        }
+        None
     }
 
     fn next_step(

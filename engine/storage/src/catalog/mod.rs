@@ -7,6 +7,7 @@ mod data_dirs;
 mod directories;
 mod identity;
 mod meta;
+mod sole_leaders;
 
 pub use data_dir::{DataDir, HOW_TO_READ};
 pub use data_dirs::DataDirs;

@@ -202,6 +202,10 @@ message! {
         pub level_max: i16 [0+],
         /// The logs that may lack what was not synced before a power failure.
         pub unsynced_logs: Vec<i64> [0+ tag 0],
+        /// For each data directory, the ID of the run that shut it down cleanly; zeros if none did.
+        pub stopped_runs: Vec<[u8; 16]> [0+ tag 1],
+        /// The logs that lack nothing that another replica has, even if their directory is an older copy.
+        pub recent_logs: Vec<i64> [0+ tag 2],
     }
 }
 

@@ -171,6 +171,7 @@ struct Conditions<'a> {
     /// Nothing is left of the directories before.
     is_replaced: bool,
     may_be_restored: bool,
+    recent: &'a BTreeSet<Incarnation>,
 }
 
 impl<'a> Conditions<'a> {
@@ -189,6 +190,7 @@ impl<'a> Conditions<'a> {
             others,
             is_replaced: is_known && before.is_disjoint(&after),
             may_be_restored: registration.may_be_restored(present),
+            recent: &registration.recent_logs,
         }
     }
 
@@ -196,7 +198,9 @@ impl<'a> Conditions<'a> {
         let listed = self.found.listed.get(&log);
         match listed.copied().unwrap_or(self.others) {
             LogCondition::Intact | LogCondition::Unsynced if self.is_replaced => LogCondition::Lost,
-            LogCondition::Intact if self.may_be_restored => LogCondition::Unsynced,
+            LogCondition::Intact if self.may_be_restored && !self.recent.contains(&log) => {
+                LogCondition::Unsynced
+            }
             condition => condition,
         }
     }

@@ -27,6 +27,9 @@ pub struct Registration {
     /// For each data directory, the ID of the run that shut it down cleanly; zeros if none did. Empty from a
     /// release that does not record it.
     pub stopped_runs: Vec<[u8; 16]>,
+    /// Logs that lack nothing that another replica has, even if their directory is an older copy: the directory was
+    /// written after the others had left the ISR, and none has returned.
+    pub recent_logs: BTreeSet<Incarnation>,
     /// Other brokers that wait to register after an unclean shutdown, though the image still has them active.
     pub restarting: BTreeSet<NodeId>,
     /// The highest incarnation of any log on its disks.
@@ -52,6 +55,7 @@ impl Registration {
             directories: Vec::new(),
             logs: FoundLogs::ALL_INTACT,
             stopped_runs: Vec::new(),
+            recent_logs: BTreeSet::new(),
             restarting: BTreeSet::new(),
             newest_log: None,
             level_max: LEVEL_NEWEST,

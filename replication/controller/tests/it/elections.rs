@@ -360,3 +360,16 @@ fn an_order_elects_the_only_replica_after_its_disk_was_lost() {
     assert_eq!(elect(&mut machine, unclean, 0), Ok(()));
     assert_eq!(machine.shown(0), "1@2 1i");
 }
+
+#[test]
+fn the_last_in_sync_replica_leads_at_once_if_its_disk_is_newer_than_the_departure_of_the_others() {
+    let mut machine = cluster(2, &[&[1, 2]]);
+    machine.fence(&[2, 1]);
+    let again = Registration {
+        stopped_runs: vec![[0xEE; 16]],
+        recent_logs: [machine.partition(P0).replicas[0].incarnation].into(),
+        ..registration(1)
+    };
+    machine.register(again).unwrap();
+    assert_eq!(machine.shown(0), "1@2 1i 2o");
+}

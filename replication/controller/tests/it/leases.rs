@@ -170,3 +170,19 @@ fn each_broker_has_the_lease_that_it_states() {
         [1, 2, 3]
     );
 }
+
+#[test]
+fn a_broker_that_restarts_with_the_controller_waits_until_the_fate_of_the_others_is_known() {
+    let mut machine = cluster(4, &[&[1, 2, 3]]);
+    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
+    let running = heartbeat(&machine, 4);
+    beat(&mut machine, &mut brokers, 1_000, &running);
+    for node in [2, 3] {
+        let others = brokers.hear_restart(machine.image(), at(1_000), NodeId(node));
+        assert_eq!(others, None);
+    }
+    assert_eq!(fenced(&brokers.silent(machine.image(), at(1_500))), [1]);
+    machine.fence(&[1]);
+    let others = brokers.hear_restart(machine.image(), at(1_500), NodeId(2));
+    assert_eq!(others, Some([NodeId(3)].into()));
+}

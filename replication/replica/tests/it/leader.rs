@@ -22,7 +22,7 @@ fn leader(committed: &Committed) -> Leader {
 fn fetched(leader: &mut Leader, node: i32, promised_end: i64, end: i64, ms: u64) {
     let known = EpochEnd {
         epoch: epoch(4),
-        end: offset(1_000),
+        end: offset(100_000),
     };
     let fetch = fetch(promised_end, end);
     let relation = leader.fetched(broker(node), &fetch, Some(known), at(ms));

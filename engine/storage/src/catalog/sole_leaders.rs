@@ -1,0 +1,122 @@
+//! The file `sole-leaders`: partitions in which this node has been the only in-sync replica.
+//!
+//! It dates the directory. A copy that lists a partition was taken after the other replicas had left the ISR, so it
+//! has every record that was committed with them.
+//!
+//! *Layout*: docs/formats/data_directory.md.
+
+use types::{ByteCount, Incarnation, PartitionEpoch};
+use zerocopy::little_endian::{I32, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::error::Error;
+use crate::layout::Layout;
+
+const FILE_NAME: &str = "sole-leaders";
+
+const VERSION: u32 = 1;
+const MAGIC: [u8; 8] = *b"rrsole\n\0";
+
+/// More than the partitions of a cluster take.
+const FILE_SIZE_MAX: ByteCount = ByteCount::mib(64);
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawHeader {
+    magic: [u8; 8],
+    version: U32,
+    count: U32,
+}
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawEntry {
+    log: U64,
+    partition_epoch: I32,
+}
+
+impl Layout {
+    /// Records, durably, the logs that are the only in-sync replica of their partitions, each with the partition
+    /// epoch in which it is.
+    ///
+    /// *Errors*: [`Error::Io`].
+    pub async fn write_sole_leaders(
+        &self,
+        logs: &[(Incarnation, PartitionEpoch)],
+    ) -> Result<(), Error> {
+        let path = self.path().join(FILE_NAME);
+        let written = runtime::write_file_durably(&path, &to_bytes(logs)).await;
+        written.map_err(Error::io("write", path))
+    }
+
+    /// Returns what was recorded last. A file that is missing or invalid lists nothing, which is always safe.
+    pub async fn read_sole_leaders(&self) -> Vec<(Incarnation, PartitionEpoch)> {
+        let bytes = runtime::read_file(&self.path().join(FILE_NAME), FILE_SIZE_MAX).await;
+        bytes
+            .ok()
+            .and_then(|bytes| parse(&bytes))
+            .unwrap_or_default()
+    }
+}
+
+fn to_bytes(logs: &[(Incarnation, PartitionEpoch)]) -> Vec<u8> {
+    let header = RawHeader {
+        magic: MAGIC,
+        version: VERSION.into(),
+        count: u32::try_from(logs.len())
+            .expect("partitions are limited")
+            .into(),
+    };
+    let mut bytes = header.as_bytes().to_vec();
+    for (log, partition_epoch) in logs {
+        let entry = RawEntry {
+            log: log.0.into(),
+            partition_epoch: partition_epoch.0.into(),
+        };
+        bytes.extend_from_slice(entry.as_bytes());
+    }
+    let crc = crc32c::crc32c(&bytes);
+    bytes.extend(crc.to_le_bytes());
+    bytes
+}
+
+fn parse(bytes: &[u8]) -> Option<Vec<(Incarnation, PartitionEpoch)>> {
+    let (covered, crc) = bytes.split_last_chunk::<4>()?;
+    let (header, entries) = RawHeader::read_from_prefix(covered).ok()?;
+    let entries = <[RawEntry]>::ref_from_bytes(entries).ok()?;
+    let is_valid = header.magic == MAGIC
+        && header.version.get() == VERSION
+        && u32::try_from(entries.len()) == Ok(header.count.get())
+        && crc32c::crc32c(covered) == u32::from_le_bytes(*crc);
+    let entry = |it: &RawEntry| {
+        (
+            Incarnation(it.log.get()),
+            PartitionEpoch(it.partition_epoch.get()),
+        )
+    };
+    is_valid.then(|| entries.iter().map(entry).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TWO: [(Incarnation, PartitionEpoch); 2] = [
+        (Incarnation(3), PartitionEpoch(1)),
+        (Incarnation(8), PartitionEpoch(5)),
+    ];
+
+    #[test]
+    fn the_golden_file_is_read_and_every_flipped_bit_and_truncation_is_refused() {
+        let mut bytes = crate::golden::golden("sole_leaders_v1.bin", &to_bytes(&TWO));
+        assert_eq!(parse(&bytes).unwrap(), TWO);
+        for bit in 0..bytes.len() * 8 {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(parse(&bytes), None, "bit {bit}");
+            bytes[bit / 8] ^= 1 << (bit % 8);
+        }
+        for length in 0..bytes.len() {
+            assert_eq!(parse(&bytes[..length]), None);
+        }
+    }
+}
