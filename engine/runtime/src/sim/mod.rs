@@ -29,6 +29,7 @@ mod simulation;
 mod task;
 mod world;
 
+pub use disk::DiskImage;
 pub use faults::{Bound, DiskError, DiskFault, DiskPlan, NetworkPlan, Operation};
 pub use node::{Crash, NodeHandle, this_node};
 pub use simulation::{NotReached, Simulation};

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::context::Context;
+use super::disk::DiskImage;
 use super::executor::HostId;
 use super::faults::DiskPlan;
 use super::world::Host;
@@ -55,6 +57,31 @@ impl NodeHandle {
     /// Returns how many operations its disk was given so far: a place to crash at.
     pub fn disk_operations(&self) -> u64 {
         self.host.disk.operations()
+    }
+
+    /// Copies its disk at this instant, as a snapshot of a volume does.
+    pub fn copy_disk(&self) -> DiskImage {
+        self.host.disk.copy()
+    }
+
+    /// Replaces the content of its disk, durably.
+    ///
+    /// *Panics*: if it is running.
+    pub fn restore_disk(&self, image: &DiskImage) {
+        assert!(!self.is_running(), "{} is running", self.name());
+        self.host.disk.restore(image);
+    }
+
+    /// Returns the path and the size of every file on its disk.
+    pub fn files(&self) -> Vec<(PathBuf, u64)> {
+        self.host.disk.files()
+    }
+
+    /// Inverts one byte of a file, durably, whether or not the node runs.
+    ///
+    /// *Panics*: if the file has no such byte.
+    pub fn damage(&self, path: &Path, position: u64) {
+        self.host.disk.damage(path, position);
     }
 
     /// Sends it a signal, which [`crate::next_signal`] returns.

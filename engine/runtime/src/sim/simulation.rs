@@ -113,6 +113,13 @@ impl Simulation {
         self.world.network.set_plan(plan);
     }
 
+    /// Adds a steady latency to each direction between two nodes, from now on.
+    pub fn set_latency(&self, ends: [&NodeHandle; 2], latency: Duration) {
+        let [near, far] = ends.map(NodeHandle::id);
+        self.world.network.set_delay(near, far, latency);
+        self.world.network.set_delay(far, near, latency);
+    }
+
     /// Aborts every connection that has an end at the node; returns how many there were.
     pub fn reset_connections(&self, node: &NodeHandle) -> usize {
         self.world.network.reset_all(node.id())

@@ -14,8 +14,10 @@ pub(crate) mod content;
 pub(crate) mod directory;
 mod extents;
 pub(crate) mod file;
+mod image;
 pub(crate) mod inode;
 pub(crate) mod namespace;
 mod volume;
 
+pub use image::DiskImage;
 pub(crate) use volume::Disk;

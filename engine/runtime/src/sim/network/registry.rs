@@ -48,6 +48,8 @@ pub(crate) struct Network {
     links: RefCell<Vec<Link>>,
     /// From which host nothing reaches which other one.
     cuts: RefCell<BTreeSet<(HostId, HostId)>>,
+    /// The steady latency from one host to another, beyond that of the plan.
+    delays: RefCell<BTreeMap<(HostId, HostId), Duration>>,
     plan: RefCell<NetworkPlan>,
     made: Cell<u64>,
 }
@@ -59,6 +61,18 @@ impl Network {
 
     pub(crate) fn with_plan<R>(&self, use_it: impl FnOnce(&NetworkPlan) -> R) -> R {
         use_it(&self.plan.borrow())
+    }
+
+    pub(crate) fn set_delay(&self, from: HostId, to: HostId, delay: Duration) {
+        self.delays.borrow_mut().insert((from, to), delay);
+    }
+
+    /// Returns the steady latency to a host, which is looked up only if any link has one.
+    pub(crate) fn delay(&self, from: HostId, to: impl FnOnce() -> Option<HostId>) -> Duration {
+        let delays = self.delays.borrow();
+        let to = if delays.is_empty() { None } else { to() };
+        let delay = to.and_then(|to| delays.get(&(from, to)));
+        delay.copied().unwrap_or_default()
     }
 
     /// Opens a port for connections.

@@ -132,7 +132,7 @@ pub(crate) struct Connected {
 /// Dials: the way there and back takes its time, then the other side has it to accept.
 pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     let Context { world, host, .. } = Context::current();
-    let round_trip = latency(&world) + latency(&world);
+    let round_trip = latency(&world, address) + latency(&world, address);
     sleep_until(Monotonic::from_start(world.executor.now() + round_trip)).await;
     let unreachable = || io::Error::from(io::ErrorKind::HostUnreachable);
     let target = world
@@ -250,7 +250,7 @@ impl WriteHalf {
     )]
     pub(crate) async fn finish(self) -> io::Result<()> {
         let world = Context::with(|context| Rc::clone(&context.world));
-        let latency = latency(&world);
+        let latency = latency(&world, self.socket.peer);
         let at = self.socket.finish(world.executor.now(), latency);
         wake_reader_at(&world, at, &self.socket.outgoing);
         Ok(())
@@ -269,7 +269,7 @@ impl WriteHalf {
             poll_fn(|context| executor.draw(|rng| outgoing.poll_room(context, bytes.len(), rng)))
                 .await?;
         bytes.truncate(count);
-        let arrives = outgoing.write(bytes, executor.now(), latency(&world));
+        let arrives = outgoing.write(bytes, executor.now(), latency(&world, self.socket.peer));
         wake_reader_at(&world, arrives, outgoing);
         Ok(count)
     }
@@ -281,7 +281,10 @@ fn wake_reader_at(world: &World, at: Duration, pipe: &Pipe) {
     world.executor.schedule_at(at, arrive);
 }
 
-fn latency(world: &World) -> Duration {
+/// Draws the latency from the current host to a peer.
+fn latency(world: &World, peer: SocketAddr) -> Duration {
     let (least, most) = world.network.with_plan(|plan| plan.latency);
-    world.executor.draw(|rng| rng.duration(least, most))
+    let from = Context::with(|context| context.host.id);
+    let to = || world.host_at(peer.ip(), from).map(|host| host.id);
+    world.network.delay(from, to) + world.executor.draw(|rng| rng.duration(least, most))
 }

@@ -1,0 +1,156 @@
+//! Access to a disk from outside its host: snapshots, restores and damage. It takes no virtual time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use types::ByteCount;
+
+use super::inode::Inode;
+use super::namespace::{Namespace, NodeId};
+use super::volume::Disk;
+
+const ROOT: &str = "/";
+
+/// The content of a disk at one instant. The default is an empty disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskImage {
+    directories: BTreeSet<PathBuf>,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl DiskImage {
+    /// Replaces everything below a directory with its content in another image.
+    pub fn replace_directory(&mut self, directory: &Path, other: &Self) {
+        let is_below = |path: &Path| path.starts_with(directory);
+        self.directories.retain(|path| !is_below(path));
+        self.files.retain(|path, _| !is_below(path));
+        let directories = other.directories.iter().filter(|path| is_below(path));
+        self.directories.extend(directories.cloned());
+        for (path, bytes) in other.files.iter().filter(|(path, _)| is_below(path)) {
+            self.files.insert(path.clone(), bytes.clone());
+        }
+    }
+}
+
+impl Disk {
+    pub(crate) fn copy(&self) -> DiskImage {
+        let mut image = DiskImage::default();
+        for (path, inode) in self.walk() {
+            if let Some(inode) = inode {
+                let content = &inode.lock().content;
+                let bytes = content.read(0, ByteCount(content.size()).as_usize());
+                image.files.insert(path, bytes);
+            } else {
+                image.directories.insert(path);
+            }
+        }
+        image
+    }
+
+    pub(crate) fn restore(&self, image: &DiskImage) {
+        let entries = self.walk();
+        let mut names = self.names.borrow_mut();
+        let mut parents: BTreeSet<NodeId> = BTreeSet::new();
+        let mut place = |names: &Namespace, path: &Path| {
+            parents.extend(path.parent().and_then(|parent| names.find(parent).ok()));
+            names.place(path).expect("a parent precedes its entries")
+        };
+        for (path, _) in entries.iter().rev() {
+            let place = place(&names, path);
+            names.remove(&place).expect("its entries are removed");
+        }
+        for path in &image.directories {
+            let place = place(&names, path);
+            names.add_directory(place).expect("the disk was emptied");
+        }
+        for (path, bytes) in &image.files {
+            let inode = self.new_file();
+            inode.reserve(0, ByteCount::of(bytes).0);
+            write_durably(&inode, 0, bytes.clone());
+            let place = place(&names, path);
+            names.add_file(place, inode).expect("the disk was emptied");
+        }
+        let stamp = names.stamp();
+        for directory in parents {
+            names.settle(directory, stamp);
+        }
+    }
+
+    pub(crate) fn files(&self) -> Vec<(PathBuf, u64)> {
+        let sized = |(path, inode): (_, Option<Inode>)| Some((path, inode?.lock().content.size()));
+        self.walk().into_iter().filter_map(sized).collect()
+    }
+
+    pub(crate) fn damage(&self, path: &Path, position: u64) {
+        let names = self.names.borrow();
+        let file = names.find(path).and_then(|node| names.file(node));
+        let inode = file.expect("only a file that exists is damaged");
+        let byte = inode.lock().content.read(position, 1)[0];
+        write_durably(inode, position, vec![!byte]);
+    }
+
+    /// Lists everything below the root, each directory before its entries. A directory has no inode.
+    fn walk(&self) -> Vec<(PathBuf, Option<Inode>)> {
+        let names = self.names.borrow();
+        let root = names.find(Path::new(ROOT)).expect("a disk has a root");
+        let mut directories = vec![(PathBuf::from(ROOT), root)];
+        let mut found = Vec::new();
+        while let Some((parent, directory)) = directories.pop() {
+            for (name, &node) in names.list(directory).expect("it is a directory") {
+                let path = parent.join(name);
+                if names.is_directory(node) {
+                    directories.push((path.clone(), node));
+                }
+                found.push((path, names.file(node).ok().cloned()));
+            }
+        }
+        found
+    }
+}
+
+fn write_durably(inode: &Inode, position: u64, bytes: Vec<u8>) {
+    let content = &mut inode.lock().content;
+    let count = bytes.len();
+    let write = content.begin_write(position, bytes);
+    content.finish_write(write, count);
+    content.settle(content.stamp());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::{Crash, Simulation};
+
+    #[test]
+    fn a_restored_disk_has_the_old_files_also_after_a_power_failure() {
+        for seed in 0..10 {
+            let simulation = Simulation::new(seed);
+            let write = |name: &'static str| {
+                move |_: crate::Mesh<(), ()>| async move {
+                    crate::create_dir_all(Path::new("/a/b")).await.unwrap();
+                    let path = Path::new("/a/b").join(name);
+                    crate::write_file_durably(&path, name.as_bytes())
+                        .await
+                        .unwrap();
+                }
+            };
+            let node = simulation.spawn_node("node", 1, write("old"));
+            simulation.join(&node);
+            let image = node.copy_disk();
+            simulation.restart(&node, write("newer"));
+            simulation.join(&node);
+            assert_eq!(node.files().len(), 2);
+
+            node.restore_disk(&image);
+            simulation.crash(&node, Crash::Power);
+            assert_eq!(node.files(), [(PathBuf::from("/a/b/old"), 3)]);
+            assert_eq!(node.copy_disk(), image);
+
+            node.damage(Path::new("/a/b/old"), 1);
+            assert_eq!(
+                node.copy_disk().files[Path::new("/a/b/old")],
+                [b'o', !b'l', b'd']
+            );
+        }
+    }
+}
