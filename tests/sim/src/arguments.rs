@@ -16,6 +16,7 @@ cargo sim --work NAME [SEED]    does fixed work on a node, to count its instruct
 
   --node, --storage    only that kind of life
   --cluster            lives of a cluster instead
+  --operations         runs of a cluster with several topics and with operators instead
   --jobs N             how many processes share the seeds (default: one per core)
   --cpu-seconds N      with --seeds: begins no further seed after so much processor time in all
   --history            prints everything that happened in one life
@@ -141,6 +142,7 @@ pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, Mis
             "--node" => given.kinds.push(Kind::Node),
             "--storage" => given.kinds.push(Kind::Storage),
             "--cluster" => given.kinds.push(Kind::Cluster),
+            "--operations" => given.kinds.push(Kind::Operations),
             "--history" => given.flags.push(Flag::History),
             "--log" => given.flags.push(Flag::Log),
             "--seeds" => given.seeds = Some(read(&argument, &value()?, range)?),

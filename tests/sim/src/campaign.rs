@@ -43,6 +43,7 @@ fn dealt(
     let fresh = lot.lives().filter(is_mine).take_while(has_time);
     seeds::failed_once()
         .into_iter()
+        .filter(|life| lot.kinds.contains(&life.kind))
         .filter(is_mine)
         .chain(fresh)
 }
@@ -226,7 +227,9 @@ mod tests {
             let mut clock = 0..;
             dealt(&lot, share, || clock.next().unwrap()).collect()
         };
-        assert_eq!(lives(Some(0), (0, 1)), seeds::failed_once());
+        let mut of_its_kind = seeds::failed_once();
+        of_its_kind.retain(|life| life.kind == Kind::Node);
+        assert_eq!(lives(Some(0), (0, 1)), of_its_kind);
         let known = lives(Some(0), (1, 2)).len();
         let fresh = |limit| -> Vec<u64> {
             lives(limit, (1, 2))[known..]

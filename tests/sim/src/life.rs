@@ -22,11 +22,13 @@ pub(crate) enum Kind {
     Storage,
     /// Several nodes with clients.
     Cluster,
+    /// A cluster with several topics and with operators.
+    Operations,
 }
 
 impl Kind {
     /// Every kind.
-    pub(crate) const ALL: [Self; 3] = [Self::Node, Self::Storage, Self::Cluster];
+    pub(crate) const ALL: [Self; 4] = [Self::Node, Self::Storage, Self::Cluster, Self::Operations];
 
     /// What is lived if nobody says: a life of a cluster takes as long as many others.
     pub(crate) const USUAL: [Self; 2] = [Self::Node, Self::Storage];
@@ -38,6 +40,7 @@ impl fmt::Display for Kind {
             Self::Node => "node",
             Self::Storage => "storage",
             Self::Cluster => "cluster",
+            Self::Operations => "operations",
         })
     }
 }
@@ -75,6 +78,7 @@ impl Life {
             Kind::Node => node::live(self.seed, telling),
             Kind::Storage => store::live(self.seed, telling),
             Kind::Cluster => node::live_in_cluster(self.seed, telling),
+            Kind::Operations => node::live_in_operation(self.seed, telling),
         }));
         lived.unwrap_or_else(|_| Outcome {
             violations: vec![Violation {

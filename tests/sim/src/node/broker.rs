@@ -1,12 +1,15 @@
 //! The node under test: the real broker on a simulated machine, started, crashed and stopped.
 
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use riverrun::cluster::ClusterSettings;
 use riverrun::config::NodeConfig;
-use riverrun::node::{Milestone, Plan, run_shard};
+use riverrun::node::{Milestone, Plan, run, run_shard};
+use riverrun::shard::Shard;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;
@@ -18,7 +21,7 @@ use crate::chance::Chance;
 pub(super) const PORT: u16 = 9092;
 
 /// Where it listens for the other nodes of a cluster.
-const CLUSTER_PORT: u16 = 9093;
+pub(super) const CLUSTER_PORT: u16 = 9093;
 
 /// How long a stop in order may take.
 const STOP_MAX: Duration = Duration::from_mins(1);
@@ -41,6 +44,7 @@ pub(super) enum Stuck {
 struct Run {
     plan: Arc<Plan>,
     ready: Arc<AtomicBool>,
+    shards: Rc<RefCell<Vec<Weak<Shard>>>>,
 }
 
 /// The node under test.
@@ -81,13 +85,7 @@ impl<'a> Broker<'a> {
         count: i32,
         chance: &mut Chance,
     ) -> Vec<Self> {
-        // They are told each other's addresses, which they have once they are there.
-        let idle = |_: Mesh<(), ()>| std::future::ready(());
-        let spawn = |id: i32| simulation.spawn_node(&format!("broker {id}"), 1, idle);
-        let nodes: Vec<NodeHandle> = (1..=count).map(spawn).collect();
-        for node in &nodes {
-            simulation.join(node);
-        }
+        let nodes = hosts(simulation, count);
         let voter = |(id, node): (i32, &NodeHandle)| format!("{id}@{}", node.address(CLUSTER_PORT));
         let voters: Vec<String> = (1..).zip(&nodes).map(voter).collect();
         let voters = voters.join(",");
@@ -101,28 +99,55 @@ impl<'a> Broker<'a> {
                 format!("min.insync.replicas={}", count / 2 + 1),
                 "broker.session.timeout.ms=500".to_owned(),
             ];
-            let config = draw_config(Directories::One, &own, chance);
-            let settings = ClusterSettings::with_secret(&config, "of these nodes");
-            let settings = Some(Arc::new(settings.expect("a voter has an address")));
-            let config = Arc::new(config);
-            Self {
+            Self::member(
                 simulation,
                 node,
-                run: Run::new(&config, settings.clone()),
-                config,
-                cluster: settings,
-            }
+                draw_config(Directories::One, &own, chance),
+            )
         });
         members.collect()
+    }
+
+    /// Makes a node of a cluster on a host, and does not start it.
+    pub(super) fn member(simulation: &'a Simulation, node: NodeHandle, config: NodeConfig) -> Self {
+        let (config, cluster) = with_cluster(config);
+        Self {
+            simulation,
+            node,
+            run: Run::new(&config, cluster.clone()),
+            config,
+            cluster,
+        }
+    }
+
+    /// Replaces the configuration for the next start.
+    pub(super) fn configure(&mut self, config: NodeConfig) {
+        (self.config, self.cluster) = with_cluster(config);
+    }
+
+    pub(super) fn config(&self) -> Arc<NodeConfig> {
+        Arc::clone(&self.config)
     }
 
     /// Starts it again.
     pub(super) fn start(&mut self, shards: u16) {
         self.run = Run::new(&self.config, self.cluster.clone());
-        let plan = Arc::clone(&self.run.plan);
+        let (plan, started) = (Arc::clone(&self.run.plan), Rc::clone(&self.run.shards));
         self.node.set_shards(shards);
-        let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
+        let main = move |mesh| {
+            let shard = Rc::new(Shard::new(mesh, Arc::clone(&plan.config)));
+            started.borrow_mut().push(Rc::downgrade(&shard));
+            run(shard, Arc::clone(&plan))
+        };
         self.simulation.restart(&self.node, main);
+    }
+
+    /// Returns the shards of the latest start, in order, while it runs and is ready.
+    pub(super) fn shards(&self) -> Option<Vec<Rc<Shard>>> {
+        if !self.node.is_running() || !self.is_ready() {
+            return None;
+        }
+        self.run.shards.borrow().iter().map(Weak::upgrade).collect()
     }
 
     /// Ends its process the hard way, if it runs.
@@ -201,12 +226,36 @@ impl Run {
         Self {
             plan: Arc::new(plan),
             ready,
+            shards: Rc::default(),
         }
     }
 }
 
+/// Makes the hosts of a cluster's nodes. They exist first, because each configuration names all their addresses.
+pub(super) fn hosts(simulation: &Simulation, count: i32) -> Vec<NodeHandle> {
+    let idle = |_: Mesh<(), ()>| std::future::ready(());
+    let spawn = |id: i32| simulation.spawn_node(&format!("broker {id}"), 1, idle);
+    let hosts: Vec<NodeHandle> = (1..=count).map(spawn).collect();
+    for host in &hosts {
+        simulation.join(host);
+    }
+    hosts
+}
+
+fn with_cluster(config: NodeConfig) -> (Arc<NodeConfig>, Option<Arc<ClusterSettings>>) {
+    let cluster = (!config.quorum_voters.is_empty()).then(|| {
+        let settings = ClusterSettings::with_secret(&config, "of these nodes");
+        Arc::new(settings.expect("a node of a cluster has an address"))
+    });
+    (Arc::new(config), cluster)
+}
+
 /// Draws a configuration in which everything happens often: a small ring, little memory, few files.
-fn draw_config(directories: Directories, own: &[String], chance: &mut Chance) -> NodeConfig {
+pub(super) fn draw_config(
+    directories: Directories,
+    own: &[String],
+    chance: &mut Chance,
+) -> NodeConfig {
     let directories = directories.setting();
     let settings = [
         &*directories,

@@ -33,6 +33,7 @@ mod link;
 mod member;
 mod mover;
 mod offsets;
+mod operations;
 mod operator;
 mod producer;
 mod script;
@@ -44,3 +45,4 @@ mod witness;
 
 pub(crate) use cluster::live as live_in_cluster;
 pub(crate) use life::live;
+pub(crate) use operations::live as live_in_operation;

@@ -1,0 +1,183 @@
+//! A client's connections to the nodes of the cluster.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use record::{Batches, DECOMPRESSED_SIZE_MAX, Records, check_stored, decompress};
+use types::{ErrorCode, NodeId};
+use wire::Call;
+use wire::messages::fetch;
+
+use super::ledger::{Read, Record};
+use super::state::{Partition, State};
+use crate::chance::Chance;
+use crate::node::link::Link;
+
+/// How long clients of the data path wait for a response.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+pub(super) struct Caller {
+    pub(super) state: Rc<State>,
+    pub(super) chance: Chance,
+    links: BTreeMap<NodeId, Link>,
+}
+
+impl Caller {
+    pub(super) fn new(state: &Rc<State>, chance: Chance) -> Self {
+        Self {
+            state: Rc::clone(state),
+            chance,
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// Sends a request once. Returns `None` if there is no response in time.
+    pub(super) async fn call<C: Call>(
+        &mut self,
+        node: NodeId,
+        request: &C,
+        timeout: Duration,
+    ) -> Option<C::Response> {
+        let context = &self.state.context;
+        let address = *context.brokers.get(usize::try_from(node.0 - 1).ok()?)?;
+        let link = self.links.remove(&node);
+        let exchange = async {
+            let mut link = match link {
+                Some(link) => link,
+                None => Link::dial_at(context, address, i16::MAX).await.ok()?,
+            };
+            link.set_patience(timeout);
+            let response = link.call(context, request).await.ok()?;
+            Some((link, response))
+        };
+        let (link, response) = runtime::timeout(timeout, Box::pin(exchange)).await.ok()??;
+        self.links.insert(node, link);
+        Some(response)
+    }
+
+    /// Closes every connection, so that a failure of the next request is not that of an old connection.
+    pub(super) fn disconnect(&mut self) {
+        self.links.clear();
+    }
+
+    /// Draws a registered broker.
+    pub(super) fn any_broker(&mut self) -> NodeId {
+        let brokers = self.state.brokers();
+        self.pick(&brokers).unwrap_or(NodeId(1))
+    }
+
+    pub(super) fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        (!items.is_empty()).then(|| items[self.chance.index(items.len())].clone())
+    }
+
+    /// Requests the leader of a partition from any broker, whose metadata may be old.
+    pub(super) async fn leader(&mut self, partition: &Partition) -> Option<NodeId> {
+        let request = client::metadata::request(Some(&[&partition.name]), false);
+        let broker = self.any_broker();
+        let response = self.call(broker, &request, REQUEST_TIMEOUT / 3).await?;
+        let mut partitions = response.topics.first()?.partitions.iter();
+        let leader = partitions
+            .find(|it| it.partition_index == partition.index)?
+            .leader_id;
+        (leader > 0).then_some(NodeId(leader))
+    }
+
+    /// Reads from a replica, at its log start if `from` is below it. Returns `None` if it serves nothing now.
+    pub(super) async fn read(
+        &mut self,
+        node: NodeId,
+        partition: &Partition,
+        from: i64,
+    ) -> Option<Read> {
+        let mut response = self.fetch(node, partition, from).await?;
+        let mut from = from;
+        if response.error_code == ErrorCode::OffsetOutOfRange.code() {
+            // An error does not name the log start, and a follower serves no ListOffsets.
+            let end = partition.ledger.borrow().end();
+            from = self
+                .fetch(node, partition, end)
+                .await?
+                .log_start_offset
+                .max(from);
+            response = self.fetch(node, partition, from).await?;
+        }
+        if response.error_code == ErrorCode::CorruptMessage.code()
+            && !self.state.context.has_damage.get()
+        {
+            self.state
+                .judge(partition, node, Err(format!("offset {from} is corrupt")));
+        }
+        if response.error_code != 0 {
+            return None;
+        }
+        let read = decode(&response, from);
+        read.map_err(|what| self.state.judge(partition, node, Err(what)))
+            .ok()
+    }
+
+    async fn fetch(
+        &mut self,
+        node: NodeId,
+        partition: &Partition,
+        from: i64,
+    ) -> Option<fetch::PartitionResponse> {
+        let request = fetch::Request {
+            max_wait_ms: 0,
+            max_bytes: 100_000,
+            topics: vec![fetch::Topic {
+                topic: partition.name.clone(),
+                topic_id: partition.topic,
+                partitions: vec![fetch::Partition {
+                    partition: partition.index,
+                    fetch_offset: from,
+                    partition_max_bytes: 100_000,
+                    ..fetch::Partition::default()
+                }],
+            }],
+            ..fetch::Request::default()
+        };
+        let response = self.call(node, &request, REQUEST_TIMEOUT / 3).await?;
+        response
+            .responses
+            .into_iter()
+            .flat_map(|it| it.partitions)
+            .next()
+    }
+}
+
+fn decode(response: &fetch::PartitionResponse, from: i64) -> Result<Read, String> {
+    let mut read = Read {
+        log_start: response.log_start_offset,
+        high_watermark: response.high_watermark,
+        from,
+        until: from,
+        records: Vec::new(),
+    };
+    let number = |bytes: &[u8]| {
+        bytes
+            .first_chunk()
+            .map_or(u32::MAX, |it| u32::from_be_bytes(*it))
+    };
+    let bytes = response.records.clone().unwrap_or_default();
+    for batch in Batches::new(&bytes) {
+        let batch = batch.map_err(|error| error.to_string())?;
+        let batch = check_stored(batch).map_err(|error| error.to_string())?;
+        let body =
+            decompress(&batch.batch(), DECOMPRESSED_SIZE_MAX).map_err(|error| error.to_string())?;
+        let header = batch.header();
+        read.until = header.base_offset().get() + i64::from(header.last_offset_delta()) + 1;
+        for record in Records::new(header, &body) {
+            let record = record.map_err(|error| error.to_string())?;
+            let (key, value) = (
+                record.key.map_or(u32::MAX, number),
+                record.value.map(number),
+            );
+            if record.offset.get() >= from {
+                read.records
+                    .push((record.offset.get(), Record { key, value }));
+            }
+        }
+    }
+    Ok(read)
+}

@@ -1,0 +1,202 @@
+//! Faults of processes, networks and disks. One that lasts ends by itself, while the run goes on.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use runtime::sim::{Crash, DiskImage};
+use storage::LogId;
+use types::NodeId;
+
+use super::plan::{Cleanup, Step};
+use super::run::{Checked, Repair, Run};
+use crate::node::script::{FIRST_DIRECTORY, Trouble};
+
+/// A file of a log on a disk.
+pub(super) struct Segment {
+    pub(super) log: LogId,
+    pub(super) base_offset: i64,
+    pub(super) path: PathBuf,
+    pub(super) size: u64,
+}
+
+impl Run<'_> {
+    /// Draws a node that runs without a fault, most often one that leads a partition or the quorum.
+    pub(super) fn draw_node(&mut self) -> Option<NodeId> {
+        let mut nodes = self.fleet.select(|it| it.is_started);
+        nodes.retain(|&it| !self.has_fault(it));
+        let partitions = self.state.live_partitions();
+        let leaders = partitions
+            .iter()
+            .filter_map(|it| self.state.metadata(it)?.leader);
+        let leaders: Vec<NodeId> = leaders
+            .chain(self.controller())
+            .filter(|it| nodes.contains(it))
+            .collect();
+        let candidates = if leaders.is_empty() || self.chance.percent(50) {
+            nodes
+        } else {
+            leaders
+        };
+        (!candidates.is_empty()).then(|| self.chance.pick(&candidates))
+    }
+
+    pub(super) fn repair_within(&mut self, most_ms: u64, node: NodeId, repair: Repair) {
+        let time = Duration::from_millis(self.chance.between(0, most_ms));
+        self.state.healthy_since.borrow_mut().remove(&node);
+        self.repairs
+            .push((self.simulation.now().after(time), node, repair));
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId) {
+        let crash = self.chance.pick(&[Crash::Process, Crash::Power]);
+        self.kill(node, crash);
+    }
+
+    pub(super) fn pause(&mut self, node: NodeId) {
+        self.simulation.pause(&self.fleet.handle(node));
+        self.repair_within(3_500, node, Repair::Resume);
+    }
+
+    pub(super) fn slow_disk(&mut self, node: NodeId) {
+        self.fleet.handle(node).set_disk(Trouble::SlowDisk.disk());
+        self.repair_within(2_000, node, Repair::Disk);
+    }
+
+    /// Cuts a node off from one or all of the others, in one or both directions. Clients still reach it.
+    pub(super) fn cut(&mut self, node: NodeId) {
+        let mut others = self.fleet.members();
+        others.retain(|&it| it != node);
+        if self.chance.percent(35) {
+            others = vec![self.chance.pick(&others)];
+        }
+        let (outgoing, incoming) = self
+            .chance
+            .pick(&[(true, true), (true, false), (false, true)]);
+        let mut pairs: Vec<_> = others
+            .iter()
+            .filter(|_| outgoing)
+            .map(|&it| (node, it))
+            .collect();
+        pairs.extend(others.iter().filter(|_| incoming).map(|&it| (it, node)));
+        self.trace(&format!("cut: {pairs:?}"));
+        for &(from, to) in &pairs {
+            self.simulation
+                .cut(&self.fleet.handle(from), &self.fleet.handle(to));
+        }
+        self.repair_within(3_500, node, Repair::Join(pairs));
+    }
+
+    /// Crashes every node that runs.
+    pub(super) fn blackout(&mut self) {
+        for node in self.fleet.select(|it| it.is_started) {
+            self.crash(node);
+            self.repair_within(400, node, Repair::Start);
+        }
+    }
+
+    /// Takes a backup of each disk that has none, and now and then a newer one.
+    pub(super) fn take_backups(&mut self) {
+        let restores = [Step::RestoreDisk, Step::RestoreMetadata];
+        if !restores.iter().any(|it| self.state.plan.steps.contains(it)) {
+            return;
+        }
+        for node in self.fleet.members() {
+            let host = self.fleet.host(node);
+            if host.backup.is_none() || self.chance.percent(30) {
+                host.backup = Some(host.broker.node.copy_disk());
+            }
+        }
+    }
+
+    /// Waits until the cluster can spare what one disk has. Returns whether it can: damage stays until it is read.
+    fn can_lose_disk(&mut self, node: NodeId) -> Checked<bool> {
+        if self.state.context.has_damage.get() {
+            return Ok(false);
+        }
+        self.heal()?;
+        self.state.operators_rest.set(false);
+        self.wait(500)?;
+        let voters = self.voters();
+        self.is_degraded = voters.len() >= 3 || !voters.contains(&node);
+        Ok(self.is_degraded)
+    }
+
+    /// Replaces a node's disk with an empty one, with a backup, or with a backup of its metadata log alone.
+    pub(super) fn lose_disk(&mut self, node: NodeId, step: Step) -> Checked {
+        if !self.can_lose_disk(node)? {
+            return Ok(());
+        }
+        if self.chance.percent(40) {
+            self.blackout();
+        } else {
+            self.crash(node);
+            self.repair_within(1_000, node, Repair::Start);
+        }
+        let host = self.fleet.host(node);
+        let backup = host.backup.clone().unwrap_or_default();
+        let image = match step {
+            Step::RestoreDisk => backup,
+            Step::RestoreMetadata => {
+                let mut image = host.broker.node.copy_disk();
+                image.replace_directory(&Path::new(FIRST_DIRECTORY).join("metadata"), &backup);
+                image
+            }
+            _ => DiskImage::default(),
+        };
+        host.broker.node.restore_disk(&image);
+        host.may_refuse = step != Step::ReplaceDisk;
+        self.trace(&format!("node {node} has lost data: {step:?}"));
+        Ok(())
+    }
+
+    /// Inverts a byte in a closed segment of a running node, in a compacted topic if there is one.
+    pub(super) fn damage_segment(&mut self, node: NodeId) -> Checked {
+        if !self.can_lose_disk(node)? {
+            return Ok(());
+        }
+        let segments = self.segments(node, "logs");
+        let closed = segments
+            .windows(2)
+            .filter(|it| it[0].log == it[1].log && it[0].size > 0);
+        let mut closed: Vec<&Segment> = closed.map(|it| &it[0]).collect();
+        let topics = self.state.live_topics();
+        let is_compacted = |segment: &&Segment| {
+            let mut compacted = topics
+                .iter()
+                .filter(|it| it.plan.cleanup == Cleanup::Compaction);
+            compacted.any(|it| it.id == segment.log.partition.topic)
+        };
+        if closed.iter().any(is_compacted) {
+            closed.retain(is_compacted);
+        }
+        if !closed.is_empty() {
+            let segment = self.chance.pick(&closed);
+            let position = self.chance.between(0, segment.size - 1);
+            self.trace(&format!(
+                "node {node}: byte {position} of {} is damaged",
+                segment.path.display()
+            ));
+            self.state.context.has_damage.set(true);
+            self.fleet.handle(node).damage(&segment.path, position);
+        }
+        Ok(())
+    }
+
+    /// Lists the segments below a folder of a node's data directory, by log and offset.
+    pub(super) fn segments(&self, node: NodeId, folder: &str) -> Vec<Segment> {
+        let folder = Path::new(FIRST_DIRECTORY).join(folder);
+        let segment = |(path, size): (PathBuf, u64)| {
+            let (log, file) = path.strip_prefix(&folder).ok()?.to_str()?.split_once('/')?;
+            Some(Segment {
+                log: LogId::from_directory_name(log)?,
+                base_offset: file.strip_suffix(".log")?.parse().ok()?,
+                path,
+                size,
+            })
+        };
+        let files = self.fleet.handle(node).files().into_iter();
+        let mut segments: Vec<Segment> = files.filter_map(segment).collect();
+        segments.sort_by_key(|it| (it.log, it.base_offset));
+        segments
+    }
+}

@@ -1,0 +1,126 @@
+//! The hosts of the cluster: their configuration files, their processes, and the state of their shards.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use riverrun::config::NodeConfig;
+use riverrun::shard::Shard;
+use runtime::sim::{DiskImage, NodeHandle, Simulation};
+use types::{ByteCount, NodeId};
+
+use super::plan::Plan;
+use crate::chance::Chance;
+use crate::node::broker::{self, Broker, CLUSTER_PORT, PORT};
+use crate::node::script::Directories;
+
+/// The shards of every node that runs and is ready.
+pub(super) type Shards = BTreeMap<NodeId, Vec<Rc<Shard>>>;
+
+pub(super) struct Host<'a> {
+    pub(super) broker: Broker<'a>,
+    /// Whether the operator wants it to run.
+    pub(super) is_member: bool,
+    /// Whether its process was started and nothing has told it to end.
+    pub(super) is_started: bool,
+    /// Whether its disk went back in time. It may then refuse to start, and gets an empty one.
+    pub(super) may_refuse: bool,
+    pub(super) cluster_port: u16,
+    pub(super) session_timeout_ms: u64,
+    pub(super) replica_lag_ms: u64,
+    pub(super) backup: Option<DiskImage>,
+    /// Draws the sizes in its configuration, which stay the same in every start.
+    sizes: Chance,
+}
+
+pub(super) struct Fleet<'a> {
+    plan: Plan,
+    hosts: BTreeMap<NodeId, Host<'a>>,
+}
+
+impl<'a> Fleet<'a> {
+    /// Makes the hosts with empty disks, and starts none.
+    pub(super) fn new(simulation: &'a Simulation, plan: &Plan, chance: &mut Chance) -> Self {
+        let host = |(id, node): (i32, NodeHandle)| {
+            let unconfigured = broker::draw_config(Directories::One, &[], chance);
+            let host = Host {
+                broker: Broker::member(simulation, node, unconfigured),
+                is_member: id <= plan.nodes,
+                is_started: false,
+                may_refuse: false,
+                cluster_port: CLUSTER_PORT,
+                session_timeout_ms: plan.session_timeouts_ms()[0],
+                replica_lag_ms: chance.pick(&[1_000, 3_000]),
+                backup: None,
+                sizes: chance.fork(),
+            };
+            (NodeId(id), host)
+        };
+        let hosts = (1..).zip(broker::hosts(simulation, plan.hosts()));
+        Self {
+            plan: plan.clone(),
+            hosts: hosts.map(host).collect(),
+        }
+    }
+
+    pub(super) fn host(&mut self, node: NodeId) -> &mut Host<'a> {
+        self.hosts.get_mut(&node).expect("every node has a host")
+    }
+
+    pub(super) fn hosts(&self) -> impl Iterator<Item = (NodeId, &Host<'a>)> {
+        self.hosts.iter().map(|(&node, host)| (node, host))
+    }
+
+    pub(super) fn handle(&self, node: NodeId) -> NodeHandle {
+        self.hosts[&node].broker.node.clone()
+    }
+
+    pub(super) fn select(&self, condition: impl Fn(&Host<'a>) -> bool) -> Vec<NodeId> {
+        self.hosts()
+            .filter(|(_, host)| condition(host))
+            .map(|(node, _)| node)
+            .collect()
+    }
+
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        self.select(|host| host.is_member)
+    }
+
+    /// Returns the nodes in `quorum.voters`.
+    pub(super) fn listed(&self) -> Vec<NodeId> {
+        (1..=self.plan.voters).map(NodeId).collect()
+    }
+
+    pub(super) fn shards(&self) -> Shards {
+        let started = self.hosts().filter(|(_, host)| host.is_started);
+        started
+            .filter_map(|(node, host)| Some((node, host.broker.shards()?)))
+            .collect()
+    }
+
+    /// Returns a node's configuration. A running node keeps the addresses that it was started with.
+    pub(super) fn config(&self, node: NodeId, has_voters: bool) -> NodeConfig {
+        let host = &self.hosts[&node];
+        let address = |host: &Host<'_>| host.broker.node.address(host.cluster_port);
+        let mut settings = vec![
+            format!("node.id={node}"),
+            format!("advertised={}", host.broker.node.address(PORT)),
+            format!("min.insync.replicas={}", self.plan.min_isr),
+            format!("broker.session.timeout.ms={}", host.session_timeout_ms),
+            format!("replica.lag.time.max.ms={}", host.replica_lag_ms),
+            "default.replication.factor=2".to_owned(),
+            "log.roll.ms=500".to_owned(),
+            "log.cleaner.backoff.ms=150".to_owned(),
+            "log.retention.check.interval.ms=200".to_owned(),
+        ];
+        if has_voters {
+            let voter = |voter: &NodeId| format!("{voter}@{}", address(&self.hosts[voter]));
+            let voters: Vec<String> = self.listed().iter().map(voter).collect();
+            settings.push(format!("quorum.voters={}", voters.join(",")));
+            settings.push(format!("cluster.listen={}", address(host)));
+        }
+        let mut config = broker::draw_config(Directories::One, &settings, &mut host.sizes.clone());
+        config.journal_size_max = ByteCount::mib(1);
+        config.offsets_partitions = 1;
+        config
+    }
+}

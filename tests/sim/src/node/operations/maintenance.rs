@@ -1,0 +1,154 @@
+//! Changes of the cluster's membership and of the nodes' configuration files.
+
+use std::time::Duration;
+
+use client::admin;
+use runtime::sim::DiskImage;
+use types::NodeId;
+use wire::messages::unregister_broker;
+
+use super::operator::Operator;
+use super::run::{Checked, HEALING_MAX, Repair, Run};
+
+/// How long an operator waits for a change of the quorum or of the brokers.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+impl Run<'_> {
+    /// Takes a node's vote, or gives it one.
+    pub(super) fn change_vote(&mut self, node: NodeId) -> Checked {
+        if self.is_degraded {
+            return Ok(());
+        }
+        let voters = self.voters();
+        let votes = voters.contains(&node);
+        if votes && voters.len() <= 2 {
+            return Ok(());
+        }
+        self.trace(&format!("node {node} is to vote: {}", !votes));
+        self.operate(async move |mut operator| {
+            set_vote(&mut operator, node, !votes).await;
+        })
+    }
+
+    /// Starts a host that is not a member: a new one, or a removed one with its old disk or an empty one.
+    pub(super) fn add_node(&mut self) -> Checked {
+        let spare = self.fleet.select(|it| !it.is_member);
+        if spare.is_empty() {
+            return Ok(());
+        }
+        let node = self.chance.pick(&spare);
+        self.start(node);
+        self.wait(100)?;
+        self.operate(async move |mut operator| operator.query(node).await)
+    }
+
+    /// Drains a node, stops it and removes it, with or without waiting for the moves and taking its vote first.
+    pub(super) fn remove_node(&mut self, node: NodeId) -> Checked {
+        if self.is_degraded || self.fleet.members().len() <= 3 {
+            return self.add_node();
+        }
+        self.operate(async move |mut operator| operator.drain(node).await)?;
+        let has_replicas = |run: &Self| {
+            let image = run.state.image.borrow();
+            let mut partitions = image.topics().flat_map(|it| &it.partitions);
+            partitions.any(|it| it.replica(node).is_some())
+        };
+        if self.chance.percent(75) {
+            self.wait_until(TIMEOUT, |run| !has_replicas(run))?;
+        }
+        if self.voters().contains(&node) && self.chance.percent(70) {
+            self.change_vote(node)?;
+        }
+        self.stop(node)?;
+        self.fleet.host(node).is_member = false;
+        self.trace(&format!("node {node} is removed"));
+        self.operate(async move |mut operator| {
+            let request = unregister_broker::Request { broker_id: node.0 };
+            let broker = operator.caller.any_broker();
+            operator.caller.call(broker, &request, TIMEOUT).await;
+        })?;
+        let is_gone = !has_replicas(self) && !self.state.brokers().contains(&node);
+        if is_gone && !self.voters().contains(&node) && self.chance.percent(30) {
+            self.fleet.handle(node).restore_disk(&DiskImage::default());
+        }
+        if self.chance.percent(40) {
+            self.add_node()?;
+        }
+        Ok(())
+    }
+
+    /// Changes the timeouts in the files of some nodes, and restarts one after the other.
+    pub(super) fn change_timeouts(&mut self) -> Checked {
+        let session_timeout_ms = self.chance.pick(self.state.plan.session_timeouts_ms());
+        let replica_lag_ms = self.chance.pick(&[1_000, 3_000, 30_000]);
+        self.trace(&format!(
+            "new timeouts: {session_timeout_ms} ms and {replica_lag_ms} ms"
+        ));
+        for _ in 0..self.chance.between(1, 3) {
+            let Some(node) = self.draw_node() else { break };
+            let host = self.fleet.host(node);
+            (host.session_timeout_ms, host.replica_lag_ms) = (session_timeout_ms, replica_lag_ms);
+            self.stop(node)?;
+            self.start(node);
+            self.wait_until(TIMEOUT, |run| run.fleet.shards().contains_key(&node))?;
+        }
+        Ok(())
+    }
+
+    /// Moves a node to another address. Each other node has it in its file from its own next start on.
+    pub(super) fn change_address(&mut self, node: NodeId) -> Checked {
+        self.stop(node)?;
+        self.fleet.host(node).cluster_port += 1;
+        self.repair_within(500, node, Repair::Start);
+        Ok(())
+    }
+
+    /// Starts a member without `quorum.voters`. It must exit with an error, and never serve clients by itself.
+    pub(super) fn start_alone(&mut self, node: NodeId) -> Checked {
+        self.heal()?;
+        self.stop(node)?;
+        self.trace(&format!("node {node} starts without quorum.voters"));
+        let config = self.fleet.config(node, false);
+        let host = self.fleet.host(node);
+        host.broker.configure(config);
+        host.broker.start(1);
+        let handle = host.broker.node.clone();
+        self.wait_until(HEALING_MAX / 6, |_| !handle.is_running())?;
+        let broker = &self.fleet.host(node).broker;
+        if broker.is_ready() || broker.failure().is_none() {
+            return self.fail(
+                "nodes",
+                format!("node {node} was started alone, and does not exit with an error"),
+            );
+        }
+        self.start(node);
+        Ok(())
+    }
+}
+
+/// Does what `riverrun cluster quorum --add` and `--remove` do.
+async fn set_vote(operator: &mut Operator, node: NodeId, is_to_vote: bool) -> Option<()> {
+    let caller = &mut operator.caller;
+    let broker = caller.any_broker();
+    let quorum = caller
+        .call(broker, &admin::describe_quorum(), TIMEOUT)
+        .await?;
+    let quorum = admin::quorum_described(quorum).ok()?;
+    let member = quorum
+        .voters
+        .iter()
+        .chain(&quorum.observers)
+        .find(|it| it.node == node)?;
+    for _ in 0..caller.chance.pick(&[1, 1, 2]) {
+        if is_to_vote {
+            caller
+                .call(broker, &admin::add_voter(member, TIMEOUT), TIMEOUT)
+                .await;
+        } else {
+            caller
+                .call(broker, &admin::remove_voter(member), TIMEOUT)
+                .await;
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,28 @@
+//! A simulated cluster in operation: three to seven nodes, several topics under continuous load, faults, and operators.
+//!
+//! ```text
+//!   run ── faults and maintenance of nodes ──► fleet ◄── requests ── workload, operators
+//!    │                                           │                        │
+//!    └── audit, at the end          monitor, every few milliseconds    ledgers
+//! ```
+//!
+//! Each seed enables its own subset of faults and actions (`plan`), so that a rare combination is common in some runs.
+//! A run ends at its first violation, because later ones are usually its consequences.
+
+mod audit;
+mod caller;
+mod faults;
+mod fleet;
+mod group;
+mod ledger;
+mod maintenance;
+mod monitor;
+mod operator;
+mod plan;
+mod recovery;
+mod run;
+mod scenario;
+mod state;
+mod workload;
+
+pub(crate) use scenario::live;

@@ -1,0 +1,221 @@
+//! The shape of one run, drawn from its seed.
+
+use std::time::Duration;
+
+use crate::chance::Chance;
+
+/// Records of a topic with retention expire after this time.
+pub(super) const RETENTION_MS: i64 = 1_200;
+
+/// How old records leave a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cleanup {
+    /// Only by DeleteRecords.
+    Manual,
+    Retention,
+    Compaction,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TopicPlan {
+    pub(super) name: String,
+    pub(super) cleanup: Cleanup,
+    pub(super) partitions: i32,
+    pub(super) replication_factor: i16,
+    /// The longest pause between two batches of one partition.
+    pub(super) pause_max_ms: u64,
+}
+
+/// A request, or a series of them, that an operator sends while everything else goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Reassign,
+    /// Removes a replica and adds it again at once.
+    AwayAndBack,
+    Drain,
+    ElectLeaders,
+    AddPartitions,
+    Recreate,
+    DeleteRecords,
+    MinIsr,
+    Throttle,
+    /// Sends a request whose options must be honoured: `validate_only`, or an assignment of replicas.
+    Options,
+    /// Sends requests that change nothing, to nodes in any state.
+    Query,
+}
+
+/// A fault, or maintenance that needs access to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Kill,
+    Stop,
+    Pause,
+    Cut,
+    SlowDisk,
+    Blackout,
+    ChangeVote,
+    AddNode,
+    RemoveNode,
+    ChangeTimeouts,
+    ChangeAddress,
+    StartAlone,
+    RecoverQuorum,
+    ReplaceDisk,
+    RestoreDisk,
+    RestoreMetadata,
+    DamageSegment,
+}
+
+const ACTIONS: &[Action] = &[
+    Action::Reassign,
+    Action::AwayAndBack,
+    Action::Drain,
+    Action::ElectLeaders,
+    Action::AddPartitions,
+    Action::Recreate,
+    Action::DeleteRecords,
+    Action::MinIsr,
+    Action::Throttle,
+    Action::Options,
+    Action::Query,
+];
+
+/// Each step with the percentage of runs that enable it.
+const STEPS: &[(Step, u64)] = &[
+    (Step::Kill, 60),
+    (Step::Stop, 30),
+    (Step::Pause, 45),
+    (Step::Cut, 45),
+    (Step::SlowDisk, 15),
+    (Step::Blackout, 15),
+    (Step::ChangeVote, 25),
+    (Step::AddNode, 15),
+    (Step::RemoveNode, 20),
+    (Step::ChangeTimeouts, 12),
+    (Step::ChangeAddress, 15),
+    (Step::StartAlone, 8),
+    (Step::RecoverQuorum, 15),
+];
+
+/// Steps that destroy data on one disk. Only runs in which every record is on two disks enable them.
+const DESTRUCTIVE_STEPS: &[(Step, u64)] = &[
+    (Step::ReplaceDisk, 30),
+    (Step::RestoreDisk, 60),
+    (Step::RestoreMetadata, 25),
+    (Step::DamageSegment, 35),
+];
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    /// The nodes that run at first. One more host stands by, unless there are seven.
+    pub(super) nodes: i32,
+    pub(super) voters: i32,
+    /// The latency of some links, in each direction.
+    pub(super) latency: Duration,
+    /// The fewest replicas, and the lowest `min.insync.replicas`, that operators ask for.
+    pub(super) copies_min: usize,
+    /// `min.insync.replicas` in the nodes' files.
+    pub(super) min_isr: usize,
+    pub(super) has_group: bool,
+    pub(super) topics: Vec<TopicPlan>,
+    pub(super) actions: Vec<Action>,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Plan {
+    pub(super) fn draw(chance: &mut Chance) -> Self {
+        let nodes = chance.pick(&[3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
+        let copies_min = chance.pick(&[1, 2]);
+        let destructive = if copies_min == 2 {
+            DESTRUCTIVE_STEPS
+        } else {
+            &[]
+        };
+        let steps = STEPS.iter().chain(destructive);
+        let steps = steps.filter(|(_, percent)| chance.percent(*percent));
+        let mut steps: Vec<Step> = steps.map(|(step, _)| *step).collect();
+        if steps.is_empty() {
+            steps.push(Step::Kill);
+        }
+        let is_distant = chance.percent(25);
+        let topics = (0..chance.between(2, 3)).map(|number| TopicPlan {
+            name: format!("topic-{number}"),
+            cleanup: chance.pick(&[Cleanup::Manual, Cleanup::Retention, Cleanup::Compaction]),
+            partitions: chance.pick(&[1, 1, 2, 3]),
+            replication_factor: match chance.pick(&[1, 2, 3, 3, 3, 4]) {
+                1 if copies_min == 2 => 2,
+                4 if nodes == 3 => 3,
+                factor => factor,
+            },
+            // A distant follower is always behind a partition that is written without a rest.
+            pause_max_ms: if is_distant && number == 0 { 20 } else { 150 },
+        });
+        Self {
+            topics: topics.collect(),
+            nodes,
+            voters: if nodes >= 5 && chance.percent(50) {
+                5
+            } else {
+                3
+            },
+            latency: Duration::from_millis(if is_distant {
+                chance.between(5, 100)
+            } else {
+                0
+            }),
+            copies_min,
+            min_isr: if copies_min == 1 {
+                chance.pick(&[1, 2])
+            } else {
+                2
+            },
+            has_group: chance.percent(20),
+            actions: (ACTIONS.iter().copied().filter(|_| chance.percent(40))).collect(),
+            steps,
+        }
+    }
+
+    pub(super) fn hosts(&self) -> i32 {
+        (self.nodes + 1).min(7)
+    }
+
+    /// Returns the values of `broker.session.timeout.ms` that suit the network, the usual one first.
+    pub(super) fn session_timeouts_ms(&self) -> &'static [u64] {
+        if self.latency.is_zero() {
+            &[1_000, 500, 3_000, 9_000]
+        } else {
+            &[2_000, 1_500, 9_000]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_step_and_action_occurs_and_disks_are_lost_only_where_records_have_two_copies() {
+        let plans: Vec<Plan> = (0..100)
+            .map(|seed| Plan::draw(&mut Chance::new(seed)))
+            .collect();
+        for (step, _) in STEPS.iter().chain(DESTRUCTIVE_STEPS) {
+            assert!(plans.iter().any(|it| it.steps.contains(step)), "{step:?}");
+        }
+        for action in ACTIONS {
+            assert!(
+                plans.iter().any(|it| it.actions.contains(action)),
+                "{action:?}"
+            );
+        }
+        let is_destructive = |plan: &&Plan| {
+            DESTRUCTIVE_STEPS
+                .iter()
+                .any(|(it, _)| plan.steps.contains(it))
+        };
+        for plan in plans.iter().filter(is_destructive) {
+            assert_eq!(plan.min_isr, 2);
+            assert!(plan.topics.iter().all(|it| it.replication_factor >= 2));
+        }
+    }
+}

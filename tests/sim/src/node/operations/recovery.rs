@@ -1,0 +1,169 @@
+//! `riverrun recover-quorum`: every voter goes down, and one of them becomes the only voter.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::Mesh;
+use runtime::sim::Crash;
+use storage::LogId;
+use types::NodeId;
+
+use super::run::{Checked, HEALING_MAX, Run};
+use super::workload::init_producer;
+
+impl Run<'_> {
+    /// Recovers the quorum on a voter that has all metadata, which loses nothing, or on one that is behind.
+    pub(super) fn recover_quorum(&mut self) -> Checked {
+        self.heal()?;
+        let voters = self.voters();
+        let survivor = self.chance.pick(&voters);
+        let is_behind = voters.len() >= 3 && self.chance.percent(60);
+        if is_behind {
+            self.advance_without(survivor)?;
+        }
+        let stopped = if self.chance.percent(50) {
+            voters
+        } else {
+            self.fleet.members()
+        };
+        for &node in &stopped {
+            if self.fleet.host(node).is_started {
+                self.kill(node, Crash::Process);
+            }
+        }
+        let logs = self.logs_of_live_topics();
+        if is_behind {
+            // The operator accepts the loss of records that depended on the lost metadata.
+            for topic in self.state.live_topics() {
+                topic.is_doomed.set(true);
+            }
+            self.end_group();
+        }
+        self.monitor.is_suspended = true;
+        self.run_recovery_command(survivor)?;
+        for node in self.fleet.members() {
+            if !self.fleet.host(node).is_started {
+                self.start(node);
+                self.wait(200)?;
+            }
+        }
+        self.await_one_history(survivor)?;
+        self.check_logs_kept(&logs)?;
+        // Backups from before the recovery belong to another history of the metadata.
+        for node in self.fleet.members() {
+            self.fleet.host(node).backup = None;
+        }
+        self.heal()
+    }
+
+    /// Lets the cluster create topics, elect leaders and assign producer IDs while one voter is down.
+    fn advance_without(&mut self, survivor: NodeId) -> Checked {
+        self.kill(survivor, Crash::Process);
+        self.state.operators_rest.set(false);
+        self.wait(1_000)?;
+        self.operate(async |mut operator| {
+            operator.recreate().await;
+        })?;
+        if let Some(node) = self.draw_node() {
+            self.stop(node)?;
+            self.start(node);
+        }
+        self.wait_until(Duration::from_millis(1_500), |_| false)?;
+        self.operate(async |mut operator| {
+            init_producer(&mut operator.caller).await;
+        })?;
+        self.calm_down()
+    }
+
+    fn run_recovery_command(&mut self, survivor: NodeId) -> Checked {
+        self.trace(&format!("recover-quorum on node {survivor}"));
+        let broker = &self.fleet.host(survivor).broker;
+        let (config, handle) = (broker.config(), broker.node.clone());
+        let failure = Rc::new(RefCell::new(None));
+        let reported = Rc::clone(&failure);
+        handle.set_shards(1);
+        self.simulation.restart(&handle, move |_: Mesh<(), ()>| {
+            let (config, reported) = (config.clone(), Rc::clone(&reported));
+            async move {
+                let recovered = riverrun::node::recover_quorum(&config).await;
+                reported.replace(recovered.err().map(|error| error.to_string()));
+            }
+        });
+        self.simulation.join(&handle);
+        match failure.take() {
+            Some(reason) => self.fail("recovery", format!("recover-quorum has failed: {reason}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until every member has the survivor's metadata, and continues the monitor from there.
+    fn await_one_history(&mut self, survivor: NodeId) -> Checked {
+        let stragglers = |run: &Self| {
+            let shards = run.fleet.shards();
+            let agrees = |node: &NodeId| match (shards.get(node), shards.get(&survivor)) {
+                (Some(own), Some(other)) => own.iter().all(|it| *it.image() == *other[0].image()),
+                _ => false,
+            };
+            let members = run.fleet.members().into_iter();
+            members.filter(|it| !agrees(it)).collect::<Vec<_>>()
+        };
+        if !self.wait_until(HEALING_MAX, |run| stragglers(run).is_empty())? {
+            let nodes = stragglers(self);
+            return self.fail(
+                "recovery",
+                format!("nodes {nodes:?} do not get the recovered metadata"),
+            );
+        }
+        let image = self.fleet.shards()[&survivor][0].image().clone();
+        self.monitor.is_suspended = false;
+        self.monitor
+            .adopt(&self.state, &image, self.simulation.now());
+        Ok(())
+    }
+
+    /// Returns the logs of current replicas that have files, each with its node.
+    fn logs_of_live_topics(&self) -> BTreeSet<(NodeId, LogId)> {
+        let (topics, image) = (self.state.live_topics(), self.state.image.borrow());
+        let mut logs = BTreeSet::new();
+        for node in self.fleet.members() {
+            let segments = self
+                .segments(node, "logs")
+                .into_iter()
+                .filter(|it| it.size > 0);
+            logs.extend(segments.map(|it| (node, it.log)));
+        }
+        logs.retain(|(node, log)| {
+            let replica = image
+                .partition(log.partition)
+                .and_then(|it| it.replica(*node));
+            topics.iter().any(|it| it.id == log.partition.topic)
+                && replica.is_some_and(|it| {
+                    it.incarnation == log.incarnation && it.reassignment.is_none()
+                })
+        });
+        logs
+    }
+
+    /// Checks that each log which the recovered metadata does not know is set aside.
+    fn check_logs_kept(&mut self, logs: &BTreeSet<(NodeId, LogId)>) -> Checked {
+        let image = self.state.image.borrow().clone();
+        let is_lost = |run: &Self, (node, log): &(NodeId, LogId)| {
+            image.partition(log.partition).is_none()
+                && !run
+                    .segments(*node, "unknown")
+                    .iter()
+                    .any(|it| it.log == *log)
+        };
+        self.wait_until(Duration::from_secs(5), |run| {
+            !logs.iter().any(|it| is_lost(run, it))
+        })?;
+        match logs.iter().find(|it| is_lost(self, it)) {
+            Some((node, log)) => {
+                self.fail("recovery", format!("node {node} has not set aside {log:?}"))
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,417 @@
+//! The driver of a run: it lets time pass under the monitor, starts and stops nodes, and waits for a healthy cluster.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::admin::ConfigResource;
+use controller::image::{DRAINED, ReplicaState};
+use riverrun::cluster::wanted_voters;
+use runtime::Mesh;
+use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
+use types::{Monotonic, NodeId};
+
+use super::caller::Caller;
+use super::fleet::{Fleet, Shards};
+use super::monitor::{Monitor, describe};
+use super::operator::{Operator, THROTTLE};
+use super::state::State;
+use crate::chance::Chance;
+
+/// The interval at which the monitor checks the shards.
+const TICK: Duration = Duration::from_millis(2);
+
+/// How long a cluster without faults may take until every replica is in sync, under load.
+pub(super) const HEALING_MAX: Duration = Duration::from_secs(30);
+
+/// How long a node may take to exit after SIGTERM, whatever it was waiting for.
+const STOP_MAX: Duration = Duration::from_secs(40);
+
+/// The run has ended, and its state has the violation.
+#[derive(Debug)]
+pub(super) struct Violated;
+
+pub(super) type Checked<T = ()> = Result<T, Violated>;
+
+/// The end of a fault.
+#[derive(Debug)]
+pub(super) enum Repair {
+    Start,
+    Resume,
+    /// Joins the pairs of nodes that were cut.
+    Join(Vec<(NodeId, NodeId)>),
+    Disk,
+}
+
+pub(super) struct Run<'a> {
+    pub(super) simulation: &'a Simulation,
+    pub(super) state: Rc<State>,
+    pub(super) fleet: Fleet<'a>,
+    pub(super) monitor: Monitor,
+    pub(super) chance: Chance,
+    /// The faults in progress, each with its end and its node.
+    pub(super) repairs: Vec<(Monotonic, NodeId, Repair)>,
+    /// Whether a disk has lost data since the cluster was last healthy.
+    pub(super) is_degraded: bool,
+    clients: Vec<NodeHandle>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        simulation: &'a Simulation,
+        state: &Rc<State>,
+        fleet: Fleet<'a>,
+        chance: Chance,
+    ) -> Self {
+        Self {
+            simulation,
+            state: Rc::clone(state),
+            fleet,
+            monitor: Monitor::default(),
+            chance,
+            repairs: Vec::new(),
+            is_degraded: false,
+            clients: Vec::new(),
+        }
+    }
+
+    pub(super) fn trace(&self, text: &str) {
+        self.state.trace(self.simulation.now(), text);
+    }
+
+    pub(super) fn fail<T>(&self, checker: &'static str, what: String) -> Checked<T> {
+        self.state.violate(checker, what);
+        Err(Violated)
+    }
+
+    /// Starts a client on a host of its own. It runs until its future ends.
+    pub(super) fn spawn<F>(&mut self, client: impl FnOnce(Operator) -> F) -> NodeHandle
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let operator = Operator::new(Caller::new(&self.state, self.chance.fork()));
+        let future = RefCell::new(Some(Box::pin(client(operator))));
+        let main = move |_: Mesh<(), ()>| future.take().expect("a client is started once");
+        let host = self.simulation.spawn_node("client", 1, main);
+        self.clients.push(host.clone());
+        host
+    }
+
+    /// Runs a client to its end.
+    pub(super) fn operate<F>(&mut self, client: impl FnOnce(Operator) -> F) -> Checked
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let host = self.spawn(client);
+        while host.is_running() {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Ends every process, because one that still ran would keep the whole simulation in memory.
+    pub(super) fn end(&self) {
+        let nodes = self.fleet.hosts().map(|(_, host)| &host.broker.node);
+        for host in nodes.chain(&self.clients) {
+            self.simulation.crash(host, Crash::Process);
+        }
+    }
+
+    /// Lets up to `most_ms` pass.
+    pub(super) fn wait(&mut self, most_ms: u64) -> Checked {
+        let time = Duration::from_millis(self.chance.between(0, most_ms));
+        self.wait_until(time, |_| false).map(drop)
+    }
+
+    /// Returns whether a condition held within a time.
+    pub(super) fn wait_until(
+        &mut self,
+        limit: Duration,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Checked<bool> {
+        let deadline = self.simulation.now().after(limit);
+        while !condition(self) {
+            if self.simulation.now() >= deadline {
+                return Ok(false);
+            }
+            self.tick()?;
+        }
+        Ok(true)
+    }
+
+    fn tick(&mut self) -> Checked {
+        self.simulation.run_for(TICK);
+        let now = self.simulation.now();
+        while let Some(index) = self.repairs.iter().position(|(due, ..)| *due <= now) {
+            let (_, node, repair) = self.repairs.remove(index);
+            self.repair(node, &repair);
+        }
+        for node in self
+            .fleet
+            .select(|it| it.is_started && !it.broker.node.is_running())
+        {
+            self.exited(node)?;
+        }
+        let shards = self.fleet.shards();
+        self.note_health(&shards);
+        self.monitor.check(&self.state, &shards, now);
+        self.state.violation().map_or(Ok(()), |_| Err(Violated))
+    }
+
+    /// A node may exit by itself only if its disk went back in time or the quorum was recovered, and it must give the
+    /// reason.
+    fn exited(&mut self, node: NodeId) -> Checked {
+        if self.monitor.is_suspended && self.fleet.host(node).broker.failure().is_some() {
+            // The command line does this without ending the process.
+            self.start(node);
+            return Ok(());
+        }
+        let host = self.fleet.host(node);
+        let (reason, may_refuse) = (host.broker.failure(), std::mem::take(&mut host.may_refuse));
+        if !may_refuse || reason.is_none() {
+            return self.fail("nodes", format!("node {node} has exited: {reason:?}"));
+        }
+        self.trace(&format!(
+            "node {node} gets an empty disk, because it has exited: {reason:?}"
+        ));
+        self.fleet.handle(node).restore_disk(&DiskImage::default());
+        self.start(node);
+        Ok(())
+    }
+
+    /// A cut anywhere can separate any node from the controller, so no node counts as healthy during one.
+    fn note_health(&self, shards: &Shards) {
+        let is_cut = self
+            .repairs
+            .iter()
+            .any(|it| matches!(it.2, Repair::Join(_)));
+        let is_healthy = |node: &NodeId| {
+            !is_cut
+                && !self.monitor.is_suspended
+                && shards.contains_key(node)
+                && !self.has_fault(*node)
+        };
+        let mut since = self.state.healthy_since.borrow_mut();
+        since.retain(|node, _| is_healthy(node));
+        for &node in shards.keys().filter(|it| is_healthy(it)) {
+            since.entry(node).or_insert_with(|| self.simulation.now());
+        }
+    }
+
+    pub(super) fn has_fault(&self, node: NodeId) -> bool {
+        self.repairs.iter().any(|it| it.1 == node)
+    }
+
+    fn repair(&mut self, node: NodeId, repair: &Repair) {
+        self.trace(&format!("node {node}: {repair:?}"));
+        let handle = self.fleet.handle(node);
+        match repair {
+            Repair::Start => self.start(node),
+            Repair::Resume => self.simulation.resume(&handle),
+            Repair::Disk => handle.set_disk(DiskPlan::default()),
+            Repair::Join(pairs) => {
+                for &(from, to) in pairs {
+                    self.simulation
+                        .join_network(&self.fleet.handle(from), &self.fleet.handle(to));
+                }
+            }
+        }
+    }
+
+    /// Starts a node with the current addresses and any number of shards.
+    pub(super) fn start(&mut self, node: NodeId) {
+        let (config, shards) = (
+            self.fleet.config(node, true),
+            self.chance.pick(&[1, 1, 1, 2, 3]),
+        );
+        self.trace(&format!("node {node} starts with {shards} shards"));
+        let host = self.fleet.host(node);
+        host.broker.configure(config);
+        host.broker.start(shards);
+        (host.is_member, host.is_started) = (true, true);
+    }
+
+    pub(super) fn kill(&mut self, node: NodeId, crash: Crash) {
+        self.trace(&format!("node {node} crashes: {crash:?}"));
+        self.state.count(|tally| tally.failures += 1);
+        self.state.healthy_since.borrow_mut().remove(&node);
+        let host = self.fleet.host(node);
+        host.is_started = false;
+        host.broker.crash(crash);
+    }
+
+    /// Sends SIGTERM, and waits for the exit.
+    pub(super) fn stop(&mut self, node: NodeId) -> Checked {
+        self.trace(&format!("node {node} gets SIGTERM"));
+        self.state.healthy_since.borrow_mut().remove(&node);
+        let host = self.fleet.host(node);
+        host.is_started = false;
+        host.broker.ask_to_stop();
+        let handle = host.broker.node.clone();
+        if !self.wait_until(STOP_MAX, |_| !handle.is_running())? {
+            return self.fail("nodes", format!("node {node} ignores SIGTERM"));
+        }
+        Ok(())
+    }
+
+    /// Lets every fault end and every operator finish.
+    pub(super) fn calm_down(&mut self) -> Checked {
+        self.state.operators_rest.set(true);
+        let is_calm = |run: &Self| run.repairs.is_empty() && run.state.operators_busy.get() == 0;
+        let is_calm = self.wait_until(Duration::from_mins(1), is_calm)?;
+        assert!(is_calm, "every fault and every request has an end");
+        Ok(())
+    }
+
+    /// Finishes what operators have left half done, and waits until nothing is wrong. Operators rest afterwards.
+    pub(super) fn heal(&mut self) -> Checked {
+        self.calm_down()?;
+        let deadline = self.simulation.now().after(HEALING_MAX);
+        while let Some(problem) = self.problem() {
+            if self.simulation.now() >= deadline {
+                return self.fail("healing", problem);
+            }
+            self.tidy_up()?;
+            self.wait_until(Duration::from_millis(50), |_| false)?;
+        }
+        self.trace("the cluster is healthy");
+        self.is_degraded = false;
+        for node in self.fleet.members() {
+            self.fleet.host(node).may_refuse = false;
+        }
+        Ok(())
+    }
+
+    fn tidy_up(&mut self) -> Checked {
+        let image = self.state.image.borrow().clone();
+        for node in self.needed() {
+            if !self.fleet.host(node).is_started {
+                self.start(node);
+            }
+        }
+        let state = Rc::clone(&self.state);
+        self.operate(async move |mut operator| {
+            if image.all_brokers_configs().contains_key(THROTTLE) {
+                operator
+                    .configure(&ConfigResource::Brokers, THROTTLE, None)
+                    .await;
+            }
+            for (node, _) in image.brokers().filter(|(node, _)| image.is_drained(*node)) {
+                operator
+                    .configure(&ConfigResource::Broker(node), DRAINED, None)
+                    .await;
+            }
+            let topics: Vec<_> = state.topics.borrow().values().cloned().collect();
+            for topic in topics
+                .iter()
+                .filter(|it| it.is_doomed.get() && image.topic(it.id).is_some())
+            {
+                operator.delete(topic.id).await;
+            }
+            for plan in state
+                .plan
+                .topics
+                .iter()
+                .filter(|it| image.topic_named(&it.name).is_none())
+            {
+                operator.create(plan).await;
+            }
+        })
+    }
+
+    /// Returns the nodes that must run: the members, and any that was removed before the cluster could spare it.
+    fn needed(&self) -> BTreeSet<NodeId> {
+        let image = self.state.image.borrow();
+        let partitions = image.topics().flat_map(|it| &it.partitions);
+        let mut needed: BTreeSet<NodeId> = partitions
+            .flat_map(|it| &it.replicas)
+            .map(|it| it.node)
+            .collect();
+        needed.extend(self.fleet.members());
+        needed.extend(self.state.brokers());
+        needed.extend(self.voters());
+        needed
+    }
+
+    /// Returns the nodes that should vote.
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        let mut voters = wanted_voters(&self.state.image.borrow(), &self.fleet.listed());
+        voters.sort_unstable();
+        voters
+    }
+
+    /// Returns the node that leads the quorum, or one that believes so.
+    pub(super) fn controller(&self) -> Option<NodeId> {
+        let leads = |(_, shards): &(NodeId, Vec<Rc<riverrun::shard::Shard>>)| {
+            shards[0].controller.get().is_some_and(|it| it.leads())
+        };
+        self.fleet
+            .shards()
+            .into_iter()
+            .find(leads)
+            .map(|(node, _)| node)
+    }
+
+    /// Names something that keeps the cluster from being healthy.
+    fn problem(&self) -> Option<String> {
+        let (image, shards, needed) = (
+            self.state.image.borrow(),
+            self.fleet.shards(),
+            self.needed(),
+        );
+        for node in &needed {
+            let Some(shards) = shards.get(node) else {
+                return Some(format!("node {node} is not ready"));
+            };
+            if shards.iter().any(|it| *it.image() != *image) {
+                return Some(format!("node {node} does not get the newest metadata"));
+            }
+            if !image
+                .broker(*node)
+                .is_some_and(|it| it.is_active() && !image.is_drained(*node))
+            {
+                return Some(format!("node {node} is not an active broker"));
+            }
+        }
+        for topic in image.topics() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                let is_in_sync = partition
+                    .replicas
+                    .iter()
+                    .all(|it| it.state == ReplicaState::InSync);
+                if !is_in_sync || partition.is_being_reassigned() {
+                    return Some(format!(
+                        "{}-{index} has {}",
+                        topic.name,
+                        describe(partition)
+                    ));
+                }
+            }
+        }
+        if self.state.live_topics().len() < self.state.plan.topics.len() {
+            return Some("a topic cannot be created".to_owned());
+        }
+        let Some(controller) = self.controller() else {
+            return Some("there is no controller".to_owned());
+        };
+        let status = shards[&controller][0].controller.get()?.status();
+        let nodes = |members: &[quorum::Replica]| {
+            let mut nodes: Vec<NodeId> = members.iter().map(|it| it.id.node()).collect();
+            nodes.sort_unstable();
+            nodes
+        };
+        let (voters, observers, wanted) = (
+            nodes(&status.voters),
+            nodes(&status.observers),
+            self.voters(),
+        );
+        let others: Vec<NodeId> = needed
+            .into_iter()
+            .filter(|it| !wanted.contains(it))
+            .collect();
+        (voters != wanted || observers != others).then(|| {
+            format!("the quorum has voters {voters:?} and observers {observers:?}, not {wanted:?} and {others:?}")
+        })
+    }
+}
