@@ -1,7 +1,10 @@
 //! Rules of the product that are broken on purpose: a simulator that does not notice is too weak.
 
+use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
+use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
+use riverrun::mutants::Mutant as Broker;
 use storage::mutants::Mutant as Storage;
 
 use crate::life::Kind;
@@ -13,11 +16,14 @@ pub(crate) enum Chosen {
     /// Of the coordinator of consumer groups.
     Group(Group),
     Replica(Replica),
+    Controller(Controller),
+    Quorum(Quorum),
+    Broker(Broker),
 }
 
 /// Every rule that lives of a node or of stores can notice, by name. Rules of the coordinator that are
 /// not here need more time than such a life has, or clients that it lacks; its own simulation breaks all.
-const ALL: &[(&str, Chosen)] = &[
+const OF_NODES: &[(&str, Chosen)] = &[
     (
         "acknowledge-before-sync",
         Chosen::Storage(Storage::AcknowledgeBeforeSync),
@@ -91,6 +97,14 @@ const ALL: &[(&str, Chosen)] = &[
     ("first-commit-stays", Chosen::Group(Group::FirstCommitStays)),
     ("generation-stays", Chosen::Group(Group::GenerationStays)),
     (
+        "truncation-forgets-producers",
+        Chosen::Storage(Storage::TruncationForgetsProducers),
+    ),
+];
+
+/// Rules that only a cluster can notice.
+const OF_CLUSTERS: &[(&str, Chosen)] = &[
+    (
         "power-failure-ignored",
         Chosen::Replica(Replica::PowerFailureIgnored),
     ),
@@ -100,24 +114,100 @@ const ALL: &[(&str, Chosen)] = &[
     ),
 ];
 
+/// Rules that only a cluster with several topics and with operators can notice.
+const OF_OPERATIONS: &[(&str, Chosen)] = &[
+    (
+        "progress-outlives-replica",
+        Chosen::Replica(Replica::ProgressOutlivesReplica),
+    ),
+    (
+        "electable-follower-emptied",
+        Chosen::Replica(Replica::ElectableFollowerEmptied),
+    ),
+    (
+        "missed-tombstone-ignored",
+        Chosen::Replica(Replica::MissedTombstoneIgnored),
+    ),
+    (
+        "tombstone-removed-past-damage",
+        Chosen::Storage(Storage::TombstoneRemovedPastDamage),
+    ),
+    (
+        "emptied-segment-kept",
+        Chosen::Storage(Storage::EmptiedSegmentKept),
+    ),
+    (
+        "recreated-epochs-restart",
+        Chosen::Controller(Controller::RecreatedEpochsRestart),
+    ),
+    (
+        "lost-entries-not-reported",
+        Chosen::Quorum(Quorum::LostEntriesNotReported),
+    ),
+    (
+        "restored-voter-votes-freely",
+        Chosen::Quorum(Quorum::RestoredVoterVotesFreely),
+    ),
+    (
+        "demoted-voter-removed",
+        Chosen::Broker(Broker::DemotedVoterRemoved),
+    ),
+    (
+        "removed-broker-stays-member",
+        Chosen::Broker(Broker::RemovedBrokerStaysMember),
+    ),
+    (
+        "one-address-dialed",
+        Chosen::Broker(Broker::OneAddressDialed),
+    ),
+    ("lone-member-waits", Chosen::Broker(Broker::LoneMemberWaits)),
+    (
+        "recovery-keeps-image",
+        Chosen::Broker(Broker::RecoveryKeepsImage),
+    ),
+    (
+        "recovery-applied-while-running",
+        Chosen::Broker(Broker::RecoveryAppliedWhileRunning),
+    ),
+    (
+        "own-registration-expected",
+        Chosen::Broker(Broker::OwnRegistrationExpected),
+    ),
+    (
+        "forward-falls-back",
+        Chosen::Broker(Broker::ForwardFallsBack),
+    ),
+    (
+        "min-isr-shown-not-enforced",
+        Chosen::Broker(Broker::MinIsrShownNotEnforced),
+    ),
+];
+
+fn all() -> impl Iterator<Item = &'static (&'static str, Chosen)> {
+    OF_NODES.iter().chain(OF_CLUSTERS).chain(OF_OPERATIONS)
+}
+
 /// Returns the name of a rule on the command line.
 pub(crate) fn name(mutant: Chosen) -> &'static str {
-    let found = ALL.iter().find(|(_, it)| *it == mutant);
+    let found = all().find(|(_, it)| *it == mutant);
     found.map_or("a rule without a name", |(name, _)| name)
 }
 
 /// Finds rules by name; `all` is every one.
 pub(crate) fn named(text: &str) -> Option<Vec<Chosen>> {
-    let found = ALL
-        .iter()
-        .filter(|(name, _)| text == "all" || text == *name);
+    let found = all().filter(|(name, _)| text == "all" || text == *name);
     let found: Vec<Chosen> = found.map(|(_, mutant)| *mutant).collect();
     (!found.is_empty()).then_some(found)
 }
 
 /// Returns the only kinds of life that can notice; `None` if the usual ones do.
 pub(crate) fn kinds(mutant: Chosen) -> Option<Vec<Kind>> {
-    matches!(mutant, Chosen::Replica(_)).then(|| vec![Kind::Cluster])
+    let tables = [
+        (OF_CLUSTERS, Kind::Cluster),
+        (OF_OPERATIONS, Kind::Operations),
+    ];
+    let has_it = |(table, _): &(&[(&str, Chosen)], Kind)| table.iter().any(|(_, it)| *it == mutant);
+    tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
 /// Breaks a rule from now on; returns whether this build can.
@@ -127,6 +217,9 @@ pub(crate) fn choose(mutant: Chosen) -> bool {
         Chosen::Storage(mutant) => storage::mutants::choose(Some(mutant)),
         Chosen::Group(mutant) => coordinator::mutants::choose(Some(mutant)),
         Chosen::Replica(mutant) => replica::mutants::choose(Some(mutant)),
+        Chosen::Controller(mutant) => controller::mutants::choose(Some(mutant)),
+        Chosen::Quorum(mutant) => quorum::mutants::choose(Some(mutant)),
+        Chosen::Broker(mutant) => riverrun::mutants::choose(Some(mutant)),
     }
     true
 }
@@ -143,14 +236,14 @@ mod tests {
 
     #[test]
     fn every_rule_is_found_by_its_name() {
-        for &(text, mutant) in ALL {
+        for &(text, mutant) in all() {
             assert_eq!(named(text), Some(vec![mutant]));
             assert_eq!(name(mutant), text);
         }
-        assert_eq!(named("all").map(|all| all.len()), Some(ALL.len()));
-        let storage = ALL
-            .iter()
-            .filter(|(_, it)| matches!(it, Chosen::Storage(_)));
+        assert_eq!(named("all").map(|all| all.len()), Some(all().count()));
+        let storage = all().filter(|(_, it)| matches!(it, Chosen::Storage(_)));
         assert_eq!(storage.count(), Storage::ALL.len());
+        let broker = all().filter(|(_, it)| matches!(it, Chosen::Broker(_)));
+        assert_eq!(broker.count(), Broker::ALL.len());
     }
 }

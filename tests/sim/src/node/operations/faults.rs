@@ -126,7 +126,20 @@ impl Run<'_> {
         if !self.can_lose_disk(node)? {
             return Ok(());
         }
-        if self.chance.percent(40) {
+        if self.chance.percent(40)
+            && let Some(other) = self.draw_node().filter(|&it| it != node)
+        {
+            // Another node misses what the lost disk had.
+            let (outage, now) = (
+                Duration::from_millis(self.chance.between(100, 2_500)),
+                self.simulation.now(),
+            );
+            self.crash(other);
+            self.repairs
+                .push((now.after(outage + outage / 8), other, Repair::Start));
+            self.wait_until(outage, |_| false)?;
+        }
+        if self.chance.percent(50) {
             self.blackout();
         } else {
             self.crash(node);

@@ -9,6 +9,7 @@ use wire::messages::unregister_broker;
 
 use super::operator::Operator;
 use super::run::{Checked, HEALING_MAX, Repair, Run};
+use crate::node::link::pause;
 
 /// How long an operator waits for a change of the quorum or of the brokers.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -59,14 +60,12 @@ impl Run<'_> {
         if self.voters().contains(&node) && self.chance.percent(70) {
             self.change_vote(node)?;
         }
+        if self.chance.percent(30) {
+            return self.remove_paused_node(node);
+        }
         self.stop(node)?;
         self.fleet.host(node).is_member = false;
-        self.trace(&format!("node {node} is removed"));
-        self.operate(async move |mut operator| {
-            let request = unregister_broker::Request { broker_id: node.0 };
-            let broker = operator.caller.any_broker();
-            operator.caller.call(broker, &request, TIMEOUT).await;
-        })?;
+        self.unregister(node)?;
         let is_gone = !has_replicas(self) && !self.state.brokers().contains(&node);
         if is_gone && !self.voters().contains(&node) && self.chance.percent(30) {
             self.fleet.handle(node).restore_disk(&DiskImage::default());
@@ -75,6 +74,41 @@ impl Run<'_> {
             self.add_node()?;
         }
         Ok(())
+    }
+
+    /// Removes a node that only seems dead. It returns, and gets requests before it has registered again.
+    fn remove_paused_node(&mut self, node: NodeId) -> Checked {
+        self.simulation.pause(&self.fleet.handle(node));
+        let resumption = self.simulation.now().after(TIMEOUT);
+        self.repairs.push((resumption, node, Repair::Resume));
+        let is_fenced = |run: &Self| {
+            run.state
+                .image
+                .borrow()
+                .broker(node)
+                .is_none_or(|it| it.is_fenced)
+        };
+        self.wait_until(TIMEOUT, is_fenced)?;
+        self.unregister(node)?;
+        self.wait_until(TIMEOUT, |run| !run.has_fault(node))?;
+        self.operate(async move |mut operator| {
+            for _ in 0..100 {
+                operator.query(node).await;
+                pause(&mut operator.caller.chance, 1, 20).await;
+            }
+        })
+    }
+
+    fn unregister(&mut self, node: NodeId) -> Checked {
+        self.trace(&format!("node {node} is removed"));
+        self.operate(async move |mut operator| {
+            let request = unregister_broker::Request { broker_id: node.0 };
+            let mut others = operator.caller.state.brokers();
+            others.retain(|&it| it != node);
+            if let Some(broker) = operator.caller.pick(&others) {
+                operator.caller.call(broker, &request, TIMEOUT).await;
+            }
+        })
     }
 
     /// Changes the timeouts in the files of some nodes, and restarts one after the other.
