@@ -135,6 +135,10 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
         ShardRequest::Read { parts, size_max } => {
             ShardResponse::Read(read_each(shard, &parts, size_max).await)
         }
+        ShardRequest::Throttle {
+            size,
+            bytes_per_second,
+        } => ShardResponse::Charged(shard.replicas.reserve_throttled(size, bytes_per_second)),
         ShardRequest::Inquire(inquiries) => {
             ShardResponse::Found(inquire_each(shard, &inquiries).await)
         }

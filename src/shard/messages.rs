@@ -85,6 +85,11 @@ pub enum ShardRequest {
     ListGroups(coordinator::List),
     /// Count what the holder of a quota has used.
     Charge(Charge),
+    /// Reserve the time that so many bytes take at the node's replication throttle; the first shard does.
+    Throttle {
+        size: ByteCount,
+        bytes_per_second: u64,
+    },
     /// Decide on metadata before a deadline; the first shard does.
     Control(controller::Request, Monotonic),
     /// Forward a client's request to the controller before a deadline; the first shard does.
@@ -155,7 +160,7 @@ pub enum ShardResponse {
     Coordinated(Result<coordinator::Response, GroupError>),
     /// To [`ShardRequest::ListGroups`].
     Groups(Result<Vec<coordinator::Listed>, GroupError>),
-    /// To [`ShardRequest::Charge`]: how long the holder must wait.
+    /// To [`ShardRequest::Charge`] and [`ShardRequest::Throttle`]: how long to wait.
     Charged(Duration),
     /// To [`ShardRequest::Control`].
     Controlled(Result<controller::Reply, ControlError>),

@@ -103,7 +103,7 @@ impl Shard {
         let leader_changes = Rc::new(Cell::new(0));
         let replicas = Replicas::new(
             config.node_id,
-            mesh.shards(),
+            mesh.clone(),
             Rc::clone(&image),
             config.replica_lag_max,
             {

@@ -350,14 +350,18 @@ fn a_coordinator_waits_until_its_log_is_repaired() {
 }
 
 /// Stops both replicas of a partition; the first one returned has a record more.
-fn stopped_with_a_record_on_one(name: &str, min_isr: usize) -> (Nodes, [usize; 2]) {
+fn stopped_with_a_record_on_one(
+    name: &str,
+    min_isr: usize,
+    end: fn(&mut Nodes, usize),
+) -> (Nodes, [usize; 2]) {
     let mut nodes = Nodes::start(name, 3);
     let create = format!("topic create t -p 1 -r 2 -c min.insync.replicas={min_isr}");
     nodes.printed(&create, b"");
     nodes.printed("produce t", b"on both\n");
     let replicas = nodes.partition("t")["replicas"].clone();
     let [longer, other] = [0, 1].map(|at| node(&replicas[at]).unwrap());
-    nodes.kill(other);
+    end(&mut nodes, other);
     nodes.await_partition("t", |it| it["in_sync"].as_array().unwrap().len() == 1);
     let mut request = produce_request("t", b"on one");
     request.acks = 1;
@@ -385,7 +389,8 @@ fn assert_heals(mut nodes: Nodes, [damaged, other]: [usize; 2]) {
 
 #[test]
 fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
-    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-end", 2);
+    let (mut nodes, [damaged, other]) =
+        stopped_with_a_record_on_one("cluster-damaged-end", 2, Nodes::stop);
     // The length of the first batch: where the second begins, and the logs diverge, cannot be told.
     flip_a_byte(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
@@ -401,7 +406,8 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
 
 #[test]
 fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
-    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-damaged-leader", 2);
+    let (mut nodes, [damaged, other]) =
+        stopped_with_a_record_on_one("cluster-damaged-leader", 2, Nodes::kill);
     // The first batch has 75 bytes; this is in the checksum of the second.
     flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
@@ -412,7 +418,8 @@ fn a_leader_whose_damage_holds_up_an_eligible_follower_lets_that_lead() {
 
 #[test]
 fn a_follower_gets_past_damage_in_the_only_copy_once_that_is_deleted() {
-    let (mut nodes, [damaged, other]) = stopped_with_a_record_on_one("cluster-only-copy", 1);
+    let (mut nodes, [damaged, other]) =
+        stopped_with_a_record_on_one("cluster-only-copy", 1, Nodes::kill);
     flip_a_byte(&nodes.data(damaged).join("logs"), 75 + 18);
     nodes.spawn(damaged, &[]);
     nodes.spawn(other, &[]);

@@ -36,6 +36,7 @@ mod process;
 mod produce_fetch;
 mod quotas;
 mod replication;
+mod restores;
 mod service;
 mod support;
 mod versions;

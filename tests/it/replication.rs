@@ -27,21 +27,26 @@ pub(crate) fn start(name: &str, replicas: &[i32], setting: &str) -> Nodes {
 
 /// Creates a topic of one partition, with one record.
 fn create(nodes: &Nodes, topic: &str, replicas: &[i32]) {
+    create_partitions(nodes, topic, &[replicas]);
+    nodes.printed(&format!("produce {topic}"), b"first\n");
+}
+
+fn create_partitions(nodes: &Nodes, topic: &str, partitions: &[&[i32]]) {
+    let assignment = |(replicas, partition_index): (&&[i32], i32)| create_topics::Assignment {
+        partition_index,
+        broker_ids: replicas.to_vec(),
+    };
     let request = create_topics::Request {
         topics: vec![create_topics::Topic {
             name: topic.to_owned(),
             num_partitions: -1,
             replication_factor: -1,
-            assignments: vec![create_topics::Assignment {
-                partition_index: 0,
-                broker_ids: replicas.to_vec(),
-            }],
+            assignments: partitions.iter().zip(0..).map(assignment).collect(),
             ..create_topics::Topic::default()
         }],
         ..create_topics::Request::default()
     };
     assert_eq!(caller(nodes, 1).call(&request, 5).topics[0].error_code, 0);
-    nodes.printed(&format!("produce {topic}"), b"first\n");
 }
 
 pub(crate) fn caller(nodes: &Nodes, id: usize) -> Caller {
@@ -215,7 +220,7 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_move_takes_its_time_and_can_be_called_off() {
-    let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
+    let nodes = start("replicas-move", &[1], "cores=2");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.printed("produce t", lines.as_bytes());
     nodes.printed(
@@ -234,6 +239,8 @@ fn a_throttled_move_takes_its_time_and_can_be_called_off() {
     nodes.await_partition("t", |it| it["replicas"] == json!([3]));
     // Of 8 MB, the first read does not wait, and the end of the log is in memory.
     assert!(began.elapsed() > Duration::from_secs(4));
+    // The one partition gets the rate of the node, not the half that is its shard's share.
+    assert!(began.elapsed() < Duration::from_secs(13));
     let read = nodes.printed("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
 }
@@ -364,4 +371,24 @@ fn a_leader_that_stops_sends_an_old_producer_away_before_it_closes_the_connectio
     let mut responses = std::iter::repeat_with(|| producer.call(&record(-1, 30_000), 7));
     let error = responses.find_map(|response| code(&response));
     assert_eq!(error, Some(ErrorCode::NotLeaderOrFollower));
+}
+
+#[test]
+fn only_the_late_partition_of_a_request_times_out() {
+    let nodes = start("replicas-late", &[1], "broker.session.timeout.ms=60000");
+    create_partitions(&nodes, "three", &[&[1, 3], &[1, 2], &[1, 3]]);
+    nodes.printed("config set --topic three min.insync.replicas=2", b"");
+    let mut request = record(-1, 3_000);
+    let topic = &mut request.topic_data[0];
+    let first = topic.partition_data.remove(0);
+    let partition = |index| produce::PartitionData {
+        index,
+        ..first.clone()
+    };
+    (topic.name, topic.partition_data) = ("three".to_owned(), [0, 1, 2].map(partition).into());
+    nodes.signal(2, "-STOP");
+    let response = caller(&nodes, 1).call(&request, 9);
+    let partitions = response.responses[0].partition_responses.iter();
+    let codes: Vec<i16> = partitions.map(|it| it.error_code).collect();
+    assert_eq!(codes, [0, ErrorCode::RequestTimedOut.code(), 0]);
 }

@@ -152,6 +152,7 @@ impl ReplicaDriver {
     /// Ends what is under way: the replica is gone, or alone.
     pub(super) fn stop(&self) {
         self.tasks.cancel_all();
+        self.log().keep_tombstones_from(None);
     }
 
     /// Takes no role any more. A change of the log that is under way goes on to its end.
@@ -245,6 +246,7 @@ impl ReplicaDriver {
             outlet.note_leaderless(self.id(), is_leaderless);
         }
         if is_new {
+            self.log().keep_tombstones_from(None);
             self.parked.borrow_mut().clear();
             self.told.borrow_mut().clear();
         }
@@ -363,6 +365,8 @@ impl ReplicaDriver {
                 self.partition
                     .set_enough_in_sync(leader.has_enough_replicas());
                 self.partition.set_low_watermark(leader.low_watermark());
+                self.log()
+                    .keep_tombstones_from(leader.tombstones_needed_from(now));
                 let news = self.ring(leader, now);
                 earliest(leader.deadline(now), news)
             }

@@ -10,7 +10,7 @@ use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
 use replica::{Answer, Broker, Proposal, Rivals};
-use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
+use runtime::{Chunk, ChunkWriter, FrameReader, Mesh, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
 use wire::cluster::{calls, decode, encode};
@@ -19,10 +19,11 @@ use super::fetches::{Asked, answer_message, read_fetch};
 use super::mailbox::{Mailbox, Ready};
 use super::replica::{Outlet, ReplicaDriver};
 use super::source::{Followers, Source};
-use super::throttle::Throttle;
+use super::throttle::{Schedule, Throttle};
 use crate::cluster::Dialer;
 use crate::config::leader_rate;
 use crate::partition::Partition;
+use crate::shard::{ShardRequest, ShardResponse};
 
 /// A frame is sent when it has so many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
@@ -66,13 +67,15 @@ pub struct Replicas {
     alarms: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
     alarm_set: Watch<()>,
     throttle: Rc<Throttle>,
+    /// Used on the first shard, for the whole node.
+    schedule: Schedule,
     tasks: TaskGroup,
 }
 
 impl Replicas {
     pub fn new(
         node: NodeId,
-        shards: u16,
+        mesh: Mesh<ShardRequest, ShardResponse>,
         image: Rc<RefCell<Image>>,
         lag_time_max: Duration,
         when_role_changes: WhenRoleChanges,
@@ -80,7 +83,7 @@ impl Replicas {
         Rc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             node,
-            shards,
+            shards: mesh.shards(),
             image,
             lag_time_max,
             when_role_changes,
@@ -94,7 +97,8 @@ impl Replicas {
             has_leaderless: Watch::new(()),
             alarms: RefCell::default(),
             alarm_set: Watch::new(()),
-            throttle: Rc::new(Throttle::new()),
+            throttle: Rc::new(Throttle::new(mesh)),
+            schedule: Schedule::new(),
             tasks: TaskGroup::new(),
         })
     }
@@ -362,30 +366,39 @@ impl Replicas {
         let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
         reading.spawn(Queue::Throughput, async move {
             let turn = match rate {
-                Some(_) => Some(throttle.wait().await),
+                Some(_) => Some(throttle.turn().await),
                 None => None,
             };
             let place = place.await;
-            if let Some((message, chunks)) = driver.answer(node, ANSWER_SIZE_MAX).await {
-                let size = chunks.iter().map(|chunk| chunk.size().0).sum();
-                mailbox.push(Ready::Answer(message, chunks));
+            let size_max = rate.map_or(ANSWER_SIZE_MAX, Throttle::size_max);
+            let response = driver.answer(node, size_max.min(ANSWER_SIZE_MAX)).await;
+            drop(place);
+            if let Some((message, chunks)) = response {
                 if let Some(rate) = rate {
-                    throttle.spend(ByteCount(size), rate);
+                    let size = chunks.iter().map(|chunk| chunk.size().0).sum();
+                    throttle.wait(ByteCount(size), rate).await;
                 }
+                mailbox.push(Ready::Answer(message, chunks));
             }
-            drop((place, turn));
+            drop(turn);
         });
         None
     }
 
-    /// Returns how many bytes per second this shard may read for a follower; `None`: as many as it can.
+    /// Reserves the time of a throttled response of any shard; returns how long it has to wait.
+    pub fn reserve_throttled(&self, size: ByteCount, bytes_per_second: u64) -> Duration {
+        self.schedule
+            .reserve(size, bytes_per_second, runtime::now())
+    }
+
+    /// Returns how many bytes per second this node may read for a follower; `None`: as many as it can.
     fn rate(&self, follower: NodeId, id: TopicPartition) -> Option<u64> {
         let image = self.image.borrow();
         let replica = image.partition(id)?.replica(follower)?;
         if replica.state == ReplicaState::InSync {
             return None;
         }
-        Some(leader_rate(&image, self.node, id)? / u64::from(self.shards))
+        leader_rate(&image, self.node, id)
     }
 }
 

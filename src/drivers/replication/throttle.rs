@@ -1,69 +1,97 @@
-//! How fast followers get what is read from disk for them.
+//! How fast followers get what is read from disk for them. The rate is the node's: the first shard keeps the one
+//! schedule, so a single partition can use all of it and all shards together use no more.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-use runtime::{Permit, Semaphore};
-use types::{ByteCount, Monotonic};
+use runtime::{Mesh, Permit, Semaphore};
+use types::{ByteCount, Monotonic, ShardId};
 
-/// The reads of one shard that are limited: each has its time, and the next begins when that is over.
-#[derive(Debug)]
+use crate::shard::{ShardRequest, ShardResponse};
+
+/// A rate of next to nothing must not hold for ever, once it is raised.
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A throttled response has at most the bytes of this fraction of a second, or one batch.
+const RESPONSES_PER_SECOND: u64 = 10;
+
+/// The throttled responses of one shard.
 pub(super) struct Throttle {
-    free_at: Cell<Monotonic>,
-    /// One permit: without it, all that have waited would begin together.
+    mesh: Mesh<ShardRequest, ShardResponse>,
+    /// One permit, so that a shard keeps one throttled response in memory at a time.
     turn: Semaphore,
 }
 
 impl Throttle {
-    pub(super) fn new() -> Self {
-        Self {
-            free_at: Cell::new(Monotonic::ZERO),
-            turn: Semaphore::new(1),
-        }
+    pub(super) fn new(mesh: Mesh<ShardRequest, ShardResponse>) -> Self {
+        let turn = Semaphore::new(1);
+        Self { mesh, turn }
     }
 
-    /// Waits until a read may begin; it keeps the permit until it has spent its time.
-    pub(super) async fn wait(&self) -> Permit {
-        let turn = self.turn.acquire(1).await;
-        while runtime::now() < self.free_at.get() {
-            runtime::sleep_until(self.free_at.get()).await;
-        }
-        turn
+    /// Returns how large one response may be.
+    pub(super) fn size_max(bytes_per_second: u64) -> ByteCount {
+        ByteCount((bytes_per_second / RESPONSES_PER_SECOND).max(1))
     }
 
-    /// Takes the time of a read at so many bytes per second.
-    pub(super) fn spend(&self, size: ByteCount, bytes_per_second: u64) {
-        let began = self.free_at.get().max(runtime::now());
-        let nanoseconds = u128::from(size.0) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
-        let took = u64::try_from(nanoseconds).unwrap_or(u64::MAX);
-        self.free_at
-            .set(began.after(Duration::from_nanos(took).min(TIME_MAX)));
+    /// Waits until a read may begin. The caller keeps the permit until it has sent the response.
+    pub(super) async fn turn(&self) -> Permit {
+        self.turn.acquire(1).await
+    }
+
+    /// Waits until a response of this size may be sent.
+    pub(super) async fn wait(&self, size: ByteCount, bytes_per_second: u64) {
+        let request = ShardRequest::Throttle {
+            size,
+            bytes_per_second,
+        };
+        if let Ok(ShardResponse::Charged(delay)) = self.mesh.call(ShardId(0), request).await.await {
+            runtime::sleep(delay).await;
+        }
     }
 }
 
-/// A rate of next to nothing must not hold for ever, once it is raised.
-const TIME_MAX: Duration = Duration::from_secs(10);
+/// When the node may send its next throttled response.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    free_at: Cell<Monotonic>,
+}
+
+impl Schedule {
+    pub(super) fn new() -> Self {
+        let free_at = Cell::new(Monotonic::ZERO);
+        Self { free_at }
+    }
+
+    /// Reserves the time of a response; returns how long it is until that begins.
+    pub(super) fn reserve(
+        &self,
+        size: ByteCount,
+        bytes_per_second: u64,
+        now: Monotonic,
+    ) -> Duration {
+        let begins = self.free_at.get().max(now);
+        let nanoseconds = u128::from(size.0) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
+        let takes = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
+        self.free_at.set(begins.after(takes.min(TIME_MAX)));
+        begins.since(now)
+    }
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    runtime::both_arms!(
-        reads_together_are_no_faster_than_the_rate,
-        |_dir| async move {
-            let throttle = Throttle::new();
-            let first = throttle.wait().await;
-            let second = runtime::timeout(Duration::from_millis(1), throttle.wait());
-            assert!(second.await.is_err());
-            drop(first);
-            let began = runtime::now();
-            for _ in 0..2 {
-                throttle.spend(ByteCount::kib(1), 10 * 1024);
-            }
-            drop(throttle.wait().await);
-            assert!(runtime::now().since(began) >= Duration::from_millis(200));
-            throttle.spend(ByteCount::mib(1), 0);
-            assert!(throttle.free_at.get().since(runtime::now()) <= TIME_MAX);
-        }
-    );
+    #[test]
+    fn responses_follow_each_other_at_the_rate() {
+        let schedule = Schedule::new();
+        let delay = |size, rate, ms| {
+            let now = Monotonic::from_start(Duration::from_millis(ms));
+            schedule.reserve(ByteCount(size), rate, now).as_millis()
+        };
+        assert_eq!([0, 0, 50].map(|ms| delay(100, 1_000, ms)), [0, 100, 150]);
+        // A pause earns no burst.
+        assert_eq!([0, 0].map(|_| delay(100, 1_000, 5_000)), [0, 100]);
+        assert_eq!(delay(1 << 20, 0, 6_000), 0);
+        assert_eq!(delay(1, 1_000, 6_000), TIME_MAX.as_millis());
+    }
 }

@@ -1,0 +1,91 @@
+//! A node whose data directory is replaced by an older copy.
+
+use std::process::Command;
+
+use serde_json::json;
+use wire::messages::list_offsets;
+
+use crate::replication::{await_condition, caller, code, list_offset, record, start};
+use crate::support::nodes::Nodes;
+
+/// Has node 1 acknowledge a second record, which a copy of node 2 lacks. Then all nodes are killed, node 2 gets the
+/// copy, and node 1 is the last to return.
+fn restore(name: &str, suspend: impl Fn(&mut Nodes), resume: impl Fn(&mut Nodes)) {
+    let mut nodes = start(name, &[1, 2], "min.insync.replicas=2");
+    let (data, copy) = (nodes.data(2), nodes.data(2).with_extension("copy"));
+    suspend(&mut nodes);
+    let mut copying = Command::new("cp");
+    copying
+        .args(["-a", "--sparse=always"])
+        .arg(&data)
+        .arg(&copy);
+    assert!(copying.status().unwrap().success());
+    resume(&mut nodes);
+    nodes.await_health();
+    assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 30_000), 9)), None);
+
+    (1..=3).for_each(|id| nodes.kill(id));
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&copy, &data).unwrap();
+    nodes.spawn(3, &[]);
+    nodes.spawn(2, &[]);
+    nodes.await_log(2, " ready");
+    nodes.await_partition("t", |it| it["leader"] != 1);
+    assert_eq!(nodes.partition("t")["leader"], json!(null));
+    // A clean shutdown does not make the copy trustworthy.
+    nodes.stop(2);
+    nodes.spawn(2, &[]);
+    nodes.await_log(2, " ready");
+    assert_eq!(nodes.partition("t")["leader"], json!(null));
+
+    nodes.spawn(1, &[]);
+    nodes.await_health();
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert_eq!(read, "first\nvalue\n");
+}
+
+#[test]
+fn a_copy_of_a_running_node_costs_no_record() {
+    let (pause, resume) = (
+        |nodes: &mut Nodes| nodes.signal(2, "-STOP"),
+        |nodes: &mut Nodes| nodes.signal(2, "-CONT"),
+    );
+    restore("restores-running", pause, resume);
+}
+
+#[test]
+fn a_copy_of_a_stopped_node_costs_no_record() {
+    let start = |nodes: &mut Nodes| {
+        nodes.spawn(2, &[]);
+        nodes.await_log(2, " ready");
+    };
+    restore("restores-stopped", |nodes| nodes.stop(2), start);
+}
+
+#[test]
+fn after_a_crash_of_all_nodes_any_two_of_three_elect_a_leader() {
+    let mut nodes = start("restores-two", &[1, 2, 3], "min.insync.replicas=1");
+    // Stopped first, so that none is fenced while others still run.
+    (1..=3).for_each(|id| nodes.signal(id, "-STOP"));
+    (1..=3).for_each(|id| nodes.kill(id));
+    (2..=3).for_each(|id| nodes.spawn(id, &[]));
+    (2..=3).for_each(|id| drop(nodes.await_log(id, " ready")));
+    await_condition("a node leads with the record", || {
+        (2..=3).any(|id| list_offset(&nodes, id, list_offsets::LATEST, 7) == (0, 1))
+    });
+}
+
+#[test]
+fn the_only_in_sync_replica_leads_again_after_a_crash_while_the_other_is_down() {
+    let mut nodes = start("restores-sole", &[1, 2], "min.insync.replicas=1");
+    nodes.kill(2);
+    assert_eq!(code(&caller(&nodes, 1).call(&record(-1, 30_000), 9)), None);
+    let recorded = nodes.data(1).join("sole-leaders");
+    await_condition("the leader has recorded it", || recorded.exists());
+    nodes.kill(1);
+    nodes.spawn(1, &[]);
+    nodes.await_log(1, " ready");
+    await_condition("it leads with both records", || {
+        list_offset(&nodes, 1, list_offsets::LATEST, 7) == (0, 2)
+    });
+}
