@@ -1,7 +1,9 @@
 //! `riverrun dev` and `riverrun serve`: from words to a running node.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -171,6 +173,7 @@ fn run_node(
     });
     match run_shards(&launch, &plan)? {
         None => Ok(()),
+        Some(StartError::QuorumRecovered) => Err(restart(&logging.0)),
         Some(StartError::Listen { address, source }) => {
             Err(cannot_listen(&plan, options, address, source))
         }
@@ -187,17 +190,28 @@ fn run_node(
 
 /// Runs the node until it ends; returns why, unless it was told to.
 fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartError>, Failure> {
-    loop {
-        let shared = Arc::clone(plan);
-        runtime::launch(launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
-        let mut failure = plan.failure.lock().unwrap_or_else(PoisonError::into_inner);
-        match failure.take() {
-            Some(StartError::QuorumRecovered) => {
-                tracing::warn!("the controller quorum was recovered: restarting with its metadata");
-            }
-            failure => return Ok(failure),
+    let shared = Arc::clone(plan);
+    runtime::launch(launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
+    let mut failure = plan.failure.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(failure.take())
+}
+
+/// Replaces the process by a new run of the same command. The process ID stays, so no service manager is needed.
+/// Returns only if that fails.
+fn restart(console: &Console) -> Failure {
+    tracing::warn!("the controller quorum was recovered: restarting with its metadata");
+    console.flush();
+    let error = match std::env::current_exe() {
+        Ok(program) => {
+            let mut words = std::env::args_os();
+            let mut command = Command::new(program);
+            command.arg0(words.next().unwrap_or_default());
+            command.args(words).exec()
         }
-    }
+        Err(error) => error,
+    };
+    let reason = StartError::QuorumRecovered;
+    format!("{reason}, and cannot restart by itself: {error}").into()
 }
 
 /// Returns whether files belong to somebody else, most often because a node was started as root once.

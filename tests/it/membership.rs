@@ -62,6 +62,8 @@ fn a_voter_with_an_older_or_missing_metadata_log_catches_up_and_keeps_its_logs()
         std::fs::remove_dir_all(&metadata).unwrap();
         if has_copy {
             copy_directory(&copy, &metadata);
+        } else {
+            std::fs::create_dir(&metadata).unwrap();
         }
         nodes.spawn(id, &[]);
         nodes.await_log(id, " ready");
@@ -75,8 +77,23 @@ fn a_member_that_is_started_alone_exits_with_the_reason() {
     let mut nodes = Nodes::start("membership-alone", 3);
     (1..=3).for_each(|id| nodes.kill(id));
     for id in 1..=3 {
-        nodes.spawn(id, &["quorum.voters=".to_owned()]);
-        nodes.await_log(id, "this node belongs to a cluster of several nodes");
+        let settings = [
+            format!("node.id={id}"),
+            format!("data.dir={}", nodes.data(id).display()),
+            "listen=127.0.0.1:0".to_owned(),
+            "cores=1".to_owned(),
+        ];
+        // A node that waits instead is killed, and has another exit code.
+        let mut serve = Command::new("timeout");
+        serve.args(["-sKILL", "60", env!("CARGO_BIN_EXE_riverrun"), "serve"]);
+        serve.args(settings.iter().flat_map(|it| ["--set", it]));
+        let output = serve.output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{log}");
+        assert!(
+            log.contains("belongs to a cluster of several nodes"),
+            "{log}"
+        );
     }
 }
 
