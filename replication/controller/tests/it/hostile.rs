@@ -80,10 +80,10 @@ fn kinds_and_versions_of_the_future_ask_for_a_newer_program() {
         })
     ));
     let mut bytes = snapshot::encode(&image());
-    bytes[8] = 5;
+    bytes[8] = 6;
     assert!(matches!(
         snapshot::decode(&bytes),
-        Err(SnapshotError::UnknownVersion { version: 5 })
+        Err(SnapshotError::UnknownVersion { version: 6 })
     ));
     bytes[0] = b'x';
     assert!(matches!(
