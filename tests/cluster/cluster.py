@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from machine import NODES, Hosts, Loopback
@@ -10,36 +11,55 @@ from machine import NODES, Hosts, Loopback
 START_SECONDS, STOP_SECONDS_MAX = 1, 30
 
 
+def until(done: Callable[[], bool], seconds: float, pause: float = 0.02) -> bool:
+    deadline = time.monotonic() + seconds
+    while not done():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause)
+    return True
+
+
+class Ended(Exception):
+    """The cluster does not serve any more, so that there is nothing to test."""
+
+
 class Cluster:
     def __init__(self, binaries: list[Path], machine: Hosts | Loopback, scratch: Path, cores: int) -> None:
         """All nodes begin with the first binary; `swap` gives a node the other one."""
-        self.machine, self.scratch = machine, scratch
-        self.binaries = {node: binaries for node in NODES}
+        self.machine, self.scratch, self.cores = machine, scratch, cores
+        self.binaries = {node: binaries for node in machine.nodes}
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.started: dict[int, float] = {}
         # What the nodes did that no node may do.
         self.wrong: list[str] = []
-        secret = scratch / "secret"
-        secret.write_text("of this test\n")
-        voters = ",".join(f"{node}@{machine.address(node, 'nodes')}" for node in NODES)
-        for node in NODES:
+        # Configuration keys beyond those that all nodes have.
+        self.settings: dict[int, dict[str, object]] = {node: {} for node in machine.nodes}
+        (scratch / "secret").write_text("of this test\n")
+        for node in machine.nodes:
             machine.data(node).mkdir(exist_ok=True)
-            lines = {
-                "node.id": node,
-                "data.dir": machine.data(node) / "data",
-                "listen": machine.address(node, "clients"),
-                "admin.listen": machine.address(node, "admin"),
-                "quorum.voters": voters,
-                "cluster.secret.file": secret,
-                "cores": cores,
-                # Small, so that segments are closed often, and a full disk is felt.
-                "log.segment.bytes": "1MiB",
-                "disk.reserve.bytes": "1MiB",
-                "offsets.topic.num.partitions": 3,
-                "offsets.topic.replication.factor": 3,
-            }
-            text = "".join(f'{key} = "{value}"\n' for key, value in lines.items())
-            self.file(node, "toml").write_text(text)
+
+    def configure(self, node: int) -> None:
+        machine = self.machine
+        lines = {
+            "node.id": node,
+            "data.dir": self.data(node),
+            "listen": machine.address(node, "clients"),
+            "admin.listen": machine.address(node, "admin"),
+            "cluster.listen": machine.address(node, "nodes"),
+            "quorum.voters": ",".join(f"{voter}@{machine.address(voter, 'nodes')}" for voter in NODES),
+            "cluster.secret.file": self.scratch / "secret",
+            "cores": self.cores,
+            # Small, so that segments are closed often, and a full disk is felt.
+            "log.segment.bytes": "1MiB",
+            "disk.reserve.bytes": "1MiB",
+            "offsets.topic.num.partitions": 3,
+            "offsets.topic.replication.factor": 3,
+        } | self.settings[node]
+        self.file(node, "toml").write_text("".join(f'{key} = "{value}"\n' for key, value in lines.items()))
+
+    def data(self, node: int) -> Path:
+        return self.machine.data(node) / "data"
 
     @property
     def bootstrap(self) -> str:
@@ -49,6 +69,7 @@ class Cluster:
         return self.scratch / f"node{node}.{suffix}"
 
     def start(self, node: int) -> None:
+        self.configure(node)
         # A node must not outlive the test.
         words = [*self.machine.inside(node), "setpriv", "--pdeathsig", "KILL"]
         words += [str(self.binaries[node][0]), "serve", "--config", str(self.file(node, "toml"))]
@@ -91,6 +112,13 @@ class Cluster:
             self.wrong.append(f"node {node} ended by itself with code {code}: {self.last_words(node)}")
         return code is not None
 
+    def log(self, node: int) -> str:
+        return self.file(node, "log").read_text(errors="replace")
+
+    def times_fenced(self, node: int) -> int:
+        """How often a node has found that it was fenced while it ran."""
+        return self.log(node).count("the controller had not heard from this broker")
+
     def last_words(self, node: int) -> str:
-        lines = self.file(node, "log").read_text(errors="replace").splitlines()
+        lines = self.log(node).splitlines()
         return "".join(f"\n    | {line}" for line in lines[-8:])

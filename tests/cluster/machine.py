@@ -15,6 +15,9 @@ from pathlib import Path
 from slow_link import SlowLink
 
 NODES = (1, 2, 3)
+# A broker without a vote, which runs only if there are operations.
+SPARE = 4
+USES = ("clients", "nodes", "admin")
 # In memory, as far as it is written: 500 faults write 1 GiB.
 DISK_BYTES = 2 << 30
 # <linux/ext4.h>: shut the file system down and drop what its journal has not written.
@@ -33,9 +36,9 @@ class Loopback:
 
     faults = frozenset({"process"})
 
-    def __init__(self, scratch: Path) -> None:
-        self.scratch = scratch
-        names = [(node, use) for node in NODES for use in ("clients", "nodes", "admin")]
+    def __init__(self, scratch: Path, nodes: tuple[int, ...] = NODES) -> None:
+        self.scratch, self.nodes = scratch, nodes
+        names = [(node, use) for node in nodes for use in USES]
         sockets = [socket.create_server(("127.0.0.1", 0)) for _ in names]
         self.ports = {name: place.getsockname()[1] for name, place in zip(names, sockets, strict=True)}
         for place in sockets:
@@ -43,6 +46,13 @@ class Loopback:
 
     def address(self, node: int, use: str) -> str:
         return f"127.0.0.1:{self.ports[node, use]}"
+
+    def move(self, node: int, use: str) -> None:
+        """Gives a listener of a node a port that no listener has."""
+        taken = set(self.ports.values())
+        while self.ports[node, use] in taken:
+            with socket.create_server(("127.0.0.1", 0)) as place:
+                self.ports[node, use] = place.getsockname()[1]
 
     def data(self, node: int) -> Path:
         return self.scratch / f"disk{node}"
@@ -56,17 +66,17 @@ class Hosts:
     """Each node has a network namespace behind a router, and an ext4 file system in memory."""
 
     faults = frozenset({"process", "network", "disk"})
-    ports = {"clients": 9092, "nodes": 9093, "admin": 9644}
 
-    def __init__(self, scratch: Path) -> None:
-        self.scratch = scratch
+    def __init__(self, scratch: Path, nodes: tuple[int, ...] = NODES) -> None:
+        self.scratch, self.nodes = scratch, nodes
+        self.ports = {(node, use): port for node in nodes for use, port in zip(USES, (9092, 9093, 9644), strict=True)}
         self.slow: dict[int, SlowLink] = {}
         self.cuts: Counter[tuple[int, int]] = Counter()
         self._network()
         images = scratch / "images"
         images.mkdir()
         command("mount", "-t", "tmpfs", "tmpfs", images)
-        for node in NODES:
+        for node in nodes:
             image = images / f"{node}"
             with open(image, "wb") as file:
                 file.truncate(DISK_BYTES)
@@ -79,7 +89,7 @@ class Hosts:
         os.makedirs("/run/netns", exist_ok=True)
         command("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
         command("ip", "netns", "add", "router")
-        for host in (0, *NODES):
+        for host in (0, *self.nodes):
             inside = ["ip"]
             if host:
                 command("ip", "netns", "add", f"node{host}")
@@ -97,7 +107,11 @@ class Hosts:
         command("nsenter", "--net=/run/netns/router", "sh", "-c", forward)
 
     def address(self, node: int, use: str) -> str:
-        return f"10.77.{node}.2:{self.ports[use]}"
+        return f"10.77.{node}.2:{self.ports[node, use]}"
+
+    def move(self, node: int, use: str) -> None:
+        """Gives a listener of a node a port that no listener has."""
+        self.ports[node, use] = max(self.ports.values()) + 1
 
     def data(self, node: int) -> Path:
         return self.scratch / f"disk{node}"
@@ -151,7 +165,7 @@ class Hosts:
 
     def remove(self) -> None:
         """Unmounts the disks, so that the directories can be deleted. The rest goes with the namespaces."""
-        for node in NODES:
+        for node in self.nodes:
             command("umount", self.data(node))
         command("umount", self.scratch / "images")
 

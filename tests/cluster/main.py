@@ -1,4 +1,4 @@
-"""Three nodes, producers and readers, one fault after the other; then the history of it all is checked."""
+"""Three nodes, producers and readers, one fault or operation after the other; then the history of it all is checked."""
 
 import argparse
 import os
@@ -11,18 +11,19 @@ import tempfile
 import time
 import traceback
 from collections import defaultdict
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
+import operations
 import replicas
-from cluster import Cluster
+from cluster import Cluster, Ended, until
 from faults import KINDS, Fault, draw, roll
 from history import check
-from machine import NODES, Hosts, Loopback
+from machine import NODES, SPARE, Hosts, Loopback
+from operations import OPERATIONS, Operation, Operator
 from traffic import CLIENT, PARTITIONS, TOPIC, Traffic
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -36,29 +37,24 @@ LONG_CUT_SECONDS = 30
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description="Faults in a cluster of three nodes.")
-    parser.add_argument("--faults", type=int, default=30, help="how many (30)")
+    parser.add_argument("--faults", type=int, help="how many (30; none with --operations)")
+    parser.add_argument("--operations", type=int, default=0, help="actions of an operator, with a fourth node (0)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="determines them (random)")
     parser.add_argument("--seconds", type=float, default=5, help="how long a fault lasts at most (5)")
-    parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS)}")
+    parser.add_argument("--only", help=f"kinds, separated by commas: {', '.join(KINDS | OPERATIONS)}")
     parser.add_argument("--roll-from", type=Path, help="another release: instead of faults, upgrades from it and back")
     parser.add_argument("--cores", type=int, default=1, help="shards of each node (1)")
     parser.add_argument("--in-flight", type=int, default=5, help="requests that a producer sends at a time (5)")
     parser.add_argument("--loopback", action="store_true", help="without namespaces: only the faults of processes")
     parser.add_argument("--keep", type=Path, help="directory for the nodes' logs and data")
-    return parser.parse_args()
-
-
-def until(done: Callable[[], bool], seconds: float) -> bool:
-    deadline = time.monotonic() + seconds
-    while not done():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.02)
-    return True
-
-
-class Ended(Exception):
-    """The cluster does not serve any more, so that there is nothing to test."""
+    options = parser.parse_args()
+    if options.faults is None:
+        options.faults = 0 if options.operations else 30
+    if options.operations and options.roll_from:
+        parser.error("--operations and --roll-from exclude each other")
+    if unknown := set((options.only or "").split(",")) - {"", *KINDS, *OPERATIONS}:
+        parser.error(f"--only: unknown kinds: {', '.join(sorted(unknown))}")
+    return options
 
 
 class Test:
@@ -66,6 +62,7 @@ class Test:
         self.cluster = cluster
         self.traffic = Traffic(cluster.bootstrap, cluster.scratch / "clients.log", in_flight)
         self.admin = AdminClient(CLIENT | {"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+        self.operator = Operator(cluster) if SPARE in cluster.machine.nodes else None
         self.wrong: list[str] = []
         self.outages: dict[str, list[float]] = defaultdict(list)
 
@@ -78,10 +75,11 @@ class Test:
         return {number: (one.leader, len(one.isrs)) for number, one in found.items()}
 
     def in_sync(self) -> bool:
-        return [count for _, count in self.partitions().values()] == [len(NODES)] * PARTITIONS
+        counts = [count for _, count in self.partitions().values()]
+        return len(counts) >= PARTITIONS and set(counts) == {len(NODES)}
 
     def begin(self) -> None:
-        for node in NODES:
+        for node in self.cluster.machine.nodes:
             self.cluster.start(node)
         words = ["topic", "create", TOPIC, "-r", len(NODES), "-p", PARTITIONS, "-c", "min.insync.replicas=2"]
         binary = self.cluster.binaries[NODES[0]][0]
@@ -95,6 +93,8 @@ class Test:
 
         if not until(created, PATIENCE_SECONDS):
             raise Ended(f"the topic cannot be created: {told.stderr}")
+        if self.operator:
+            self.operator.begin()
         self.traffic.start()
         if not until(lambda: not self.traffic.missing(0), PATIENCE_SECONDS):
             raise Ended(f"the cluster does not serve: {''.join(map(self.cluster.last_words, NODES))}")
@@ -116,6 +116,20 @@ class Test:
             fault = self.strike(fault, chance)
             if left:
                 time.sleep(chance.random())
+        self.await_service(number, fault, began)
+
+    def operate(self, number: int, operation: Operation) -> None:
+        assert self.operator
+        self.operator.await_health()
+        began = time.monotonic()
+        try:
+            self.operator.run(operation)
+        except Ended as ended:
+            raise Ended(f"operation {number}, {operation}: {ended}") from None
+        self.await_service(number, operation, began)
+
+    def await_service(self, number: int, fault: Fault | Operation, began: float) -> None:
+        """Checks that the cluster serves again after a fault or an operation."""
         healed = time.monotonic()
         self.traffic.rewind()
         missing: list[str] = []
@@ -129,7 +143,7 @@ class Test:
         if missing:
             what = f"not served after {SERVES_SECONDS_MAX} s: {', '.join(missing)}"
             self.fail(f"fault {number}, {fault}: {what}; all was after {end - healed:.1f} s")
-        for node in NODES:
+        for node in self.cluster.machine.nodes:
             if self.cluster.note_ended(node):
                 self.cluster.start(node)
         for what in self.cluster.wrong + self.traffic.wrong:
@@ -159,6 +173,8 @@ class Test:
 
     def end(self) -> None:
         """Compares what is left everywhere."""
+        if self.operator:
+            self.operator.end()
         if not until(self.in_sync, PATIENCE_SECONDS):
             self.fail(f"not all replicas are in sync {PATIENCE_SECONDS} s after the last fault")
         self.traffic.finish()
@@ -168,7 +184,7 @@ class Test:
         history = self.traffic.history
         ends = {place.partition: place.offset + 1 for place in sorted(history.final)}
         for node in NODES:
-            history.replicas[node] = replicas.batches(self.cluster.machine.data(node) / "data", topic, ends)
+            history.replicas[node] = replicas.batches(self.cluster.data(node), topic, ends)
         for what in self.cluster.wrong + self.traffic.wrong + check(history):
             self.fail(what)
 
@@ -183,14 +199,19 @@ class Test:
 def run(options: argparse.Namespace, scratch: Path) -> bool:
     """Whether the cluster kept every promise."""
     began = time.monotonic()
-    machine = Loopback(scratch) if options.loopback else Hosts(scratch)
+    nodes = (*NODES, SPARE) if options.operations else NODES
+    machine = Loopback(scratch, nodes) if options.loopback else Hosts(scratch, nodes)
     names = [name for name, kind in KINDS.items() if kind.needs in machine.faults]
+    actions = list(OPERATIONS)
     if options.only:
         names = [name for name in names if name in options.only.split(",")]
+        actions = [name for name in actions if name in options.only.split(",")]
     faults = roll() if options.roll_from else draw(options.seed, options.faults, names, options.seconds)
-    print(
-        f"seed {options.seed}, {len(faults)} faults: {', '.join(sorted({fault.kind for fault in faults}))}", flush=True
-    )
+    steps: list[Fault | Operation] = [*faults, *operations.draw(options.seed, options.operations, actions)]
+    if faults and options.operations:
+        random.Random(options.seed).shuffle(steps)
+    kinds = ", ".join(sorted({step.kind for step in steps}))
+    print(f"seed {options.seed}, {len(faults)} faults, {options.operations} operations: {kinds}", flush=True)
     target = os.environ.get("CARGO_TARGET_DIR", str(ROOT / "target"))
     # A build during the run must not change what is tested.
     binaries = [Path(shutil.copy(os.environ.get("RIVERRUN", f"{target}/release/riverrun"), scratch / "riverrun"))]
@@ -199,10 +220,13 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
     test = Test(Cluster(binaries, machine, scratch, options.cores), options.in_flight)
     try:
         test.begin()
-        if "cut" in names and not options.roll_from:
+        if "cut" in names and faults and not options.roll_from:
             test.long_cut()
-        for number, fault in enumerate(faults, 1):
-            test.run(number, fault)
+        for number, step in enumerate(steps, 1):
+            if isinstance(step, Operation):
+                test.operate(number, step)
+            else:
+                test.run(number, step)
         test.end()
     except Ended as ended:
         test.fail(str(ended))
@@ -211,7 +235,7 @@ def run(options: argparse.Namespace, scratch: Path) -> bool:
         binary.unlink()
     if test.wrong:
         # The disks vanish with this process.
-        for node in NODES:
+        for node in nodes:
             shutil.copytree(machine.data(node), scratch / f"data{node}", dirs_exist_ok=True)
     print(f"cluster: {len(test.wrong)} failed, {len(test.traffic.history.acknowledged)} records, ", end="")
     print(f"{time.monotonic() - began:.0f} s, seed {options.seed}")
