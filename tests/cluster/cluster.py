@@ -1,5 +1,6 @@
 """The nodes under test: their processes, configurations and logs."""
 
+import re
 import signal
 import subprocess
 import time
@@ -116,8 +117,9 @@ class Cluster:
         return self.file(node, "log").read_text(errors="replace")
 
     def times_fenced(self, node: int) -> int:
-        """How often a node has found that it was fenced while it ran."""
-        return self.log(node).count("the controller had not heard from this broker")
+        """How often a controller has fenced a node that did not shut down in order."""
+        line = re.compile(rf"a broker was silent.* node={node}$", re.MULTILINE)
+        return sum(len(line.findall(self.log(controller))) for controller in self.started)
 
     def last_words(self, node: int) -> str:
         lines = self.log(node).splitlines()

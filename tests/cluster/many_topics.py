@@ -135,7 +135,7 @@ def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement
     cluster.start(victim)
     await_in_sync(survivor, count)
     rejoin_seconds = time.monotonic() - began
-    fenced = [node for node in NODES if cluster.times_fenced(node)]
+    fenced = [node for node in NODES if cluster.times_fenced(node) > (node == victim)]
     memory = max(memory_bytes(cluster, node) for node in NODES)
     return Measurement(count, creation_seconds, failover_seconds, cpu, rejoin_seconds, memory, fenced)
 
