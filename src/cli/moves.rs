@@ -7,8 +7,8 @@ use client::admin::{Election, Place, Reassignment, Targets};
 use client::blocking::{Admin, Cluster};
 use controller::image::DRAINED;
 use serde_json::{Value, json};
-use types::NodeId;
 use types::limits::REQUEST_PARTITIONS_MAX;
+use types::{ErrorCode, NodeId};
 
 use super::answer::Answer;
 use super::failure::Failure;
@@ -194,9 +194,11 @@ pub(super) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer,
 
 fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
     let results = Admin::new(cluster).reassign(targets)?;
+    // A topic that was deleted meanwhile needs no move.
     let mut refused = results
         .iter()
-        .filter_map(|(place, result)| Some((place, result.as_ref().err()?)));
+        .filter_map(|(place, result)| Some((place, result.as_ref().err()?)))
+        .filter(|(_, refusal)| refusal.known() != Some(ErrorCode::UnknownTopicOrPartition));
     let Some(((topic, partition), refusal)) = refused.next() else {
         return Ok(());
     };
