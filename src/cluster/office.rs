@@ -33,6 +33,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// A controller that wakes so late has stood still: heartbeats wait for it.
 const STALL: Duration = Duration::from_millis(100);
 
+/// A delay from which on leases are extended.
+const LONG_STALL: Duration = Duration::from_millis(250);
+
 /// How long those that wait take to be heard.
 const HEARING: Duration = Duration::from_millis(150);
 
@@ -50,6 +53,8 @@ pub struct Office {
     /// How often leaders are moved to the preferred replicas, if they are.
     balance_interval: Option<Duration>,
     balanced_at: Cell<Monotonic>,
+    /// When the leases were checked last.
+    checked_at: Cell<Monotonic>,
     /// What the configuration of this node says of `min.insync.replicas`, if it does.
     min_in_sync: Option<String>,
     /// Whether the cluster has a value of it.
@@ -83,6 +88,7 @@ impl Office {
                 .balances_leaders
                 .then_some(config.leader_balance_interval),
             balanced_at: Cell::new(runtime::now()),
+            checked_at: Cell::new(runtime::now()),
             min_in_sync: config.given(MIN_IN_SYNC).map(str::to_owned),
             has_min_in_sync: Cell::new(false),
             offsets_factor: config.offsets_replication_factor,
@@ -103,6 +109,7 @@ impl Office {
             let brokers = Brokers::new(self.lease, &self.controller.image(), runtime::now());
             *self.brokers.borrow_mut() = Some(brokers);
             *self.log_ends.borrow_mut() = LogEnds::default();
+            self.checked_at.set(runtime::now());
             *self.roster.borrow_mut() = Roster::default();
             self.balanced_at.set(runtime::now());
             self.look_for_ended();
@@ -180,13 +187,7 @@ impl Office {
         if runtime::now() >= next.after(STALL) {
             runtime::sleep(HEARING).await;
         }
-        let silent = {
-            let image = self.controller.image();
-            let mut brokers = self.brokers.borrow_mut();
-            let brokers = brokers.as_mut();
-            brokers.map_or_else(Vec::new, |it| it.silent(&image, runtime::now()))
-        };
-        for request in silent {
+        for request in self.silent() {
             self.do_duty(&request).await;
         }
         self.update_members();
@@ -199,6 +200,20 @@ impl Office {
                 self.do_duty(&Request::BalanceLeaders).await
             {}
         }
+    }
+
+    /// Returns the requests that fence silent brokers, allowing for the time by which this check is late.
+    fn silent(&self) -> Vec<Request> {
+        let now = runtime::now();
+        let delay = now.since(self.checked_at.replace(now).after(LOOK_INTERVAL));
+        let mut brokers = self.brokers.borrow_mut();
+        let Some(brokers) = brokers.as_mut() else {
+            return Vec::new();
+        };
+        if delay >= LONG_STALL {
+            brokers.allow_for_stall(delay, now);
+        }
+        brokers.silent(&self.controller.image(), now)
     }
 
     fn deadline(&self) -> Option<Monotonic> {

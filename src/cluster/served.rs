@@ -229,6 +229,7 @@ impl Served for calls::TellLogEnds {
                 leader_epoch: LeaderEpoch::new(it.leader_epoch)?,
                 last_epoch: LeaderEpoch::new(it.last_epoch)?,
                 end: Offset::new(it.end)?,
+                is_synced: (it.is_synced >= 0).then_some(it.is_synced > 0),
             };
             Some((partition_id(it.topic_id, it.partition)?, log))
         };

@@ -6,6 +6,11 @@
 //! 2. A shard serves only when the whole node can (`ready`): every log of every shard is open, the
 //!    broker is registered, and the controller runs.
 
+mod table;
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests;
+
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -35,6 +40,7 @@ use crate::quotas::Usage;
 use crate::shard::faults::FaultLog;
 use crate::shard::touched::{TopicConfigs, Touched};
 use crate::shard::{Opening, Router, ShardRequest, ShardResponse, Stores, Waits};
+use table::PartitionTable;
 
 /// How long a node that is about to stop waits for records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(200);
@@ -82,7 +88,7 @@ pub struct Shard {
     /// How other nodes are reached, if there are any.
     dialer: OnceCell<Rc<Dialer>>,
     topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
-    partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,
+    partitions: PartitionTable,
     /// Partitions of the whole node, as their shards have told.
     out_of_service: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
@@ -136,7 +142,7 @@ impl Shard {
             cluster_id: OnceCell::new(),
             dialer: OnceCell::new(),
             topic_configs: RefCell::new(BTreeMap::new()),
-            partitions: RefCell::new(BTreeMap::new()),
+            partitions: PartitionTable::default(),
             out_of_service: RefCell::default(),
             stores: OnceCell::new(),
             ready: Watch::new(false),
@@ -177,7 +183,7 @@ impl Shard {
 
     /// Finds a partition that this shard owns.
     pub fn partition(&self, partition: TopicPartition) -> Option<Rc<Partition>> {
-        self.partitions.borrow().get(&partition).map(Rc::clone)
+        self.partitions.get(partition)
     }
 
     /// Returns whether a partition that is not here is on other nodes; if not, its topic was deleted.
@@ -199,7 +205,7 @@ impl Shard {
 
     /// Returns every partition that this shard owns.
     pub fn partitions(&self) -> Vec<Rc<Partition>> {
-        self.partitions.borrow().values().map(Rc::clone).collect()
+        self.partitions.all()
     }
 
     /// Returns whether a partition of the node is out of service, wherever it is.
@@ -214,8 +220,10 @@ impl Shard {
 
     /// Tells all shards which partitions of this one are out of service, if there are any.
     pub fn announce_out_of_service(&self) -> impl Future<Output = ()> + 'static {
-        let partitions = self.partitions.borrow();
-        let lost = partitions.values().filter(|it| !it.is_in_service());
+        let lost = self
+            .partitions()
+            .into_iter()
+            .filter(|it| !it.is_in_service());
         let lost: Arc<[TopicPartition]> = lost.map(|it| it.id()).collect();
         let (mesh, router) = (self.mesh.clone(), self.router);
         async move {
@@ -452,7 +460,8 @@ impl Shard {
             self.tasks.spawn(Queue::Background, announcement);
         }
         if touched.brokers {
-            self.replicas.brokers_changed();
+            // The others have just seen the new image.
+            self.replicas.brokers_changed(|id| !touched.contains(id));
         }
     }
 
@@ -496,15 +505,7 @@ impl Shard {
             Some(config) => self.topic_configs.borrow_mut().insert(topic, config),
             None => self.topic_configs.borrow_mut().remove(&topic),
         };
-        let first = TopicPartition {
-            topic,
-            partition: PartitionIndex::ZERO,
-        };
-        let mut ids: BTreeSet<TopicPartition> = {
-            let partitions = self.partitions.borrow();
-            let present = partitions.range(first..).map(|(&id, _)| id);
-            present.take_while(|id| id.topic == topic).collect()
-        };
+        let mut ids = BTreeSet::from_iter(self.partitions.of_topic(topic));
         if let Some(entry) = self.image().topic(topic) {
             ids.extend(self.owned(entry).map(|(id, _)| id));
         }
@@ -544,7 +545,7 @@ impl Shard {
         let made = Rc::new(Partition::new(log, config, self.long_work.clone()));
         self.give_role(&made, state);
         let is_lost = !made.is_in_service();
-        self.partitions.borrow_mut().insert(id, made);
+        self.partitions.insert(made);
         is_lost
     }
 
@@ -563,7 +564,7 @@ impl Shard {
 
     /// Removes a partition from this shard, if it is here, and deletes its log in the background.
     fn drop_partition(&self, stores: &Stores, id: TopicPartition) {
-        let Some(partition) = self.partitions.borrow_mut().remove(&id) else {
+        let Some(partition) = self.partitions.remove(id) else {
             return;
         };
         partition.log().mark_removed();

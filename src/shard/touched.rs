@@ -24,6 +24,10 @@ pub(super) struct Touched {
 }
 
 impl Touched {
+    pub(super) fn contains(&self, id: TopicPartition) -> bool {
+        self.partitions.contains(&id) || self.topics.contains(&id.topic)
+    }
+
     /// Adds the effects of a record on a shard of `node`.
     pub(super) fn note(&mut self, record: &Record, node: NodeId) {
         match record {

@@ -241,7 +241,11 @@ fn a_second_drain_keeps_the_replication_factor_and_a_broker_that_is_down_stays_d
     let drain = format!("cluster drain {drained}");
     let moves = json_of(&nodes, &format!("{drain} --no-wait"))["moves"].clone();
     assert_eq!(moves[0]["to"], json!([controller, slow]));
-    for again in [drain.as_str(), "cluster rebalance", "topic reassign t --replication 2"] {
+    for again in [
+        drain.as_str(),
+        "cluster rebalance",
+        "topic reassign t --replication 2",
+    ] {
         assert_eq!(
             json_of(&nodes, &format!("{again} --no-wait"))["moves"],
             json!([])

@@ -26,6 +26,9 @@ use crate::image::{Broker, BrokerEpoch, Image, LEVEL_CLUSTER};
 use crate::mutants::{self, Mutant};
 use crate::request::{BrokerStep, Request};
 
+/// The most that a lease is extended beyond the end of a stall.
+const STALL_ALLOWANCE_MAX: Duration = Duration::from_secs(5);
+
 /// A broker says that it runs, and what it wants (Kafka's `BrokerHeartbeat`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
@@ -66,7 +69,7 @@ enum Process {
 struct Heard {
     epoch: BrokerEpoch,
     process: Process,
-    /// When the last heartbeat came.
+    /// When its lease began: at the last heartbeat, or later after a stall of the controller.
     at: Monotonic,
     lease: Duration,
     /// The revision of its image then.
@@ -230,6 +233,18 @@ impl Brokers {
             is_caught_up: self.is_caught_up(heartbeat),
             is_fenced,
             should_shut_down: is_fenced && heartbeat.wants_shutdown,
+        }
+    }
+
+    /// Extends all leases after the controller's own node has stalled for a time that ends `now`.
+    ///
+    /// The usual cause is a change of many partitions, which every broker has to apply too, a little later and
+    /// perhaps more slowly. Fencing one of them would cause the next such change. So the stall does not count, and
+    /// brokers get as much time again.
+    pub fn allow_for_stall(&mut self, stall: Duration, now: Monotonic) {
+        let latest = now.after(stall.min(STALL_ALLOWANCE_MAX));
+        for heard in self.heard.values_mut() {
+            heard.at = heard.at.after(stall).after(stall).min(latest).max(heard.at);
         }
     }
 

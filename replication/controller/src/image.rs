@@ -15,7 +15,7 @@
 mod broker;
 mod load;
 mod partition;
-mod shared_map;
+pub(crate) mod shared_map;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -144,6 +144,11 @@ impl Image {
     /// Returns every topic, in name order.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.names.iter().filter_map(|&(_, id)| self.topic(id))
+    }
+
+    /// Returns every topic in the order of the IDs, which takes no lookups.
+    pub(crate) fn topics_by_id(&self) -> impl Iterator<Item = &Topic> {
+        self.topics.iter().map(|(_, topic)| topic.as_ref())
     }
 
     /// Returns every topic whose name is `first` or sorts after it, in name order.

@@ -21,6 +21,9 @@ pub struct LogEnd {
     pub last_epoch: LeaderEpoch,
     /// The durable end; with `durability=os` the written one.
     pub end: Offset,
+    /// Whether the replica has `durability=group`, which may come from its own node's configuration; `None`
+    /// from a release that does not say.
+    pub is_synced: Option<bool>,
 }
 
 /// The ends that brokers have told. In-memory state: a new controller starts with none, and brokers
@@ -54,6 +57,11 @@ impl LogEnds {
     /// Returns the partitions of which an end was told.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.told.keys().copied()
+    }
+
+    /// Returns [`LogEnd::is_synced`] of a replica that has reported it.
+    pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
+        self.told.get(&id)?.get(&replica.incarnation)?.is_synced
     }
 
     /// Returns the end of a replica's log, if what was told of it still counts. The greater one has

@@ -34,7 +34,7 @@ pub trait ConfigSchema {
     fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str>;
 
     /// Returns whether the acknowledged records of a topic outlast a power failure of all its
-    /// replicas.
+    /// replicas, by this node's configuration. It counts for replicas that do not report their own.
     fn survives_power_loss(&self, image: &Image, topic: &Topic) -> bool;
 }
 

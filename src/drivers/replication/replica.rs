@@ -345,6 +345,7 @@ impl ReplicaDriver {
             leader_epoch: leader_epoch.get(),
             last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
             end: marks.promised_end.get(),
+            is_synced: (self.log().config().durability == storage::Durability::Group).into(),
         })
     }
 

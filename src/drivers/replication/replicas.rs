@@ -112,8 +112,20 @@ impl Replicas {
         self.tasks.spawn(Queue::Latency, async move {
             replicas.keep_time().await;
         });
-        for driver in self.all() {
-            driver.start();
+        let (replicas, waiting) = (Rc::clone(self), self.all());
+        self.tasks.spawn(Queue::Latency, async move {
+            replicas.start_each(waiting).await;
+        });
+    }
+
+    /// Starts drivers between other work: the broker must go on sending heartbeats, however many there are.
+    async fn start_each(&self, waiting: Vec<Rc<ReplicaDriver>>) {
+        for driver in waiting {
+            let present = self.drivers.borrow().get(&driver.partition().id()).cloned();
+            if present.is_some_and(|present| Rc::ptr_eq(&present, &driver)) {
+                driver.start();
+            }
+            runtime::yield_if_due().await;
         }
     }
 
@@ -182,9 +194,14 @@ impl Replicas {
         }
     }
 
-    /// Takes in that brokers have changed.
-    pub fn brokers_changed(&self) {
-        for driver in self.all() {
+    /// Tells the replicas that `is_outdated` selects that brokers have changed.
+    pub fn brokers_changed(&self, is_outdated: impl Fn(TopicPartition) -> bool) {
+        let outdated: Vec<Rc<ReplicaDriver>> = {
+            let drivers = self.drivers.borrow();
+            let outdated = drivers.iter().filter(|(id, _)| is_outdated(**id));
+            outdated.map(|(_, driver)| Rc::clone(driver)).collect()
+        };
+        for driver in outdated {
             driver.follow();
         }
     }

@@ -423,6 +423,8 @@ message! {
         /// The last epoch that the log has reached.
         pub last_epoch: i32 [0+],
         pub end: i64 [0+],
+        /// 1 if this replica syncs records before it acknowledges them, 0 if not, -1 if it does not say.
+        pub is_synced: i8 [0+ tag 0] default (-1),
     }
 }
 

@@ -45,7 +45,7 @@ impl<'a> Changes<'a> {
     ) -> Self {
         let mut changes = Self::new(image);
         let brokers = ActiveBrokers::with(image, node, is_active);
-        for topic in image.topics() {
+        for topic in image.topics_by_id() {
             let min_isr = image.min_insync_replicas(topic);
             for (id, partition) in partitions(topic) {
                 if let Some(&replica) = partition.replica(node) {

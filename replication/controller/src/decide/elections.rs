@@ -293,7 +293,9 @@ fn recovered(
     let holders = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
     let holders: Vec<&Replica> = holders.copied().collect();
     let witnesses: Vec<&Replica> = holders.iter().copied().filter(has_reported).collect();
-    let is_synced = context.schema.survives_power_loss(image, topic);
+    let by_default = || context.schema.survives_power_loss(image, topic);
+    let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
+    let is_synced = witnesses.iter().all(syncs);
     let has_every_holder = !holders.is_empty() && witnesses.len() == holders.len();
     if present.unclean_epoch == Some(present.leader_epoch) {
         // The quorum was recovered, so the states may be outdated. The operator has accepted a loss.
@@ -313,7 +315,8 @@ fn recovered(
     let leader = greatest_of(image, id, candidates, ends).ok()?;
     if holders.is_empty() {
         // Committed records may be lost. For a topic that syncs them, that takes an operator's order.
-        return (!is_synced).then(|| led_uncleanly_by(image, topic, present, leader))?;
+        return (!all.iter().any(syncs))
+            .then(|| led_uncleanly_by(image, topic, present, leader))?;
     }
     let mut change = Change::of(present);
     change.set_state(leader, ReplicaState::InSync);

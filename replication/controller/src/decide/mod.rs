@@ -38,5 +38,7 @@ pub(crate) mod quotas;
 pub(crate) mod reassignments;
 mod settle;
 pub(crate) mod topics;
+#[cfg(test)]
+mod work;
 
 pub(crate) use draft::Context;

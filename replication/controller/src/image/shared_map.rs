@@ -7,6 +7,17 @@ use std::sync::Arc;
 /// A chunk that grows beyond this many entries is split in two.
 const CHUNK_LENGTH_MAX: usize = 512;
 
+#[cfg(test)]
+thread_local! {
+    /// How many entries of any map this thread has looked up or walked over.
+    pub(crate) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+fn count_visit() {
+    #[cfg(test)]
+    VISITS.set(VISITS.get() + 1);
+}
+
 /// A map in key order, stored in chunks that are copied on write.
 ///
 /// Invariants: no chunk is empty, and keys rise strictly within and across chunks.
@@ -24,7 +35,8 @@ impl<K, V> SharedMap<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(K, V)> {
-        self.chunks.iter().flat_map(|chunk| chunk.iter())
+        let entries = self.chunks.iter().flat_map(|chunk| chunk.iter());
+        entries.inspect(|_| count_visit())
     }
 }
 
@@ -34,6 +46,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        count_visit();
         let later = self.chunks.get(1..).unwrap_or_default();
         let chunk = later.partition_point(|chunk| chunk[0].0.borrow() <= key);
         let entries = self.chunks.get(chunk).map_or(&[][..], |it| it.as_slice());

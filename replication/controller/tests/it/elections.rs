@@ -35,6 +35,7 @@ fn end(machine: &Machine, node: i32, last_epoch: i32, end: i64) -> LogEnd {
         leader_epoch: machine.partition(P0).leader_epoch,
         last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
         end: Offset::new(end).unwrap(),
+        is_synced: None,
     }
 }
 
@@ -230,6 +231,23 @@ fn after_power_loss(durability: &str) -> Machine {
     }
     assert_eq!(machine.shown(0), "-@3 1o 2o 3o");
     machine
+}
+
+#[test]
+fn the_durability_that_the_replicas_report_counts_and_not_that_of_the_controller() {
+    for (of_controller, is_synced, elected) in [("os", true, 0), ("group", false, 1)] {
+        let mut machine = after_power_loss(of_controller);
+        let mut ends = LogEnds::default();
+        for node in 1..=3 {
+            let end = LogEnd {
+                is_synced: Some(is_synced),
+                ..end(&machine, node, 0, 50)
+            };
+            assert!(ends.tell(machine.image(), P0, end));
+        }
+        let reply = machine.commit(&Request::RecoverPartitions(ends));
+        assert_eq!(reply, Ok(Reply::RecoverPartitions(elected)));
+    }
 }
 
 #[test]

@@ -186,3 +186,16 @@ fn a_broker_that_restarts_with_the_controller_waits_until_the_fate_of_the_others
     let others = brokers.hear_restart(machine.image(), at(1_500), NodeId(2));
     assert_eq!(others, Some([NodeId(3)].into()));
 }
+
+#[test]
+fn after_a_stall_of_the_controller_brokers_get_as_much_time_again() {
+    let machine = cluster(3, &[]);
+    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
+    brokers.allow_for_stall(Duration::from_secs(3), at(3_000));
+    assert_eq!(brokers.deadline(machine.image()), Some(at(7_500)));
+    // Silence before a stall still counts, so short stalls do not keep a dead broker alive.
+    brokers.allow_for_stall(Duration::from_millis(300), at(7_400));
+    assert_eq!(brokers.deadline(machine.image()), Some(at(8_100)));
+    brokers.allow_for_stall(Duration::from_mins(1), at(68_000));
+    assert_eq!(brokers.deadline(machine.image()), Some(at(74_500)));
+}

@@ -52,6 +52,7 @@ fn report(machine: &mut Machine, ends: &[(i32, i64)]) -> Option<NodeId> {
             leader_epoch: partition.leader_epoch,
             last_epoch: LeaderEpoch::ZERO,
             end: Offset::new(end).unwrap(),
+            is_synced: None,
         };
         assert!(known.tell(machine.image(), P0, end));
     }

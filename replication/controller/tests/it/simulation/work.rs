@@ -268,6 +268,7 @@ impl World {
                 leader_epoch: partition.leader_epoch,
                 last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
                 end: Offset::new(i64::try_from(end).unwrap()).unwrap(),
+                is_synced: None,
             };
             self.ends.tell(self.machine.image(), id, end);
         }
