@@ -104,7 +104,7 @@ pub(crate) enum Misuse {
 }
 
 /// How many seeds a mutant may take if nobody says.
-const MUTANT_SEEDS: Range<u64> = 0..400;
+const MUTANT_SEEDS: Range<u64> = 0..1_000;
 
 #[derive(Debug, Default)]
 struct Given {

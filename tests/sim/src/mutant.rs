@@ -117,6 +117,14 @@ const OF_CLUSTERS: &[(&str, Chosen)] = &[
 /// Rules that only a cluster with several topics and with operators can notice.
 const OF_OPERATIONS: &[(&str, Chosen)] = &[
     (
+        "restored-disk-trusted",
+        Chosen::Broker(Broker::RestoredDiskTrusted),
+    ),
+    (
+        "new-log-start-not-sent",
+        Chosen::Broker(Broker::NewLogStartNotSent),
+    ),
+    (
         "progress-outlives-replica",
         Chosen::Replica(Replica::ProgressOutlivesReplica),
     ),

@@ -71,16 +71,19 @@ impl Caller {
         (!items.is_empty()).then(|| items[self.chance.index(items.len())].clone())
     }
 
-    /// Requests the leader of a partition from any broker, whose metadata may be old.
+    /// Requests the leader of a partition from any broker. Like Kafka's clients, it ignores metadata that is older than
+    /// what it has seen.
     pub(super) async fn leader(&mut self, partition: &Partition) -> Option<NodeId> {
         let request = client::metadata::request(Some(&[&partition.name]), false);
         let broker = self.any_broker();
         let response = self.call(broker, &request, REQUEST_TIMEOUT / 3).await?;
         let mut partitions = response.topics.first()?.partitions.iter();
-        let leader = partitions
-            .find(|it| it.partition_index == partition.index)?
-            .leader_id;
-        (leader > 0).then_some(NodeId(leader))
+        let found = partitions.find(|it| it.partition_index == partition.index)?;
+        partition
+            .leader_epoch
+            .update(|known| known.max(found.leader_epoch));
+        let is_current = found.leader_epoch == partition.leader_epoch.get();
+        (is_current && found.leader_id > 0).then_some(NodeId(found.leader_id))
     }
 
     /// Reads from a replica, at its log start if `from` is below it. Returns `None` if it serves nothing now.

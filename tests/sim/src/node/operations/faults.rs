@@ -52,9 +52,9 @@ impl Run<'_> {
         self.kill(node, crash);
     }
 
-    pub(super) fn pause(&mut self, node: NodeId) {
+    pub(super) fn pause(&mut self, node: NodeId, most_ms: u64) {
         self.simulation.pause(&self.fleet.handle(node));
-        self.repair_within(3_500, node, Repair::Resume);
+        self.repair_within(most_ms, node, Repair::Resume);
     }
 
     pub(super) fn slow_disk(&mut self, node: NodeId) {
@@ -69,6 +69,10 @@ impl Run<'_> {
         if self.chance.percent(35) {
             others = vec![self.chance.pick(&others)];
         }
+        self.cut_from(node, &others);
+    }
+
+    pub(super) fn cut_from(&mut self, node: NodeId, others: &[NodeId]) {
         let (outgoing, incoming) = self
             .chance
             .pick(&[(true, true), (true, false), (false, true)]);
@@ -162,11 +166,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Inverts a byte in a closed segment of a running node, in a compacted topic if there is one.
+    /// Inverts a byte in a closed segment while its node is down, in a compacted topic if there is one.
+    ///
+    /// A running node sends the segments that it has verified without reading them, as Kafka does.
     pub(super) fn damage_segment(&mut self, node: NodeId) -> Checked {
         if !self.can_lose_disk(node)? {
             return Ok(());
         }
+        self.crash(node);
+        self.repair_within(300, node, Repair::Start);
         let segments = self.segments(node, "logs");
         let closed = segments
             .windows(2)
@@ -183,7 +191,19 @@ impl Run<'_> {
             closed.retain(is_compacted);
         }
         if !closed.is_empty() {
-            let segment = self.chance.pick(&closed);
+            // The newest segments have the values whose tombstones are not compacted yet.
+            let newest = closed.iter().filter(|it| {
+                closed
+                    .iter()
+                    .all(|other| other.log != it.log || other.base_offset <= it.base_offset)
+            });
+            let newest: Vec<&Segment> = newest.copied().collect();
+            let candidates = if self.chance.percent(70) {
+                &newest
+            } else {
+                &closed
+            };
+            let segment = self.chance.pick(candidates);
             let position = self.chance.between(0, segment.size - 1);
             self.trace(&format!(
                 "node {node}: byte {position} of {} is damaged",
@@ -191,6 +211,15 @@ impl Run<'_> {
             ));
             self.state.context.has_damage.set(true);
             self.fleet.handle(node).damage(&segment.path, position);
+            if self.chance.percent(50)
+                && self.wait_until(Duration::from_secs(3), |run| {
+                    run.fleet.shards().contains_key(&node)
+                })?
+            {
+                // It catches up, and then has no peer from which to repair the segment.
+                self.wait(100)?;
+                self.cut(node);
+            }
         }
         Ok(())
     }

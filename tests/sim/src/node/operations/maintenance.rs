@@ -49,13 +49,8 @@ impl Run<'_> {
             return self.add_node();
         }
         self.operate(async move |mut operator| operator.drain(node).await)?;
-        let has_replicas = |run: &Self| {
-            let image = run.state.image.borrow();
-            let mut partitions = image.topics().flat_map(|it| &it.partitions);
-            partitions.any(|it| it.replica(node).is_some())
-        };
         if self.chance.percent(75) {
-            self.wait_until(TIMEOUT, |run| !has_replicas(run))?;
+            self.wait_until(TIMEOUT, |run| !run.has_replicas(node))?;
         }
         if self.voters().contains(&node) && self.chance.percent(70) {
             self.change_vote(node)?;
@@ -66,7 +61,7 @@ impl Run<'_> {
         self.stop(node)?;
         self.fleet.host(node).is_member = false;
         self.unregister(node)?;
-        let is_gone = !has_replicas(self) && !self.state.brokers().contains(&node);
+        let is_gone = !self.has_replicas(node) && !self.state.brokers().contains(&node);
         if is_gone && !self.voters().contains(&node) && self.chance.percent(30) {
             self.fleet.handle(node).restore_disk(&DiskImage::default());
         }
@@ -108,7 +103,15 @@ impl Run<'_> {
             if let Some(broker) = operator.caller.pick(&others) {
                 operator.caller.call(broker, &request, TIMEOUT).await;
             }
-        })
+        })?;
+        self.needs_election |= self.has_replicas(node);
+        Ok(())
+    }
+
+    fn has_replicas(&self, node: NodeId) -> bool {
+        let image = self.state.image.borrow();
+        let mut partitions = image.topics().flat_map(|it| &it.partitions);
+        partitions.any(|it| it.replica(node).is_some())
     }
 
     /// Changes the timeouts in the files of some nodes, and restarts one after the other.

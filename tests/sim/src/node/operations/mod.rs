@@ -10,6 +10,7 @@
 //! A run ends at its first violation, because later ones are usually its consequences.
 
 mod audit;
+mod burst;
 mod caller;
 mod faults;
 mod fleet;

@@ -195,6 +195,8 @@ fn register(state: &State, topic: &image::Topic) {
             index,
             // One busy partition is enough, and costs less.
             pause_max_ms: if index == 0 { plan.pause_max_ms } else { 300 },
+            leader_epoch: Cell::new(0),
+            idle_until: Cell::new(None),
             ledger: RefCell::new(ledger),
             is_doomed: Rc::clone(&known.is_doomed),
         });

@@ -14,7 +14,7 @@ use wire::messages::{
 
 use super::caller::Caller;
 use super::plan::{Action, Cleanup, RETENTION_MS, TopicPlan};
-use super::state::State;
+use super::state::{Partition, State};
 use super::workload::init_producer;
 use crate::node::link::pause;
 
@@ -24,7 +24,7 @@ pub(super) const THROTTLE: &str = "leader.replication.throttled.rate";
 /// Requests with `validate_only` name this topic, this many partitions, or this config. None of them may ever exist.
 pub(super) const VALIDATED_TOPIC: &str = "validated";
 pub(super) const VALIDATED_PARTITIONS: i32 = 40;
-pub(super) const VALIDATED_CONFIG: &str = "max.message.bytes";
+pub(super) const VALIDATED_CONFIG: &str = "index.interval.bytes";
 
 /// The name of a topic with an assignment of replicas continues with their node IDs.
 pub(super) const ASSIGNED_PREFIX: &str = "assigned-";
@@ -37,13 +37,19 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Operator {
     pub(super) caller: Caller,
+    /// The partition on which it acts, and the replica that it moves; any if `None`.
+    pub(super) focus: Option<(Rc<Partition>, NodeId)>,
     state: Rc<State>,
 }
 
 impl Operator {
     pub(super) fn new(caller: Caller) -> Self {
         let state = Rc::clone(&caller.state);
-        Self { caller, state }
+        Self {
+            caller,
+            focus: None,
+            state,
+        }
     }
 
     /// Takes one action of the plan after the other, except while the driver waits for a healthy cluster.
@@ -52,11 +58,20 @@ impl Operator {
         while let Some(action) = self.caller.pick(&state.plan.actions) {
             pause(&mut self.caller.chance, 1, 900).await;
             if !state.operators_rest.get() {
-                state.operators_busy.update(|count| count + 1);
-                Box::pin(self.act(action)).await;
-                state.operators_busy.update(|count| count - 1);
+                self.take(action).await;
             }
         }
+    }
+
+    pub(super) async fn take(&mut self, action: Action) {
+        self.state.operators_busy.update(|count| count + 1);
+        Box::pin(self.act(action)).await;
+        self.state.operators_busy.update(|count| count - 1);
+    }
+
+    fn draw_partition(&mut self) -> Option<Rc<Partition>> {
+        let focus = self.focus.clone().map(|(partition, _)| partition);
+        focus.or_else(|| self.caller.pick(&self.state.live_partitions()))
     }
 
     async fn act(&mut self, action: Action) -> Option<()> {
@@ -70,13 +85,7 @@ impl Operator {
                 self.configure(&ConfigResource::Broker(node), DRAINED, None)
                     .await;
             }
-            Action::ElectLeaders => {
-                let request = elect_leaders::Request {
-                    timeout_ms: TIMEOUT_MS,
-                    ..Default::default()
-                };
-                self.submit("elect preferred leaders", &request).await;
-            }
+            Action::ElectLeaders => self.elect(elect_leaders::ELECTION_PREFERRED).await,
             Action::AddPartitions => self.add_partition(false).await?,
             Action::Recreate => self.recreate().await?,
             Action::DeleteRecords => self.delete_records().await?,
@@ -165,6 +174,16 @@ impl Operator {
         self.finished(response.and_then(|it| Some(it.responses.first()?.error_code)));
     }
 
+    pub(super) async fn elect(&mut self, election_type: i8) {
+        let request = elect_leaders::Request {
+            election_type,
+            topic_partitions: None,
+            timeout_ms: TIMEOUT_MS,
+        };
+        self.submit(&format!("elect leaders, type {election_type}"), &request)
+            .await;
+    }
+
     async fn change_min_isr(&mut self) -> Option<()> {
         let topic = self.caller.pick(&self.state.live_topics())?;
         let resources = [
@@ -217,7 +236,7 @@ impl Operator {
     }
 
     async fn reassign_any(&mut self) -> Option<()> {
-        let partition = self.caller.pick(&self.state.live_partitions())?;
+        let partition = self.draw_partition()?;
         let to = |replicas| vec![(partition.name.clone(), partition.index, replicas)];
         let replicas = self.draw_replicas();
         self.reassign(to(Some(replicas))).await;
@@ -229,13 +248,15 @@ impl Operator {
     }
 
     async fn away_and_back(&mut self) -> Option<()> {
-        let partition = self.caller.pick(&self.state.live_partitions())?;
+        let partition = self.draw_partition()?;
         let to = |replicas| vec![(partition.name.clone(), partition.index, Some(replicas))];
         let mut replicas = self.state.replicas(&partition);
         if replicas.len() <= self.state.plan.copies_min {
             return None;
         }
-        let moved = replicas.remove(self.caller.chance.index(replicas.len()));
+        let focus = self.focus.as_ref().map(|(_, node)| *node);
+        let moved = focus.or_else(|| self.caller.pick(&replicas))?;
+        replicas.retain(|&it| it != moved);
         self.reassign(to(replicas.clone())).await;
         replicas.insert(self.caller.chance.index(replicas.len() + 1), moved);
         self.reassign(to(replicas)).await;
@@ -365,9 +386,8 @@ impl Operator {
     }
 
     async fn delete_records(&mut self) -> Option<()> {
-        let topic = self.caller.pick(&self.state.live_topics())?;
-        let partitions = topic.partitions.borrow().clone();
-        let partition = self.caller.pick(&partitions)?;
+        let partition = self.draw_partition()?;
+        let topic = Rc::clone(&self.state.topics.borrow()[&partition.topic]);
         let leader = self.caller.leader(&partition).await?;
         let end = partition.ledger.borrow().end();
         let any = self
@@ -375,7 +395,7 @@ impl Operator {
             .chance
             .between(0, end.cast_unsigned())
             .cast_signed();
-        let offset = self.caller.chance.pick(&[any, end]);
+        let offset = self.caller.chance.pick(&[any, end, end]);
         if topic.plan.cleanup == Cleanup::Compaction || topic.is_doomed.get() {
             return None;
         }

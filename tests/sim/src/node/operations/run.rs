@@ -6,11 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::admin::ConfigResource;
-use controller::image::{DRAINED, ReplicaState};
+use controller::image::{self, DRAINED, ReplicaState};
 use riverrun::cluster::wanted_voters;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
 use types::{Monotonic, NodeId};
+use wire::messages::elect_leaders::ELECTION_UNCLEAN;
 
 use super::caller::Caller;
 use super::fleet::{Fleet, Shards};
@@ -54,6 +55,8 @@ pub(super) struct Run<'a> {
     pub(super) repairs: Vec<(Monotonic, NodeId, Repair)>,
     /// Whether a disk has lost data since the cluster was last healthy.
     pub(super) is_degraded: bool,
+    /// Whether a broker was removed with its replicas since then. They lead again only by an operator's order.
+    pub(super) needs_election: bool,
     clients: Vec<NodeHandle>,
 }
 
@@ -72,6 +75,7 @@ impl<'a> Run<'a> {
             chance,
             repairs: Vec::new(),
             is_degraded: false,
+            needs_election: false,
             clients: Vec::new(),
         }
     }
@@ -276,7 +280,7 @@ impl<'a> Run<'a> {
             self.wait_until(Duration::from_millis(50), |_| false)?;
         }
         self.trace("the cluster is healthy");
-        self.is_degraded = false;
+        (self.is_degraded, self.needs_election) = (false, false);
         for node in self.fleet.members() {
             self.fleet.host(node).may_refuse = false;
         }
@@ -291,7 +295,15 @@ impl<'a> Run<'a> {
             }
         }
         let state = Rc::clone(&self.state);
+        // With every replica up, the longest log is elected and nothing is lost.
+        let is_active = |node: &NodeId| image.broker(*node).is_some_and(image::Broker::is_active);
+        let has_all =
+            self.fleet.shards().len() == self.needed().len() && self.needed().iter().all(is_active);
+        let elects = self.needs_election && has_all;
         self.operate(async move |mut operator| {
+            if elects {
+                operator.elect(ELECTION_UNCLEAN).await;
+            }
             if image.all_brokers_configs().contains_key(THROTTLE) {
                 operator
                     .configure(&ConfigResource::Brokers, THROTTLE, None)

@@ -113,7 +113,8 @@ impl Run<'_> {
                 self.stop(node)?;
                 self.repair_within(2_500, node, Repair::Start);
             }
-            Step::Pause => self.pause(node),
+            Step::Pause => self.pause(node, 3_500),
+            Step::Burst => self.burst()?,
             Step::Cut => self.cut(node),
             Step::SlowDisk => self.slow_disk(node),
             Step::Blackout => self.blackout(),

@@ -30,6 +30,10 @@ pub(super) struct Partition {
     pub(super) topic: TopicId,
     pub(super) index: i32,
     pub(super) pause_max_ms: u64,
+    /// The highest that a client has seen.
+    pub(super) leader_epoch: Cell<i32>,
+    /// Its producer sends no new batch before this time.
+    pub(super) idle_until: Cell<Option<Monotonic>>,
     pub(super) ledger: RefCell<Ledger>,
     pub(super) is_doomed: Rc<Cell<bool>>,
 }

@@ -119,6 +119,9 @@ impl Producer {
                 self.identity = None;
             }
             pause(&mut self.caller.chance, 0, self.partition.pause_max_ms).await;
+            if let Some(until) = self.partition.idle_until.take() {
+                runtime::sleep_until(until).await;
+            }
         }
     }
 
