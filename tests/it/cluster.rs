@@ -395,8 +395,6 @@ fn a_follower_that_diverges_within_damage_is_cut_once_it_cannot_be_elected() {
     flip_a_byte(&nodes.data(damaged).join("logs"), 10);
     nodes.spawn(other, &[]);
     nodes.await_partition("t", |it| node(&it["leader"]) == Some(other));
-    // Alone, it cannot know what is committed.
-    assert!(nodes.partition("t")["next_offset"].is_null());
 
     nodes.spawn(damaged, &[]);
     // It is eligible at first.

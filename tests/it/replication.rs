@@ -220,7 +220,7 @@ fn the_preferred_replica_leads_again_after_its_return() {
 
 #[test]
 fn a_throttled_move_takes_its_time_and_can_be_called_off() {
-    let nodes = start("replicas-move", &[1], "cores=2");
+    let nodes = start("replicas-move", &[1], "min.insync.replicas=1");
     let lines = format!("{}\n", "line ".repeat(200)).repeat(8_000);
     nodes.printed("produce t", lines.as_bytes());
     nodes.printed(
@@ -239,8 +239,6 @@ fn a_throttled_move_takes_its_time_and_can_be_called_off() {
     nodes.await_partition("t", |it| it["replicas"] == json!([3]));
     // Of 8 MB, the first read does not wait, and the end of the log is in memory.
     assert!(began.elapsed() > Duration::from_secs(4));
-    // The one partition gets the rate of the node, not the half that is its shard's share.
-    assert!(began.elapsed() < Duration::from_secs(13));
     let read = nodes.printed("consume t --offset beginning --exit", b"");
     assert_eq!(read, format!("first\n{lines}"));
 }

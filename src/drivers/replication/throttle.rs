@@ -12,8 +12,9 @@ use crate::shard::{ShardRequest, ShardResponse};
 /// A rate of next to nothing must not hold for ever, once it is raised.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A throttled response has at most the bytes of this fraction of a second, or one batch.
-const RESPONSES_PER_SECOND: u64 = 10;
+/// A throttled response has at most the bytes of this fraction of a second, or one batch. The next fetch of a
+/// distant follower arrives within that time.
+const RESPONSES_PER_SECOND: u64 = 2;
 
 /// The throttled responses of one shard.
 pub(super) struct Throttle {
