@@ -150,6 +150,9 @@ fn run_node(
     let log_lines_lost = console.lost();
     let limit = runtime::raise_limits();
     Shares::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
+    let shards = u16::try_from(launch.cpus.len())?;
+    config.fit_memory(shards, runtime::memory_limit());
+    config.log_memory(shards);
     let announce = move |milestone| {
         announce(&console, milestone);
         if milestone == Milestone::StoppingAtOnce {

@@ -47,6 +47,9 @@ const OFFSET_METADATA_MAX: i64 = i16::MAX as i64;
 const REPLICAS_MAX: i64 = BROKERS_MAX.cast_signed() as i64;
 const PARTITION_COUNT_MAX: i64 = REQUEST_PARTITIONS_MAX.cast_signed() as i64;
 
+/// The scale of a memory pool at its default size.
+pub(super) const FULL_SCALE: u64 = 1_000;
+
 /// Makes the rows and the struct of one list: a field's text is its key's text.
 macro_rules! node_keys {
     ($(
@@ -69,6 +72,8 @@ macro_rules! node_keys {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct NodeConfig {
             $($(#[doc = $doc])+ pub $field: $type,)+
+            /// How far the memory pools are shrunk to fit the budget, in thousandths of their defaults.
+            pub(super) pool_scale: u64,
             /// What somebody set, as text, for all keys.
             given: BTreeMap<&'static str, String>,
         }
@@ -78,6 +83,7 @@ macro_rules! node_keys {
                 let value = |name| value(&given, name);
                 Self {
                     $($field: Setting::from_value(value($name)),)+
+                    pool_scale: FULL_SCALE,
                     given,
                 }
             }
@@ -151,6 +157,10 @@ node_keys! {
     /// batches, whatever `max.message.bytes` says.
     frame_size_max: ByteCount = "socket.request.max.bytes",
         Kind::Integer { min: 4 * MIB, max: FRAME_BYTES_MAX }, Bytes, Some("104857600");
+    /// The memory budget of the node. If not set, seven eighths of its cgroup's limit or of the machine's memory.
+    /// Memory pools whose keys are not set shrink until all pools take at most half of it.
+    memory_max: Option<ByteCount> = "memory.max.bytes",
+        Kind::Integer { min: 64 * MIB, max: BYTES_MAX }, Bytes, None;
     /// The memory of one shard for requests and queued responses. When it is used up, the shard
     /// reads no further requests. A request larger than a quarter of it waits until no other large
     /// request is in memory.
@@ -366,6 +376,12 @@ impl Setting for NodeId {
 impl Setting for ByteCount {
     fn from_value(value: Option<Value>) -> Self {
         Self(number(value.as_ref()).expect("the key is a number that is not negative"))
+    }
+}
+
+impl Setting for Option<ByteCount> {
+    fn from_value(value: Option<Value>) -> Self {
+        number(value.as_ref()).map(ByteCount)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use types::limits::CLUSTER_PARTITIONS_MAX;
+
 /// How often one request may name something again and is answered again, as by Kafka. No client does.
 const REPEATS_MAX: usize = 16;
 
@@ -24,14 +26,23 @@ pub(super) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> 
 }
 
 /// Drops partitions that a topic has above, in the same list or in another of that topic, but for a few.
+///
+/// Drops those beyond the number that a cluster can have, too.
 pub(super) fn drop_repeated<'a, K: Ord>(
     topics: impl Iterator<Item = (K, &'a mut Vec<i32>)>,
     repeats: &mut Allowance,
 ) {
     let mut seen: BTreeMap<K, BTreeSet<i32>> = BTreeMap::new();
+    let mut left = Allowance(CLUSTER_PARTITIONS_MAX);
     for (topic, partitions) in topics {
         let seen = seen.entry(topic).or_default();
-        partitions.retain(|&partition| seen.insert(partition) || repeats.take());
+        partitions.retain(|&partition| {
+            if seen.contains(&partition) {
+                repeats.take()
+            } else {
+                left.take() && seen.insert(partition)
+            }
+        });
     }
 }
 

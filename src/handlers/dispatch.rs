@@ -6,7 +6,7 @@ use server::{Reply, Request, Service, Session};
 use wire::api::ApiKey;
 
 use crate::handlers::{
-    acls, brokers, configs, features, fetch, forwarding, groups, log_dirs, metadata, offsets,
+    acls, brokers, configs, cost, features, fetch, forwarding, groups, log_dirs, metadata, offsets,
     passing, placement, produce, producers, quotas, scram, topics, transactions, voters,
 };
 use crate::quotas::Meter;
@@ -65,6 +65,7 @@ async fn serve(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request:
 }
 
 async fn control_plane(shard: &Rc<Shard>, session: &Rc<Session>, request: Request) -> Reply {
+    let _memory = cost::reserve(shard, &request).await;
     match forwarding::forward(shard, &request).await {
         Some(reply) => reply,
         None => carry_out(shard, session, request).await,

@@ -17,11 +17,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Chunk;
-use server::{Answer, Outcome, Refusal, Reply, Request, Response, Session};
+use server::{Answer, Outcome, Refusal, Reply, Request, Reservation, Response, Room, Session};
+use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic};
 use wire::frame::Part;
 use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWriter};
 use wire::messages::leader::NodeEndpoint;
+use wire::messages::topic::TopicRef as WireTopicRef;
 
 use crate::handlers::leaders::{Leaders, is_elsewhere};
 use crate::quotas::{Meter, throttle_ms};
@@ -30,6 +32,7 @@ use crate::shard::Shard;
 use gather::{Gathered, Reading, Source};
 pub use session::Sessions;
 use session::{Opening, PartitionRef, Plan, SentMarks, TopicRef, Want};
+use wait::Deadline;
 
 /// The first version of the response that says where leaders are (KIP-951).
 const NAMES_LEADERS_FROM: i16 = 16;
@@ -47,40 +50,69 @@ const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 /// records may come one by one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The memory for one partition while a fetch is planned, read, waited for and written.
+const PARTITION_WORK_SIZE: usize = 400;
+
 /// Serves one request.
 pub fn fetch(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: Request) -> Reply {
     let view = match RequestView::parse(request.body, request.version) {
         Ok(view) => view,
         Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
     };
-    let opening = opening(&view);
-    let bytes = runtime::random_bytes::<4>();
-    let candidate = i32::from_be_bytes(bytes) & i32::MAX;
-    let now = runtime::now();
-    let plan = shard
-        .fetch_sessions
-        .borrow_mut()
-        .open(opening, candidate, now);
-    let plan = match plan {
-        Ok(plan) => plan,
-        Err(code) => return Reply::Now(session_error(view.version(), code)),
+    let Some(entries) = entry_count(&view) else {
+        return Reply::Close(Refusal::Unanswerable(ErrorCode::InvalidRequest));
     };
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     let deadline = deadline(&view, request.received);
     let room = request.room;
+    // The plan is made when the fetch has its turn, so that a connection has one at a time.
     Reply::later(async move {
-        let gathered = gather(&shard, &meter, &view, &plan, deadline).await;
-        let gathered = gathered.within(room.share());
+        let in_session = shard
+            .fetch_sessions
+            .borrow()
+            .partition_count(view.session_id());
+        let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
+        let _work = room.for_work(work).await;
+        let plan = match plan(&shard, &view) {
+            Ok(plan) => plan,
+            Err(code) => return Answer::Response(session_error(view.version(), code)),
+        };
+        let (gathered, _memory) = gather(&shard, &meter, &view, &plan, &room, deadline).await;
         Answer::Response(respond(&shard, &session, &meter, &view, &plan, gathered).await)
     })
+}
+
+/// Counts the partitions that a request names or forgets; `None` if either are more than a cluster has.
+fn entry_count(view: &RequestView) -> Option<usize> {
+    // Names are compared for each partition, so one that no topic can have counts by its length.
+    let weight = |topic: &WireTopicRef<'_>| match topic {
+        WireTopicRef::Name(name) => name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1),
+        WireTopicRef::Id(_) => 1,
+    };
+    let named: usize = view
+        .topics()
+        .map(|it| it.partitions.len() * weight(&it.topic))
+        .sum();
+    let forgotten: usize = view
+        .forgotten()
+        .map(|it| it.partitions.count() * weight(&it.topic))
+        .sum();
+    (named.max(forgotten) <= CLUSTER_PARTITIONS_MAX).then_some(named + forgotten)
+}
+
+fn plan(shard: &Shard, view: &RequestView) -> Result<Plan, ErrorCode> {
+    let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
+    let mut sessions = shard.fetch_sessions.borrow_mut();
+    sessions.open(opening(view), candidate, runtime::now())
 }
 
 fn opening(view: &RequestView) -> Opening {
     let mut wants = Vec::new();
     for topic in view.topics() {
+        let name = TopicRef::of(&topic.topic);
         for partition in topic.partitions {
             let named = PartitionRef {
-                topic: TopicRef::of(&topic.topic),
+                topic: name.clone(),
                 partition: partition.partition,
             };
             let want = Want {
@@ -94,9 +126,10 @@ fn opening(view: &RequestView) -> Opening {
     }
     let mut forgotten = Vec::new();
     for topic in view.forgotten() {
+        let name = TopicRef::of(&topic.topic);
         for partition in topic.partitions {
             forgotten.push(PartitionRef {
-                topic: TopicRef::of(&topic.topic),
+                topic: name.clone(),
                 partition,
             });
         }
@@ -110,19 +143,20 @@ fn opening(view: &RequestView) -> Opening {
     }
 }
 
-fn deadline(view: &RequestView, received: Monotonic) -> Monotonic {
+fn deadline(view: &RequestView, received: Monotonic) -> Deadline {
     let wait_ms = u64::try_from(view.max_wait_ms()).unwrap_or(0);
-    received.after(Duration::from_millis(wait_ms))
+    Deadline::new(received, Duration::from_millis(wait_ms))
 }
 
-/// Reads until there is enough, something failed, or time is up.
+/// Reads until there is enough, something failed, or time is up. Also returns the memory for the response.
 async fn gather(
     shard: &Rc<Shard>,
     meter: &Meter,
     view: &RequestView,
     plan: &Plan,
-    deadline: Monotonic,
-) -> Gathered {
+    room: &Room,
+    deadline: Deadline,
+) -> (Gathered, Reservation) {
     let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);
     let size_max = u64::try_from(view.max_bytes())
         .unwrap_or(0)
@@ -137,18 +171,18 @@ async fn gather(
     let size_max = ByteCount(size_max.max(1));
     let reading = Reading::plan(shard, &plan.wants, source, view.rack_id(), size_max);
     loop {
-        let gathered = reading.gather(shard).await;
+        let (gathered, memory) = reading.gather_within(shard, room).await;
         let enough = gathered.size.0 >= size_min || gathered.has_error || reading.is_empty();
-        if enough || runtime::now() >= deadline || shard.waits.is_stopping() {
-            return gathered;
+        if enough || deadline.has_passed(room) || shard.waits.is_stopping() {
+            return (gathered, memory);
         }
         let positions = reading.positions(&gathered);
-        drop(gathered);
+        drop((gathered, memory));
         let looked = runtime::now();
-        wait::for_data(shard, positions, deadline).await;
+        wait::for_data(shard, positions, room, deadline).await;
         if size_min > 1 {
             let next = looked.after(LOOK_INTERVAL);
-            runtime::sleep_until(next.min(deadline)).await;
+            runtime::sleep_until(next.min(deadline.requested)).await;
         }
     }
 }

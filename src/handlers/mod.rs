@@ -9,6 +9,7 @@ mod bounds;
 mod brokers;
 mod by_owner;
 pub mod configs;
+mod cost;
 mod dispatch;
 mod failure;
 mod features;

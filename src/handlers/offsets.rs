@@ -1,5 +1,6 @@
 //! ListOffsets (2), OffsetForLeaderEpoch (23), DeleteRecords (21): places in logs.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use wire::messages::topic::TopicRef;
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
 use crate::config::is_internal;
+use crate::handlers::bounds::Allowance;
 use crate::handlers::inquire::{Planned, inquire};
 use crate::handlers::message::{answer, decode, outcome};
 use crate::handlers::resolve::{check_leader, resolve};
@@ -44,6 +46,16 @@ fn locate(
     })
 }
 
+/// Refuses partitions that the request has named before, but for a few: each entry may cost a read or a sync.
+fn refuse_repeats(planned: &mut [Planned]) {
+    let (mut seen, mut repeats) = (BTreeSet::new(), Allowance::for_repeats());
+    for entry in planned {
+        if entry.is_ok_and(|(partition, _)| !seen.insert(partition) && !repeats.take()) {
+            *entry = Err(ErrorCode::InvalidRequest);
+        }
+    }
+}
+
 /// Answers the offsets of times.
 pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply {
     let body: list_offsets::Request = match decode(request) {
@@ -56,6 +68,7 @@ pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply 
             planned.push(plan_time(shard, &topic.name, asked, request.version));
         }
     }
+    refuse_repeats(&mut planned);
     let mut findings = inquire(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
@@ -162,6 +175,7 @@ pub(super) async fn offset_for_leader_epoch(shard: &Rc<Shard>, request: &Request
             planned.push(plan_epoch(shard, &topic.topic, asked));
         }
     }
+    refuse_repeats(&mut planned);
     let mut findings = inquire(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
@@ -227,6 +241,7 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
             planned.push(plan_deletion(shard, &topic.name, asked));
         }
     }
+    refuse_repeats(&mut planned);
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout);
     let deleted = inquire(shard, planned.clone()).await;

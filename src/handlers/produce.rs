@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use controller::image::Topic;
 use runtime::{Either, race};
-use server::{Answer, Refusal, Reply, Request, Response, Session};
+use server::{Answer, Refusal, Reply, Request, Reservation, Response, Room, Session};
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartition};
 use wire::messages::leader::NodeEndpoint;
@@ -38,6 +38,9 @@ const FEW_PARTITIONS: usize = 16;
 /// to append.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
 
+/// The memory for one partition of a request until its response is built.
+const PARTITION_WORK_SIZE: usize = 256;
+
 /// A group whose batches have their places.
 enum Placing {
     Here {
@@ -59,6 +62,7 @@ pub(super) async fn produce(
         Ok(view) => view,
         Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
     };
+    let work = reserve_work(&view, size, &request.room).await;
     let (mut outcomes, sorted) = match plan(shard, session, &view, request.received) {
         Ok(planned) => planned,
         Err(refusal) => return Reply::Close(refusal),
@@ -86,6 +90,7 @@ pub(super) async fn produce(
     let wait = meter.produced(size).await;
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     Reply::later(async move {
+        let _work = work;
         let mut texts = Allowance::for_texts();
         for (slots, placing) in placings {
             let results = finish(&shard, placing, answer).await;
@@ -106,6 +111,16 @@ pub(super) async fn produce(
             AppendAnswer::Appended => unanswered(&outcomes),
         }
     })
+}
+
+/// Reserves memory for a request that takes more of it than its frame of `size` bytes, which is charged already.
+async fn reserve_work(view: &RequestView, size: ByteCount, room: &Room) -> Option<Reservation> {
+    let count: usize = view.topics().map(|topic| topic.partitions.len()).sum();
+    let work = ByteCount::from(count.min(CLUSTER_PARTITIONS_MAX) * PARTITION_WORK_SIZE);
+    if count <= FEW_PARTITIONS || work <= size {
+        return None;
+    }
+    Some(room.for_produce(work).await)
 }
 
 /// Returns what `acks=all` waits for. Other replicas have until the request's timeout; without any, the disk takes

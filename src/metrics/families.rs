@@ -40,6 +40,12 @@ families! {
     PROCESS_START = "process_start_time_seconds", Gauge, [], "";
     /// The same as `process_resident_memory_bytes`.
     MEMORY_RESIDENT = "riverrun_memory_resident_bytes", Gauge, [], "";
+    /// The memory budget of the node: `memory.max.bytes`, or its default.
+    MEMORY_BUDGET = "riverrun_memory_budget_bytes", Gauge, [], "is below `process_resident_memory_bytes`";
+    /// Size of a memory pool.
+    POOL_SIZE = "riverrun_memory_pool_size_bytes", Gauge, ["shard", "pool"], "";
+    /// Part of a memory pool that is in use.
+    POOL_USED = "riverrun_memory_pool_used_bytes", Gauge, ["shard", "pool"], "";
     /// Log lines that were lost because standard error was blocked or its disk was full.
     LOG_LINES_LOST = "riverrun_log_lines_lost_total", Counter, [], "increases";
 

@@ -16,6 +16,7 @@ pub use kafka::render_as_kafka;
 pub use lag::{Committed, GroupLag, LogElsewhere, ROWS_AT_ONCE, lags};
 pub use reading::{Sample, samples};
 pub use report::{
-    ClusterReport, NodeReport, PartitionFault, PartitionReport, ReplicaCounts, ShardReport,
+    ClusterReport, MemoryReport, NodeReport, PartitionFault, PartitionReport, PoolReport,
+    ReplicaCounts, ShardReport,
 };
 pub use text::render;

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use controller::quota::QuotaKind;
 use runtime::{DiskSpace, ProcessUsage};
 use storage::StoreMetrics;
-use types::{Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
+use types::{ByteCount, Latencies, NodeId, Offset, PartitionIndex, ShardId, TopicId};
 
+use crate::config::Pool;
 use crate::partition::Traffic;
 
 /// What one shard counted since it started, and where its partitions stand.
@@ -22,6 +23,7 @@ pub struct ShardReport {
     /// Its stores, once they are open, in the order of the data directories.
     pub stores: Vec<StoreMetrics>,
     pub fetch_sessions: usize,
+    pub memory: MemoryReport,
     /// How long clients with quotas were told to wait.
     pub quota_waits: BTreeMap<QuotaKind, Latencies>,
     /// How often it stopped turning.
@@ -39,6 +41,21 @@ impl ShardReport {
     pub(super) fn led(&self) -> impl Iterator<Item = &PartitionReport> {
         self.partitions.iter().filter(|partition| partition.leads)
     }
+}
+
+/// The memory pools of one shard.
+#[derive(Clone, Debug)]
+pub struct MemoryReport {
+    /// The budget of the whole node, of which they are a part.
+    pub budget: Option<ByteCount>,
+    pub pools: [PoolReport; Pool::ALL.len()],
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PoolReport {
+    pub pool: Pool,
+    pub used: ByteCount,
+    pub size: ByteCount,
 }
 
 /// What a node tells as a whole.

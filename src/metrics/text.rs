@@ -13,7 +13,7 @@ use types::{ByteCount, ErrorCode, Latencies, Monotonic, Offset};
 use super::exposition::{Exposition, Family};
 use super::families;
 use super::lag::{self, GroupLag, ROWS_AT_ONCE};
-use super::report::{NodeReport, PartitionReport, ShardReport};
+use super::report::{NodeReport, PartitionReport, PoolReport, ShardReport};
 use crate::partition::Traffic;
 
 /// Renders the page.
@@ -26,7 +26,7 @@ pub async fn render(
     acceptor: AcceptorMetrics,
 ) -> String {
     let mut page = Exposition::default();
-    process(&mut page, node);
+    process(&mut page, node, reports);
     cluster(&mut page, node);
     shards(&mut page, reports);
     connections(&mut page, reports, acceptor);
@@ -38,7 +38,7 @@ pub async fn render(
     page.finish()
 }
 
-fn process(page: &mut Exposition, node: &NodeReport) {
+fn process(page: &mut Exposition, node: &NodeReport, reports: &[ShardReport]) {
     let version = env!("CARGO_PKG_VERSION");
     page.family(&families::BUILD_INFO).add(&[version], 1);
     let usage = node.usage;
@@ -64,7 +64,24 @@ fn process(page: &mut Exposition, node: &NodeReport) {
         usage.map(|it| it.started_at.as_secs_f64()),
     );
     one(page, &families::MEMORY_RESIDENT, Some(node.memory_bytes));
+    memory(page, reports);
     one(page, &families::LOG_LINES_LOST, Some(node.log_lines_lost));
+}
+
+fn memory(page: &mut Exposition, reports: &[ShardReport]) {
+    let budget = reports.first().and_then(|it| it.memory.budget);
+    one(page, &families::MEMORY_BUDGET, budget.map(|it| it.0));
+    let mut by_pool = |family, value: fn(&PoolReport) -> ByteCount| {
+        let mut samples = page.family(family);
+        for report in reports {
+            let shard = report.shard.0.to_string();
+            for pool in &report.memory.pools {
+                samples.add(&[&shard, pool.pool.name()], value(pool).0);
+            }
+        }
+    };
+    by_pool(&families::POOL_SIZE, |it| it.size);
+    by_pool(&families::POOL_USED, |it| it.used);
 }
 
 /// A family with one sample, if its value is known.

@@ -132,8 +132,8 @@ fn queue(ask: &ShardRequest) -> Queue {
 async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
     let shard = &node.shard;
     match ask {
-        ShardRequest::Read { parts, size_max } => {
-            ShardResponse::Read(read_each(shard, &parts, size_max).await)
+        ShardRequest::Read { parts, budget } => {
+            ShardResponse::Read(read_each(shard, &parts, budget).await)
         }
         ShardRequest::Throttle {
             size,

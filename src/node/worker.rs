@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use runtime::Queue;
 use server::{Arrival, Served, Server, ServerOptions};
-use storage::{Compactor, Offline};
-use types::ShardId;
+use storage::{Compactor, Offline, StoreMetrics};
+use types::{ByteCount, ShardId};
 
 use crate::causes::with_causes;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, Pool};
 use crate::handlers::Handlers;
-use crate::metrics::{PartitionFault, PartitionReport, ReplicaCounts, ShardReport};
+use crate::metrics::{
+    MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
+};
 use crate::node::repairs::{keep_led, keep_repaired};
 use crate::partition::Partition;
 use crate::shard::faults::{FaultyPartition, KnownFaults};
@@ -197,6 +199,29 @@ impl Worker {
         }
     }
 
+    fn memory(&self, server: &server::Metrics, stores: &[StoreMetrics]) -> MemoryReport {
+        let shard = &self.shard;
+        let sum = |value: fn(&StoreMetrics) -> u64| ByteCount(stores.iter().map(value).sum());
+        let used = |pool| match pool {
+            Pool::Requests => server.memory_held,
+            Pool::Tail => sum(|it| it.tail_memory_bytes),
+            Pool::Indexes => sum(|it| it.index_cache_bytes),
+            Pool::Reads => sum(|it| it.read_buffer_bytes),
+            Pool::FetchSessions => shard.fetch_sessions.borrow().size(),
+            Pool::Replication => shard.replicas.memory(),
+            Pool::Producers => Pool::of_producers(sum(|it| it.producers).0),
+            Pool::Compaction => sum(|it| it.compaction.keys_bytes),
+        };
+        MemoryReport {
+            budget: shard.config.memory_max,
+            pools: Pool::ALL.map(|pool| PoolReport {
+                pool,
+                used: used(pool),
+                size: shard.config.pool_size(pool, shard.mesh.shards()),
+            }),
+        }
+    }
+
     /// Returns what this shard counted.
     pub fn report(&self) -> ShardReport {
         let mut partitions = self.shard.partitions();
@@ -237,11 +262,16 @@ impl Worker {
                 end: positions.end,
             }
         });
+        let (server, stores) = (
+            self.server.metrics(),
+            self.shard.stores().map_or_else(Vec::new, Stores::metrics),
+        );
         ShardReport {
             shard: self.shard.id(),
             ready: self.shard.is_ready(),
-            server: self.server.metrics(),
-            stores: self.shard.stores().map_or_else(Vec::new, Stores::metrics),
+            memory: self.memory(&server, &stores),
+            server,
+            stores,
             quota_waits: self.shard.usage.waits(),
             stalls: runtime::stalls(),
             fetch_sessions: self.shard.fetch_sessions.borrow().count(),

@@ -126,26 +126,41 @@ pub struct PartitionData {
     pub high_watermark: Offset,
     /// The first offset of the log.
     pub log_start: Offset,
+    /// The bytes that were read from the disk and checked.
+    pub checked: ByteCount,
+    /// The memory that the next batch needs, if it was left out for lack of it.
+    pub needs_memory: ByteCount,
 }
 
 impl PartitionData {
-    /// Drops what would take more than `left` in memory, and takes off `left` what stays. The first batch
-    /// stays in any case, unless `is_needed` is false.
-    pub fn fit_memory(&mut self, left: &mut ByteCount, is_needed: bool) {
+    /// Returns the memory that it holds.
+    pub fn memory(&self) -> ByteCount {
+        ByteCount(self.chunks.iter().map(memory_of).sum())
+    }
+
+    /// Drops what would take more than `left` in memory, and takes off `left` what stays.
+    pub fn fit_memory(&mut self, left: &mut ByteCount) {
         let mut kept = 0;
         for chunk in &self.chunks {
-            if matches!(chunk, Chunk::Memory(_)) {
-                let rest = left.0.checked_sub(chunk.size().0);
-                if rest.is_none() && (kept > 0 || !is_needed) {
-                    break;
-                }
-                left.0 = rest.unwrap_or(0);
-            }
+            let Some(rest) = left.0.checked_sub(memory_of(chunk)) else {
+                self.needs_memory = ByteCount(memory_of(chunk));
+                break;
+            };
+            left.0 = rest;
             kept += 1;
         }
         for dropped in self.chunks.drain(kept..) {
             self.size.0 -= dropped.size().0;
         }
+    }
+}
+
+fn memory_of(chunk: &Chunk) -> u64 {
+    /// Its place in the lists that lead to the response.
+    const OVERHEAD: u64 = 96;
+    match chunk {
+        Chunk::Memory(bytes) => OVERHEAD + ByteCount::of(bytes).0,
+        Chunk::File { .. } => OVERHEAD,
     }
 }
 
@@ -551,6 +566,8 @@ impl Partition {
             size: ByteCount::ZERO,
             high_watermark: positions.high_watermark,
             log_start: positions.start,
+            checked: ByteCount::ZERO,
+            needs_memory: ByteCount::ZERO,
         })
     }
 
@@ -561,11 +578,12 @@ impl Partition {
 
     /// Reads whole batches from `from` up to the high watermark: at least one if there is one, and
     /// beyond that at most `size_max`. Between the high watermark and the log's end there is nothing
-    /// to read yet.
+    /// to read yet. At most `memory_max` of what comes from the disk is kept in memory.
     pub async fn read(
         &self,
         from: Offset,
         size_max: ByteCount,
+        memory_max: ByteCount,
     ) -> Result<PartitionData, PartitionError> {
         let nothing = self.nothing()?;
         if self.role() == Role::Follower && from > nothing.high_watermark {
@@ -581,11 +599,13 @@ impl Partition {
             until: nothing.high_watermark,
             first_batch: FirstBatch::Whole,
         };
-        let read = self.log.read(from, limits).await?;
+        let read = self.log.read_within(from, limits, memory_max).await?;
         self.count(ByteCount::ZERO, read.size);
         Ok(PartitionData {
             chunks: read.chunks,
             size: read.size,
+            checked: read.checked,
+            needs_memory: read.needs_memory,
             ..nothing
         })
     }

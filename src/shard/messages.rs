@@ -61,8 +61,7 @@ pub enum ShardRequest {
     Read {
         /// The partitions, in the order in which they are served.
         parts: Vec<ReadPart>,
-        /// Once this much was found, the others give nothing.
-        size_max: ByteCount,
+        budget: ReadBudget,
     },
     /// ShardResponse when one of these partitions has more than the offset beside it, or at the end of the
     /// wait.
@@ -202,6 +201,17 @@ pub struct AppendPart {
     /// What the client sent for it, unchecked, sharing the memory of its frame.
     pub records: Bytes,
     pub first_sequence: FirstSequence,
+}
+
+/// The limits of one shard's reads for one fetch. Once one is reached, further partitions give nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadBudget {
+    /// The bytes of all batches.
+    pub size_max: ByteCount,
+    /// The memory that they hold, which is shared with the tails for the most part.
+    pub shared_max: ByteCount,
+    /// The bytes that are read from the disk into memory.
+    pub checked_max: ByteCount,
 }
 
 /// One partition to read from.

@@ -23,7 +23,9 @@ mod waits;
 
 pub use appends::{acknowledge_each, append_each};
 pub use inquiries::{inquire_each, timestamps_of_all, timestamps_of_each};
-pub use messages::{AppendAnswer, AppendPart, Opening, ReadPart, ShardRequest, ShardResponse};
+pub use messages::{
+    AppendAnswer, AppendPart, Opening, ReadBudget, ReadPart, ShardRequest, ShardResponse,
+};
 pub use reads::{any_has_data, read_each};
 pub use router::Router;
 pub use state::Shard;

@@ -6,9 +6,10 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, Offset, TopicPartition};
 
-use super::messages::ReadPart;
+use super::messages::{ReadBudget, ReadPart};
 use super::state::Shard;
 use super::waits::first_of;
 use crate::partition::{PartitionData, PartitionError};
@@ -19,27 +20,39 @@ const READS_MAX: usize = 4;
 
 type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError>> + 'a>>;
 
-/// 1. `left` is what the answer may still hold, less what the reads under way may bring.
+/// 1. `left` and `checked_left` are what the response may still hold, less what the reads under way may bring.
 struct Reads<'a> {
     portions: Vec<Option<Result<PartitionData, PartitionError>>>,
     left: ByteCount,
-    under_way: Vec<(usize, ByteCount, Read<'a>)>,
+    shared_left: ByteCount,
+    checked_left: ByteCount,
+    /// Whether the memory is spent.
+    is_spent: bool,
+    under_way: Vec<(usize, Reserved, Read<'a>)>,
 }
 
-/// Reads what is there of each partition, in order, until `size_max` is found.
+/// The parts of `left` and `checked_left` that one read may use.
+type Reserved = (ByteCount, ByteCount);
+
+/// Reads what is there of each partition, in order, until the budget is spent.
 pub async fn read_each(
     shard: &Shard,
     parts: &[ReadPart],
-    size_max: ByteCount,
+    budget: ReadBudget,
 ) -> Vec<Result<PartitionData, PartitionError>> {
     shard.ready().await;
     let mut reads = Reads {
         portions: parts.iter().map(|_| None).collect(),
-        left: size_max,
+        left: budget.size_max,
+        shared_left: budget.shared_max,
+        checked_left: budget.checked_max,
+        is_spent: false,
         under_way: Vec::new(),
     };
     for (slot, part) in parts.iter().enumerate() {
-        if part.size_max > reads.left || reads.under_way.len() == READS_MAX {
+        let is_short = part.size_max > reads.left
+            || part.size_max.max(BATCH_SIZE_MAX_DEFAULT) > reads.checked_left;
+        if (is_short && !reads.under_way.is_empty()) || reads.under_way.len() == READS_MAX {
             reads.finish().await;
         }
         let Some(partition) = shard.partition(part.partition) else {
@@ -51,14 +64,23 @@ pub async fn read_each(
             continue;
         };
         let size_max = part.size_max.min(reads.left);
-        if reads.left == ByteCount::ZERO {
+        if reads.left == ByteCount::ZERO || reads.is_spent {
             reads.put(slot, partition.nothing());
         } else if partition.is_in_memory(part.from) {
-            reads.put(slot, partition.read(part.from, size_max).await);
+            let size_max = size_max.min(reads.shared_left);
+            reads.put(
+                slot,
+                partition
+                    .read(part.from, size_max, reads.checked_left)
+                    .await,
+            );
         } else {
             reads.left.0 -= size_max.0;
-            let read = Box::pin(async move { partition.read(part.from, size_max).await });
-            reads.under_way.push((slot, size_max, read));
+            let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
+            reads.checked_left.0 -= memory_max.0;
+            let read =
+                Box::pin(async move { partition.read(part.from, size_max, memory_max).await });
+            reads.under_way.push((slot, (size_max, memory_max), read));
         }
         runtime::yield_if_due().await;
     }
@@ -73,7 +95,13 @@ impl Reads<'_> {
     fn put(&mut self, slot: usize, portion: Result<PartitionData, PartitionError>) {
         if let Ok(portion) = &portion {
             // The first batch of a portion is whole, however large.
-            self.left = ByteCount(self.left.0.saturating_sub(portion.size.0));
+            self.left.0 = self.left.0.saturating_sub(portion.size.0);
+            self.shared_left.0 = self.shared_left.0.saturating_sub(portion.memory().0);
+            let is_spent = self.shared_left == ByteCount::ZERO
+                || portion.needs_memory > ByteCount::ZERO
+                || (portion.checked > ByteCount::ZERO && portion.checked >= self.checked_left);
+            self.checked_left.0 = self.checked_left.0.saturating_sub(portion.checked.0);
+            self.is_spent |= is_spent;
         }
         self.portions[slot] = Some(portion);
     }
@@ -81,8 +109,9 @@ impl Reads<'_> {
     /// Waits for what is under way.
     async fn finish(&mut self) {
         let (mut places, mut reads) = (Vec::new(), Vec::new());
-        for (slot, reserved, read) in self.under_way.drain(..) {
-            self.left.0 += reserved.0;
+        for (slot, (size, memory), read) in self.under_way.drain(..) {
+            self.left.0 += size.0;
+            self.checked_left.0 += memory.0;
             places.push(slot);
             reads.push(read);
         }

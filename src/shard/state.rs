@@ -27,7 +27,7 @@ use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartitio
 
 use crate::causes::with_causes;
 use crate::cluster::{Broker, Dialer};
-use crate::config::{NodeConfig, OFFSETS_TOPIC, TopicConfig};
+use crate::config::{NodeConfig, OFFSETS_TOPIC, Pool, TopicConfig};
 use crate::drivers::controller::ControllerDriver;
 use crate::drivers::coordinator::Coordinators;
 use crate::drivers::metadata::MetadataChange;
@@ -104,6 +104,7 @@ impl Shard {
     pub fn new(mesh: Mesh<ShardRequest, ShardResponse>, config: Arc<NodeConfig>) -> Self {
         let router = Router::new(mesh.shards());
         let sessions = config.fetch_sessions_max / usize::from(mesh.shards());
+        let pool = |pool| config.pool_size(pool, mesh.shards());
         let image = Rc::new(RefCell::new(Image::empty()));
         let coordinators = Rc::new(Coordinators::default());
         let leader_changes = Rc::new(Cell::new(0));
@@ -112,6 +113,7 @@ impl Shard {
             mesh.clone(),
             Rc::clone(&image),
             config.replica_lag_max,
+            pool(Pool::Replication),
             {
                 let (image, config) = (Rc::clone(&image), Arc::clone(&config));
                 let coordinators = Rc::clone(&coordinators);
@@ -124,7 +126,7 @@ impl Shard {
         );
         Self {
             router,
-            fetch_sessions: RefCell::new(Sessions::new(sessions)),
+            fetch_sessions: RefCell::new(Sessions::new(sessions, pool(Pool::FetchSessions))),
             producer_ids: ProducerIds::new(),
             usage: Usage::default(),
             waits: Waits::default(),

@@ -28,6 +28,7 @@ mod listeners;
 mod logging;
 mod lone_node;
 mod membership;
+mod memory;
 mod metadata_damage;
 mod moving;
 mod offsets_topic;

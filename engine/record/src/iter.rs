@@ -86,6 +86,19 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Continues a walk with the last `left` records, which are all that `rest` holds.
+    pub fn resume(header: &BatchHeader, rest: &'a [u8], left: u32) -> Self {
+        Self {
+            left,
+            ..Self::new(header, rest)
+        }
+    }
+
+    /// Returns the bytes and the number of the records that are left, for [`Records::resume`].
+    pub fn rest(&self) -> (&'a [u8], u32) {
+        (self.source.behind(), self.left)
+    }
+
     fn read(&mut self) -> Result<Record<'a>, RecordFault> {
         let raw = read_record(&mut self.source)?;
         let offset = self.base.offset(raw.offset_delta)?;

@@ -19,6 +19,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -87,6 +88,7 @@ pub struct FrameReader {
     read_size: usize,
     read_size_max: usize,
     frame_size: usize,
+    is_memory_short: Option<Rc<Cell<bool>>>,
 }
 
 impl FrameReader {
@@ -97,7 +99,18 @@ impl FrameReader {
             read_size: READ_SIZE_MIN,
             read_size_max: limits.read_ahead_max.as_usize().max(READ_SIZE_MIN),
             frame_size: 0,
+            is_memory_short: None,
         }
+    }
+
+    /// Reads as little ahead as possible while the flag is set: those bytes stay in memory while their frame waits.
+    pub fn read_little_while(&mut self, is_memory_short: Rc<Cell<bool>>) {
+        self.is_memory_short = Some(is_memory_short);
+    }
+
+    /// Returns the first bytes of the next frame, if they have arrived.
+    pub fn peek<const N: usize>(&self) -> Option<[u8; N]> {
+        self.buffer.get(LENGTH_SIZE..)?.first_chunk().copied()
     }
 
     /// Takes the reader apart; the bytes that were read and not taken share no block with a frame.
@@ -225,7 +238,13 @@ impl FrameReader {
     fn make_room(&mut self, whole: Option<usize>) {
         let buffered = self.buffer.len();
         let missing = whole.map_or(0, |whole| whole - buffered);
-        let (wanted, least) = if missing <= self.read_size {
+        let is_short = self.is_memory_short.as_deref().is_some_and(Cell::get);
+        let (wanted, least) = if is_short && missing <= READ_SIZE_MIN {
+            if buffered == 0 && self.buffer.capacity() != READ_SIZE_MIN {
+                self.buffer = BytesMut::new();
+            }
+            (READ_SIZE_MIN, missing.max(1))
+        } else if !is_short && missing <= self.read_size {
             // Between frames, or near the end of one: take along what follows.
             let like_the_last = (LENGTH_SIZE + self.frame_size).min(self.read_size_max);
             let wanted = self.read_size.max(like_the_last);

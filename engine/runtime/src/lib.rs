@@ -97,7 +97,7 @@ pub use long_work::LongWork;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use preflight::{check_data_dir, preflight};
-pub use process::{ProcessUsage, boot_id, process_usage, resident_memory};
+pub use process::{ProcessUsage, boot_id, memory_limit, process_usage, resident_memory};
 pub use queue::{Closed, LocalQueue, TryPushError};
 pub use race::{Either, Elapsed, race, timeout};
 pub use resolver::Resolver;

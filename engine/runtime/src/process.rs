@@ -24,6 +24,15 @@ pub fn resident_memory() -> Option<ByteCount> {
     Some(ByteCount(pages * BLOCK_SIZE))
 }
 
+/// Returns the memory that the process may use: the lowest limit of its control groups, or the memory of the
+/// machine; `None` where the kernel does not tell.
+pub fn memory_limit() -> Option<ByteCount> {
+    #[cfg(feature = "uring")]
+    return crate::uring::memory_limit();
+    #[cfg(not(feature = "uring"))]
+    None
+}
+
 /// What the process takes, as proc(5) tells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessUsage {

@@ -86,6 +86,8 @@ pub struct StoreOptions {
     pub open_files_max: usize,
     /// What loaded indexes of segments may take in memory.
     pub index_cache_size_max: ByteCount,
+    /// The memory for reading and checking segments.
+    pub read_buffers_max: ByteCount,
     /// Space kept back on the disk, for what was accepted to be written out when the disk is full.
     pub reserve_size: ByteCount,
     /// An idempotent producer that was silent for so long is forgotten.
@@ -117,6 +119,7 @@ impl Default for StoreOptions {
             tail_size_max: ByteCount::mib(32),
             open_files_max: 1_024,
             index_cache_size_max: ByteCount::mib(8),
+            read_buffers_max: ByteCount::mib(24),
             reserve_size: ByteCount::mib(16),
             producer_expiry: Duration::from_hours(24),
             producers_max: 200_000,

@@ -83,6 +83,7 @@ mod positions;
 mod producer_counts;
 mod producers;
 mod ranges;
+mod read_buffers;
 mod recent;
 mod recovery;
 mod segment;

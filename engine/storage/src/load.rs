@@ -71,6 +71,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     };
     core.check_online()?;
     if past != Past::Loaded {
+        let _buffers = shared.reads.reserve_for_load(end.position).await;
         let findings = find(shared, core, &end).await?;
         take_over(shared, core, &end, findings);
         shared.recount_producers(core);
@@ -239,6 +240,8 @@ async fn index_entries(
     let bytes = match runtime::read_file(&path, INDEX_SIZE_MAX).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        // Earlier releases wrote larger ones with a small index interval. It is made again from the segment.
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Ok(Vec::new()),
         Err(error) => return Err(error.into()),
     };
     let mut entries = key.read(&bytes).unwrap_or_default();
@@ -459,7 +462,7 @@ fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) 
         let incarnation = core.id.incarnation;
         shared
             .indexes
-            .insert(incarnation, end.segment, findings.flushed);
+            .insert_if_small(incarnation, end.segment, findings.flushed);
     }
     let verified = state.verified.entry(end.segment).or_default();
     verified.add_all(&findings.valid);

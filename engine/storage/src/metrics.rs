@@ -38,6 +38,12 @@ pub struct StoreMetrics {
     pub compaction: CompactionMetrics,
     /// Bytes of batches in memory.
     pub tail_bytes: u64,
+    /// The memory of those batches and of the ones that are kept for readers.
+    pub tail_memory_bytes: u64,
+    /// The memory of cached indexes.
+    pub index_cache_bytes: u64,
+    /// The memory that reads of segments have reserved.
+    pub read_buffer_bytes: u64,
     /// Open segment files.
     pub open_files: u64,
     /// Idempotent producers that the partitions remember.
@@ -63,6 +69,8 @@ pub struct CompactionMetrics {
     pub written_bytes: u64,
     /// By how many bytes those are smaller.
     pub removed_bytes: u64,
+    /// The memory of the key map of the pass that is running.
+    pub keys_bytes: u64,
     /// The largest share of a log that can be compacted and was not: 0 to 1.
     pub dirty_ratio_max: f64,
     /// Logs with segments that are not compacted because they are damaged.

@@ -34,6 +34,10 @@ impl Recent {
         }
     }
 
+    pub(crate) fn memory(&self) -> u64 {
+        self.size
+    }
+
     /// Returns the rest of a run, from the batch that holds `offset` on.
     pub(crate) fn from(&self, content: Content, offset: Offset) -> Option<&[TailBatch]> {
         let mut runs = self.runs.iter().filter(|(of, _)| *of == content);
@@ -45,5 +49,5 @@ impl Recent {
 }
 
 fn size_of(run: &[TailBatch]) -> u64 {
-    run.iter().map(TailBatch::size).sum()
+    run.iter().map(|batch| batch.room().memory()).sum()
 }

@@ -18,9 +18,10 @@ use crate::layout::Layout;
 use crate::log_core::{Control, LogCore};
 use crate::metrics::Counters;
 use crate::producer_counts::ProducerCounts;
+use crate::read_buffers::ReadBuffers;
 use crate::recent::{Content, Recent};
 use crate::space::Space;
-use crate::tail::{Blocks, TailBatch, TailSize};
+use crate::tail::{TailBatch, TailSize};
 use crate::work_list::WorkList;
 
 /// A log is written out when its tail has so much: one large write costs little more than a small one.
@@ -42,7 +43,7 @@ pub(crate) struct Shared {
     /// Since when a write to the journal is under way.
     pub(crate) writing_since: Cell<Option<Monotonic>>,
     pub(crate) long_work: LongWork,
-    pub(crate) blocks: RefCell<Blocks>,
+    pub(crate) reads: ReadBuffers,
     pub(crate) recent: RefCell<Recent>,
     producer_counts: RefCell<ProducerCounts>,
     /// A permit for each load of a log with idempotent producers.
@@ -114,7 +115,7 @@ impl Shared {
             space: Space::new(layout.reserve(shard), options.reserve_size),
             writing_since: Cell::new(None),
             long_work,
-            blocks: RefCell::default(),
+            reads: ReadBuffers::new(options.read_buffers_max),
             recent: RefCell::default(),
             producer_counts: RefCell::default(),
             producer_loads: Semaphore::new(PRODUCER_LOADS_MAX),
@@ -342,7 +343,7 @@ impl Shared {
 
     /// Returns whether the tails have room for another batch that goes through the journal.
     pub(crate) fn has_room(&self) -> bool {
-        self.tail_size.get().journalled < self.options.tail_size_max.0
+        self.tail_size.get().journalled_memory() < self.options.tail_size_max.0
     }
 
     /// Returns whether they have room for another that goes straight to its segment.
@@ -353,6 +354,11 @@ impl Shared {
     /// Returns the bytes of all tails.
     pub(crate) fn tail_size(&self) -> u64 {
         self.tail_size.get().total()
+    }
+
+    /// Returns the memory of all tails, and of the batches that are kept for readers.
+    pub(crate) fn tail_memory(&self) -> u64 {
+        self.tail_size.get().memory() + self.recent.borrow().memory()
     }
 
     /// Counts bytes that a log's tail took; a log that is not listed by age yet is now.
@@ -427,7 +433,9 @@ impl Shared {
     /// what was enlisted before is written out, since appends may all be waiting for room by then.
     pub(crate) fn relieve_pressure(&self) {
         let spent_max = self.options.tail_size_max.0;
-        if self.tail_size.get().journalled <= spent_max / 4 * 3 || !self.write_outs.is_empty() {
+        if self.tail_size.get().journalled_memory() <= spent_max / 4 * 3
+            || !self.write_outs.is_empty()
+        {
             return;
         }
         let listed = self.oldest.borrow().len();
@@ -438,7 +446,7 @@ impl Shared {
             };
             let (size, is_durable) = {
                 let state = oldest.state.borrow();
-                (state.tail.size(), state.durable > state.written)
+                (state.tail.memory(), state.durable > state.written)
             };
             if is_durable {
                 oldest.state.borrow_mut().listed.oldest = false;

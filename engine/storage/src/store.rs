@@ -184,6 +184,7 @@ impl ShardStore {
         let released = core.state.borrow_mut().tail.cut_from(types::Offset::ZERO);
         shared.release_tail(released);
         shared.files.forget(incarnation, None);
+        shared.indexes.remove_all(incarnation);
         drop((io, reshaping, syncing, loading));
         if self.0.journal.is_none() {
             return Ok(());
@@ -292,6 +293,9 @@ impl ShardStore {
             metrics.journal_live_bytes = journal.live_size();
         }
         metrics.tail_bytes = shared.tail_size();
+        metrics.tail_memory_bytes = shared.tail_memory();
+        metrics.index_cache_bytes = shared.indexes.size();
+        metrics.read_buffer_bytes = shared.reads.reserved();
         metrics.open_files = ByteCount::from(shared.files.count()).0;
         metrics.producers = ByteCount::from(shared.producer_count()).0;
         metrics.logs = ByteCount::from(shared.log_count()).0;
@@ -410,5 +414,6 @@ fn journal_file(found: FoundFile) -> JournalFile {
     JournalFile {
         file: found.file,
         size: found.size,
+        path: found.path,
     }
 }

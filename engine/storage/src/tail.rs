@@ -2,43 +2,21 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::index::Indexed;
 
-/// The size of the blocks that batches are copied into.
+/// The memory that a batch takes besides its bytes: its place in the tail, its reference count and its index
+/// entry.
+const BATCH_OVERHEAD: u64 = 160;
+
+/// Copies the pieces of one batch into memory of its own: the one copy of a produced byte.
 ///
-/// Logs of a shard share blocks, so that a thousand quiet ones do not hold a thousand of them. A
-/// block is freed with its last batch; the checkpoint bounds how long that can take.
-const BLOCK_SIZE: usize = 256 * 1024;
-
-/// Batches from this size on get memory of their own.
-const SHARED_SIZE_MAX: usize = BLOCK_SIZE / 4;
-
-/// Memory that batches are copied into, one behind the other.
-#[derive(Debug, Default)]
-pub(crate) struct Blocks {
-    current: BytesMut,
-}
-
-impl Blocks {
-    /// Copies the pieces of one batch into shared memory: the one copy of a produced byte.
-    pub(crate) fn copy(&mut self, head: &[u8], body: &[u8]) -> Bytes {
-        let size = head.len() + body.len();
-        if size >= SHARED_SIZE_MAX {
-            let mut own = BytesMut::with_capacity(size);
-            own.extend_from_slice(head);
-            own.extend_from_slice(body);
-            return own.freeze();
-        }
-        if self.current.capacity() < size {
-            self.current = BytesMut::with_capacity(BLOCK_SIZE);
-        }
-        self.current.extend_from_slice(head);
-        self.current.extend_from_slice(body);
-        self.current.split().freeze()
-    }
+/// Batches do not share an allocation, because a small one would keep all of it for as long as a quiet log or a
+/// slow consumer holds that batch.
+pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
+    [head, body].concat().into()
 }
 
 /// One batch and its place.
@@ -67,6 +45,7 @@ pub(crate) struct TailBatch {
 pub(crate) struct TailSize {
     pub(crate) journalled: u64,
     pub(crate) direct: u64,
+    pub(crate) batches: u64,
 }
 
 impl TailSize {
@@ -75,11 +54,22 @@ impl TailSize {
         self.journalled + self.direct
     }
 
+    /// Returns the memory that counts against the limit of journalled batches.
+    pub(crate) fn journalled_memory(self) -> u64 {
+        self.journalled + self.batches * BATCH_OVERHEAD
+    }
+
+    /// Returns the memory of all batches.
+    pub(crate) fn memory(self) -> u64 {
+        self.journalled_memory() + self.direct
+    }
+
     /// Adds those of another.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             journalled: self.journalled + other.journalled,
             direct: self.direct + other.direct,
+            batches: self.batches + other.batches,
         }
     }
 
@@ -88,6 +78,7 @@ impl TailSize {
         Some(Self {
             journalled: self.journalled.checked_sub(other.journalled)?,
             direct: self.direct.checked_sub(other.direct)?,
+            batches: self.batches.checked_sub(other.batches)?,
         })
     }
 }
@@ -105,7 +96,11 @@ impl TailBatch {
         } else {
             (self.size(), 0)
         };
-        TailSize { journalled, direct }
+        TailSize {
+            journalled,
+            direct,
+            batches: 1,
+        }
     }
 
     pub(crate) fn indexed(&self) -> Indexed {
@@ -131,6 +126,11 @@ impl Tail {
     /// Returns the bytes of all batches.
     pub(crate) fn size(&self) -> u64 {
         self.size.total()
+    }
+
+    /// Returns the memory of all batches.
+    pub(crate) fn memory(&self) -> u64 {
+        self.size.memory()
     }
 
     /// Returns the first offset held; `None` if nothing is.
@@ -187,6 +187,10 @@ impl Tail {
     fn release(&mut self, released: TailSize) -> TailSize {
         let left = self.size.minus(released);
         self.size = left.expect("the size is that of the batches");
+        // Otherwise every log that was busy once would keep the list of its longest tail.
+        if self.batches.len() <= self.batches.capacity() / 4 {
+            self.batches.shrink_to(2 * self.batches.len());
+        }
         released
     }
 }
@@ -220,6 +224,7 @@ mod tests {
         let journalled = TailSize {
             journalled: 10,
             direct: 0,
+            batches: 1,
         };
         assert_eq!(tail.cut_from(Offset::new(5).unwrap()), journalled);
         assert_eq!(tail.release_below(Offset::new(3).unwrap()), journalled);
@@ -227,17 +232,26 @@ mod tests {
         let direct = TailSize {
             journalled: 0,
             direct: 10,
+            batches: 1,
         };
         assert_eq!(tail.cut_from(Offset::ZERO), direct);
     }
 
     #[test]
-    fn batches_share_blocks_unless_they_are_large() {
-        let mut blocks = Blocks::default();
-        let (a, b) = (blocks.copy(b"he", b"ad"), blocks.copy(b"x", b""));
-        assert_eq!((&a[..], &b[..]), (&b"head"[..], &b"x"[..]));
-        assert_eq!(a.as_ptr().wrapping_add(4), b.as_ptr());
-        let large = blocks.copy(b"h", &vec![7; BLOCK_SIZE]);
-        assert_eq!(large.len(), BLOCK_SIZE + 1);
+    fn a_small_batch_keeps_only_its_own_memory() {
+        let (small, _neighbour) = (copy_batch(b"he", b"ad"), copy_batch(b"x", b""));
+        let own = small.try_into_mut().expect("nothing shares it");
+        assert_eq!((&own[..], own.capacity()), (&b"head"[..], 4));
+    }
+
+    #[test]
+    fn a_tail_counts_its_list_and_frees_it() {
+        let mut tail = Tail::default();
+        for first in 0..1_000 {
+            tail.push(batch(first, first + 1));
+        }
+        assert_eq!(tail.memory(), 1_000 * (10 + BATCH_OVERHEAD));
+        tail.release_below(Offset::new(1_000).unwrap());
+        assert_eq!((tail.memory(), tail.batches.capacity()), (0, 0));
     }
 }

@@ -8,7 +8,7 @@ use types::Monotonic;
 use wire::api::Api;
 
 use crate::liveness::Liveness;
-use crate::memory::{Answers, Budget, Charge};
+use crate::memory::{Budget, Charge};
 use crate::metrics::Metrics;
 use crate::options::ServerOptions;
 use crate::report::Reports;
@@ -47,5 +47,5 @@ pub(crate) struct Pending {
     pub(crate) charge: Charge,
     /// For an answer that is there already and is not small, so that a client that does not read
     /// cannot pile up answers; returned when its turn has come.
-    pub(crate) waiting: Option<Answers>,
+    pub(crate) waiting: Option<Charge>,
 }

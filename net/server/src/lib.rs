@@ -32,8 +32,8 @@
 //! 1. Answers leave in the order of their requests (`window.rs`).
 //! 2. A connection has at most `requests_max` requests that are read and unanswered, and at most
 //!    one answer in the making (`window.rs`, `writing.rs`).
-//! 3. A frame is charged to the shard's memory before it is received, and what waits for memory
-//!    holds none (`memory.rs`).
+//! 3. A frame is charged to the shard's memory before it is received, and its decoded form and its
+//!    response before they are built (`memory.rs`, `room.rs`).
 //! 4. A connection that neither moves nor waits for us is cut (`liveness.rs`), and the log says so
 //!    (`report.rs`).
 //! 5. One connection takes the shard for at most its window of requests, or one piece of an answer,
@@ -56,6 +56,7 @@ pub mod quota;
 mod reading;
 mod refusals;
 mod report;
+mod room;
 mod server;
 mod service;
 mod session;
@@ -67,10 +68,10 @@ pub use arrival::{Arrival, Served};
 pub use error::{Error, Refusal, RequestName};
 pub use first_batches::FirstBatches;
 pub use listener::{Acceptor, AcceptorMetrics};
-pub use memory::Room;
 pub use metrics::{ApiMetrics, Metrics};
 pub use options::ServerOptions;
 pub use refusals::RefusedBatches;
+pub use room::{Reservation, Room};
 pub use server::Server;
 pub use service::{Answer, Outcome, Reply, Request, Response, Service};
 pub use session::{ClientSoftware, Session};

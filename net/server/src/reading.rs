@@ -21,7 +21,8 @@ use wire::primitive::{Reader, Text};
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, RequestName};
 use crate::liveness::Reading;
-use crate::memory::Charge;
+use crate::memory::{Account, Charge};
+use crate::room::Room;
 use crate::service::{Outcome, Reply, Request, Response, Service};
 use crate::session::Session;
 
@@ -101,7 +102,11 @@ async fn next_frame<S>(
     liveness.reading.set(Reading::Serving);
     // Here and not earlier: an answer may have muted the connection while this waited for the length.
     runtime::race(unmuted(&connection.session), liveness.draining()).await;
-    let charge = connection.shared.budget.charge_frame(length).await;
+    let key = reader
+        .peek()
+        .map(i16::from_be_bytes)
+        .and_then(ApiKey::from_wire);
+    let charge = connection.shared.budget.charge_frame(length, key).await;
     if !reader.has_frame() {
         liveness.reading.set(Reading::Frame {
             since: runtime::recently(),
@@ -167,7 +172,7 @@ async fn take_on<S: Service>(
         body,
         received,
         alone: connection.window.unanswered() == 0,
-        room: shared.budget.room(),
+        room: Room(Rc::clone(&shared.budget)),
     };
     let reply = shared.service.call(session, request).await;
     let mut waiting = None;
@@ -180,25 +185,34 @@ async fn take_on<S: Service>(
         }
         Reply::Close(_) => Next::Stop,
         Reply::Now(response) if response.memory() > UNCHARGED_MAX => {
-            waiting
-                .insert(shared.budget.answers())
-                .charge(response.memory());
+            let charge = shared.budget.open(Account::QueuedResponses);
+            waiting.insert(charge).add(response.memory());
             Next::Read
         }
         Reply::Now(_) | Reply::Later(_) => Next::Read,
     };
-    let (version, correlation_id) = (header.version, header.correlation_id);
+    let must_drain = waiting.is_some() && shared.budget.has_many_responses();
     connection.window.enter(Pending {
         api,
-        version,
-        correlation_id,
+        version: header.version,
+        correlation_id: header.correlation_id,
         header_size,
         received,
         reply,
         charge,
         waiting,
     });
+    if must_drain {
+        drain(connection).await;
+    }
     Ok(next)
+}
+
+/// Waits until every response of the connection is on its way: the client that causes them waits before all others
+/// have to.
+async fn drain<S>(connection: &Connection<S>) {
+    connection.liveness.reading.set(Reading::Serving);
+    connection.window.below(1).await;
 }
 
 /// Answers an ApiVersions of a version that is not served, so that the client can ask again.

@@ -122,7 +122,8 @@ impl<S: Service> Server<S> {
             session: Rc::new(session),
             window: Window::new(self.shared.options.requests_max),
         });
-        let (reader, writer) = socket.split();
+        let (mut reader, writer) = socket.split();
+        reader.read_little_while(Rc::clone(self.shared.budget.contention()));
         Ok((connection, reader, writer))
     }
 

@@ -31,7 +31,7 @@ use wire::frame::Part;
 use wire::primitive::Writer;
 
 use crate::error::Refusal;
-use crate::memory::Room;
+use crate::room::Room;
 use crate::session::Session;
 
 /// What answers requests: implemented once, by the broker.
@@ -57,7 +57,7 @@ pub struct Request {
     pub received: Monotonic,
     /// Whether every request before it is answered.
     pub alone: bool,
-    /// How much memory its answer may take.
+    /// The memory for its decoded form and its response.
     pub room: Room,
 }
 

@@ -58,9 +58,14 @@ impl<T> Window<T> {
 
     /// Waits until a request may be taken on: its answer will find a place.
     pub(crate) async fn vacancy(&self) {
+        self.below(self.places_max).await;
+    }
+
+    /// Waits until fewer than `count` requests have no response yet.
+    pub(crate) async fn below(&self, count: usize) {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();
-            if state.unanswered() < self.places_max {
+            if state.unanswered() < count {
                 return Poll::Ready(());
             }
             remember(&mut state.reading, context);

@@ -6,7 +6,7 @@
 //! whatever the size of the whole, and between two of them other connections have their turn.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -19,7 +19,7 @@ use wire::header::ResponseHeader;
 use crate::connection::{Connection, Pending};
 use crate::error::{Error, RequestName};
 use crate::liveness::Writing;
-use crate::memory::Answers;
+use crate::memory::{Account, Charge};
 use crate::options::FLUSH_SIZE_MAX;
 use crate::service::{Answer, Outcome, Reply, Response};
 
@@ -35,7 +35,7 @@ pub(crate) async fn write_answers<S>(
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
 ) -> Option<ChunkWriter> {
-    let answers = connection.shared.budget.answers();
+    let answers = connection.shared.budget.open(Account::Responses);
     let half = Half {
         connection: Rc::clone(&connection),
         writer,
@@ -58,7 +58,7 @@ struct Half<S> {
     writer: ChunkWriter,
     /// What is not yet given to `writer`.
     small: BytesMut,
-    answers: Answers,
+    answers: Charge,
 }
 
 impl<S> Half<S> {
@@ -85,7 +85,7 @@ impl<S> Half<S> {
                 .borrow_mut()
                 .answered(key, size, outcome, took);
             if let Answer::Response(response) = &answer {
-                self.answers.charge(response.memory());
+                self.answers.add(response.memory());
             }
             drop(waiting); // charged anew just now
             match answer {
@@ -130,15 +130,35 @@ impl<S> Half<S> {
             Reply::Later(mut later) => {
                 match poll_fn(|context| Poll::Ready(later.as_mut().poll(context))).await {
                     Poll::Ready(answer) => answer,
-                    Poll::Pending => {
-                        self.flush().await?;
-                        later.await
-                    }
+                    Poll::Pending => self.flush_during(later).await?,
                 }
             }
         };
         drop(pending.charge);
         Ok((head, answer))
+    }
+
+    /// Flushes, and polls a reply meanwhile: it may hold memory that others wait for, and the client may be slow.
+    async fn flush_during(
+        &mut self,
+        mut later: Pin<Box<dyn Future<Output = Answer>>>,
+    ) -> Result<Answer, Error> {
+        let mut held = self.connection.shared.budget.open(Account::Responses);
+        let mut flush = pin!(self.flush());
+        match runtime::race(&mut flush, &mut later).await {
+            Either::Left(flushed) => {
+                flushed?;
+                Ok(later.await)
+            }
+            Either::Right(answer) => {
+                drop(later);
+                if let Answer::Response(response) = &answer {
+                    held.add(response.memory());
+                }
+                flush.await?;
+                Ok(answer)
+            }
+        }
     }
 
     /// Queues one answer, flushing whenever there is a whole piece.
@@ -149,6 +169,10 @@ impl<S> Half<S> {
                 && bytes.len() <= COPIED_SIZE_MAX
             {
                 self.small.extend_from_slice(bytes);
+                if self.queued() >= FLUSH_SIZE_MAX.0 {
+                    self.seal();
+                    self.flush_piece().await?;
+                }
                 continue;
             }
             self.seal();

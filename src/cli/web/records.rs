@@ -1,11 +1,14 @@
 //! Records of a topic: the newest ones, or those from an offset or a time on.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use client::blocking::{Cluster, Consumer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use serde_json::{Value, json};
-use types::Offset;
+use types::{ByteCount, Offset, TimestampMs};
 
 use crate::cli::connect::{find_topic, places_of};
 use crate::cli::failure::Failure;
@@ -13,11 +16,20 @@ use crate::cli::json_record::Printed;
 use crate::cli::offsets::log_ends;
 use crate::cli::start_at;
 
-/// How much of a key or a value is shown.
+/// How much of a key, of a value, and of all headers of a record is shown.
 const SHOWN_MAX: usize = 16 * 1024;
 
 /// No more records are read once they have so many bytes.
 const BYTES_MAX: usize = 8 << 20;
+
+/// How many headers of a record are shown.
+const HEADERS_MAX: usize = 100;
+
+/// How much is fetched from a broker at a time.
+const FETCH_SIZE: ByteCount = ByteCount::mib(1);
+
+/// One request reads records at a time, because a batch is decompressed as a whole.
+static TURN: Mutex<()> = Mutex::new(());
 
 /// How long records may be read: a topic may hold few in many offsets.
 const TIME_MAX: Duration = Duration::from_secs(4);
@@ -41,7 +53,14 @@ pub(super) fn read(
     }
     let ends = log_ends(&mut cluster, &places)?;
     let start = from.map(start_at::parse).transpose()?;
-    let mut consumer = Consumer::new(cluster, ConsumerOptions::default());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let options = ConsumerOptions {
+        fetch_size: FETCH_SIZE,
+        buffer_max: FETCH_SIZE,
+        headers_max: HEADERS_MAX,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(cluster, options);
     let mut left = 0;
     for (&index, range) in &ends {
         let newest = || {
@@ -61,14 +80,10 @@ pub(super) fn read(
         }
     }
     let give_up = consumer.cluster().now().after(TIME_MAX);
-    let (mut records, mut size) = (Vec::new(), 0);
+    let (mut shown, mut size) = (BTreeMap::new(), 0);
     // Of all partitions the newest are wanted, and which those are is known at the end.
-    let enough = if start.is_none() {
-        count.saturating_mul(ends.len())
-    } else {
-        count
-    };
-    while left > 0 && records.len() < enough && size < BYTES_MAX {
+    let is_enough = |shown: usize| start.is_some() && shown == count;
+    while left > 0 && !is_enough(shown.len()) && size < BYTES_MAX {
         let Some(record) = consumer.next_record(LOOK)? else {
             if consumer.is_at_end() || consumer.cluster().now() > give_up {
                 break;
@@ -82,30 +97,98 @@ pub(super) fn read(
             consumer.unassign(topic, record.partition);
             left -= 1;
         }
-        size += record.value.as_ref().map_or(0, bytes::Bytes::len);
-        records.push(record);
+        let record = Shown::of(record);
+        size += record.size();
+        shown.insert(record.order(), record);
+        if shown.len() > count {
+            shown.pop_first();
+        }
     }
-    records.sort_by_key(|record| (record.timestamp, record.partition, record.offset));
-    let skipped = if start.is_none() {
-        records.len().saturating_sub(count)
-    } else {
-        0
-    };
-    let documents: Result<Vec<Value>, _> = records.drain(skipped..).map(document).collect();
+    let documents: Result<Vec<Value>, _> = shown.into_values().map(Shown::document).collect();
     Ok(documents?.into())
 }
 
-/// Returns a record as JSON, its key and value cut to what can be looked at.
-fn document(mut record: ConsumedRecord) -> Result<Value, serde_json::Error> {
-    let size = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map(bytes::Bytes::len);
-    let (key_size, value_size) = (size(&record.key), size(&record.value));
-    for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
-        let text = std::str::from_utf8(bytes);
-        let shown = text.map_or(SHOWN_MAX, |text| text.floor_char_boundary(SHOWN_MAX));
-        bytes.truncate(shown);
+/// A record cut to what can be looked at. Its bytes are copies, so it does not keep its batch in memory.
+struct Shown {
+    record: ConsumedRecord,
+    key_size: Option<usize>,
+    value_size: Option<usize>,
+}
+
+impl Shown {
+    fn of(mut record: ConsumedRecord) -> Self {
+        let key_size = record.key.as_ref().map(Bytes::len);
+        let value_size = record.value.as_ref().map(Bytes::len);
+        for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
+            *bytes = cut(bytes, SHOWN_MAX);
+        }
+        let mut left = SHOWN_MAX;
+        for (key, value) in &mut record.headers {
+            for bytes in std::iter::once(key).chain(value) {
+                *bytes = cut(bytes, left);
+                left -= bytes.len();
+            }
+        }
+        Self {
+            record,
+            key_size,
+            value_size,
+        }
     }
-    let mut document = serde_json::to_value(Printed(&record))?;
-    document["key_bytes"] = json!(key_size);
-    document["value_bytes"] = json!(value_size);
-    Ok(document)
+
+    fn order(&self) -> (TimestampMs, i32, Offset) {
+        (
+            self.record.timestamp,
+            self.record.partition,
+            self.record.offset,
+        )
+    }
+
+    /// Returns the bytes that it counts for; an empty record counts too, so that reading ends.
+    fn size(&self) -> usize {
+        let headers = self.record.headers.iter();
+        let headers = headers.map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
+        1 + self.key_size.unwrap_or(0) + self.value_size.unwrap_or(0) + headers.sum::<usize>()
+    }
+
+    fn document(self) -> Result<Value, serde_json::Error> {
+        let mut document = serde_json::to_value(Printed(&self.record))?;
+        document["key_bytes"] = json!(self.key_size);
+        document["value_bytes"] = json!(self.value_size);
+        Ok(document)
+    }
+}
+
+/// Copies at most `size_max` bytes, and does not cut text within a character.
+fn cut(bytes: &[u8], size_max: usize) -> Bytes {
+    let text = std::str::from_utf8(bytes);
+    let size = text.map_or(size_max, |text| text.floor_char_boundary(size_max));
+    Bytes::copy_from_slice(bytes.get(..size).unwrap_or(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shown_record_does_not_keep_its_batch() {
+        let batch = Bytes::from("é".repeat(SHOWN_MAX));
+        let shown = Shown::of(ConsumedRecord {
+            topic: "t".into(),
+            partition: 0,
+            offset: Offset::ZERO,
+            timestamp: TimestampMs(0),
+            key: Some(batch.slice(..2)),
+            value: Some(batch.clone()),
+            headers: vec![(Bytes::from("h"), Some(batch.clone()))],
+        });
+        assert!(batch.is_unique());
+        let document = shown.document().unwrap();
+        assert_eq!(document["value"], "é".repeat(SHOWN_MAX / 2));
+        assert_eq!(document["value_bytes"], 2 * SHOWN_MAX);
+        assert_eq!(
+            document["headers"][0]["value"],
+            "é".repeat(SHOWN_MAX / 2 - 1)
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use runtime::{Chunk, Watch};
+use runtime::{Chunk, Permit, Watch};
 use types::TopicPartition;
 use wire::cluster::replication::PartitionAnswer;
 
@@ -14,6 +14,8 @@ pub(super) enum Ready {
     Parked(TopicPartition),
     /// With its records.
     Answer(PartitionAnswer, Vec<Chunk>),
+    /// With records from the disk, and the memory for them.
+    Read(PartitionAnswer, Vec<Chunk>, Permit),
 }
 
 /// Bounded by the fetches that wait: one for each partition.

@@ -17,11 +17,13 @@
 //! | `replica` | one of them: its log, and its leader or follower; `replica/leading`: the fetches that it serves |
 //! | `cuts` | what a follower removes from its log |
 //! | `source` | a node that leads partitions which are followed here |
+//! | `buffers` | the memory for records on their way |
 //! | `mailbox` | what is to be answered to one shard of a follower |
 //! | `durability` | what a replica promises, from the configuration |
 //! | `fetches` | fetches and answers as messages |
 //! | `throttle` | how fast followers get what is read from disk |
 
+mod buffers;
 mod cuts;
 mod durability;
 mod fetches;

@@ -8,10 +8,10 @@ mod leading;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
@@ -23,6 +23,7 @@ use storage::{CopyError, Log, ReadError};
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::LogEnd;
 
+use super::buffers::Records;
 use super::fetches::Asked;
 use super::mailbox::Mailbox;
 use super::{cuts, durability};
@@ -34,6 +35,10 @@ const PATIENCE: Patience = Patience {
     answer: Duration::from_mins(1),
     refusal: Duration::from_millis(2),
 };
+
+/// Records that wait longer for their log are dropped and fetched again, because other partitions may need their
+/// memory.
+const KEEP_RECORDS_MAX: Duration = Duration::from_secs(2);
 
 /// How long until a log is tried again that took nothing.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -405,7 +410,7 @@ impl ReplicaDriver {
     }
 
     /// The leader has answered.
-    pub(super) fn answered(self: &Rc<Self>, fetch: &Fetch, answer: &Answer, records: Bytes) {
+    pub(super) fn answered(self: &Rc<Self>, fetch: &Fetch, answer: &Answer, records: Records) {
         let Answer { relation, leader } = answer;
         let ours = match relation {
             Relation::Diverges(theirs) => {
@@ -448,7 +453,7 @@ impl ReplicaDriver {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
             let Err(error) = driver.log().epoch_end(epoch).await else {
-                driver.answered(&fetch, &answer, Bytes::new());
+                driver.answered(&fetch, &answer, Records::default());
                 return;
             };
             if !driver.cut_off_damage(&error, fetch.leader_epoch).await {
@@ -529,12 +534,15 @@ impl ReplicaDriver {
     }
 
     /// Copies the leader's records, at once if the log takes them.
-    fn copy(self: &Rc<Self>, records: Bytes) {
+    fn copy(self: &Rc<Self>, records: Records) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             self.inherit(follower);
         }
-        let is_copied =
-            records.is_empty() || self.log().copy(&records, runtime::wall_clock()).is_ok();
+        let is_copied = records.bytes.is_empty()
+            || self
+                .log()
+                .copy(&records.bytes, runtime::wall_clock())
+                .is_ok();
         if is_copied {
             self.carried_out();
             return;
@@ -542,7 +550,7 @@ impl ReplicaDriver {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            if driver.copy_later(&records).await {
+            if driver.copy_later(records).await {
                 driver.is_busy.set(false);
                 driver.carried_out();
             }
@@ -550,18 +558,25 @@ impl ReplicaDriver {
     }
 
     /// Copies records as soon as the log takes them; returns whether there is a log.
-    async fn copy_later(&self, records: &Bytes) -> bool {
+    async fn copy_later(&self, records: Records) -> bool {
         loop {
-            match self.log().copy(records, runtime::wall_clock()) {
+            match self.log().copy(&records.bytes, runtime::wall_clock()) {
                 Ok(_) => return true,
                 Err(CopyError::Busy) => {
-                    if self.log().room().await.is_err() {
-                        return false;
+                    let mut room = pin!(self.log().room());
+                    match runtime::timeout(KEEP_RECORDS_MAX, &mut room).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(_)) => return false,
+                        Err(_) => {
+                            drop(records);
+                            return room.await.is_ok();
+                        }
                     }
                 }
                 Err(CopyError::Offline(_)) => return false,
                 Err(CopyError::Full) => {
                     // Not kept meanwhile: the leadership may come here, and has to be passed on.
+                    drop(records);
                     runtime::sleep(RETRY_AFTER).await;
                     return true;
                 }
@@ -576,6 +591,7 @@ impl ReplicaDriver {
                 Err(error) => {
                     let (id, reason) = (self.id(), with_causes(&error));
                     tracing::warn!(partition = %id, reason, "records of the leader cannot be copied");
+                    drop(records);
                     runtime::sleep(RETRY_AFTER).await;
                     return true;
                 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
@@ -15,6 +14,7 @@ use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
 use wire::cluster::{calls, decode, encode};
 
+use super::buffers::{Buffers, Records};
 use super::fetches::{Asked, answer_message, read_fetch};
 use super::mailbox::{Mailbox, Ready};
 use super::replica::{Outlet, ReplicaDriver};
@@ -46,6 +46,14 @@ const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
 /// Told that a partition has another role.
 pub(super) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
 
+/// The reads from the disk for one shard of a follower.
+struct DiskReads {
+    places: Semaphore,
+    /// The memory that this connection has for itself.
+    memory: Semaphore,
+    tasks: TaskGroup,
+}
+
 /// All that a shard has of partitions with several replicas.
 pub struct Replicas {
     this: Weak<Self>,
@@ -69,6 +77,7 @@ pub struct Replicas {
     throttle: Rc<Throttle>,
     /// Used on the first shard, for the whole node.
     schedule: Schedule,
+    buffers: Rc<Buffers>,
     tasks: TaskGroup,
 }
 
@@ -78,6 +87,7 @@ impl Replicas {
         mesh: Mesh<ShardRequest, ShardResponse>,
         image: Rc<RefCell<Image>>,
         lag_time_max: Duration,
+        memory_max: ByteCount,
         when_role_changes: WhenRoleChanges,
     ) -> Rc<Self> {
         Rc::new_cyclic(|this| Self {
@@ -99,6 +109,7 @@ impl Replicas {
             alarm_set: Watch::new(()),
             throttle: Rc::new(Throttle::new(mesh)),
             schedule: Schedule::new(),
+            buffers: Rc::new(Buffers::new(memory_max)),
             tasks: TaskGroup::new(),
         })
     }
@@ -192,6 +203,11 @@ impl Replicas {
         for driver in self.all() {
             driver.resign();
         }
+    }
+
+    /// Returns the memory of the records that are on their way between replicas.
+    pub fn memory(&self) -> ByteCount {
+        self.buffers.size()
     }
 
     /// Tells the replicas that `is_outdated` selects that brokers have changed.
@@ -328,16 +344,23 @@ impl Replicas {
         version: i16,
         mailbox: &Rc<Mailbox>,
     ) {
-        let reads = Semaphore::new(DISK_READS_MAX);
-        let reading = TaskGroup::new();
+        let reads = DiskReads {
+            places: Semaphore::new(DISK_READS_MAX),
+            memory: Semaphore::new(ANSWER_SIZE_MAX.0),
+            tasks: TaskGroup::new(),
+        };
         loop {
-            let mut answers = Vec::new();
+            let (mut answers, mut held) = (Vec::new(), Vec::new());
             let mut next = Some(mailbox.pop().await);
             let mut size = ByteCount::ZERO;
             while let Some(ready) = next {
                 let answer = match ready {
                     Ready::Answer(message, chunks) => Some((message, chunks)),
-                    Ready::Parked(id) => self.answer(node, id, mailbox, &reads, &reading).await,
+                    Ready::Read(message, chunks, memory) => {
+                        held.push(memory);
+                        Some((message, chunks))
+                    }
+                    Ready::Parked(id) => self.answer(node, id, mailbox, &reads).await,
                 };
                 if let Some((message, chunks)) = answer {
                     size.0 += chunks.iter().map(|chunk| chunk.size().0).sum::<u64>();
@@ -372,30 +395,32 @@ impl Replicas {
         node: NodeId,
         id: TopicPartition,
         mailbox: &Rc<Mailbox>,
-        reads: &Semaphore,
-        reading: &TaskGroup,
+        reads: &DiskReads,
     ) -> Option<(PartitionAnswer, Vec<Chunk>)> {
         let driver = self.drivers.borrow().get(&id).map(Rc::clone)?;
         if driver.is_in_memory(node) {
             return driver.answer(node, ANSWER_SIZE_MAX).await;
         }
-        let (place, mailbox) = (reads.acquire(1), Rc::clone(mailbox));
+        let (place, mailbox) = (reads.places.acquire(1), Rc::clone(mailbox));
         let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
-        reading.spawn(Queue::Throughput, async move {
+        let (buffers, own) = (Rc::clone(&self.buffers), reads.memory.clone());
+        reads.tasks.spawn(Queue::Throughput, async move {
             let turn = match rate {
                 Some(_) => Some(throttle.turn().await),
                 None => None,
             };
             let place = place.await;
+            let mut memory = buffers.room_to_read(&own).await;
             let size_max = rate.map_or(ANSWER_SIZE_MAX, Throttle::size_max);
             let response = driver.answer(node, size_max.min(ANSWER_SIZE_MAX)).await;
             drop(place);
             if let Some((message, chunks)) = response {
+                let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
+                memory.shrink_to(memory.permits().min(size));
                 if let Some(rate) = rate {
-                    let size = chunks.iter().map(|chunk| chunk.size().0).sum();
                     throttle.wait(ByteCount(size), rate).await;
                 }
-                mailbox.push(Ready::Answer(message, chunks));
+                mailbox.push(Ready::Read(message, chunks, memory));
             }
             drop(turn);
         });
@@ -428,7 +453,13 @@ impl Outlet for Replicas {
             let mut sources = self.sources.borrow_mut();
             let source = sources.entry(leader).or_insert_with(|| {
                 let followers: Weak<Self> = Weak::clone(&self.this);
-                Source::new(leader, self.shards, Rc::clone(dialer), followers)
+                Source::new(
+                    leader,
+                    self.shards,
+                    Rc::clone(dialer),
+                    Rc::clone(&self.buffers),
+                    followers,
+                )
             });
             Rc::clone(source)
         };
@@ -482,7 +513,7 @@ impl Followers for Replicas {
         image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
     }
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Bytes) {
+    fn answered(&self, asked: &Asked, answer: &Answer, records: Records) {
         if let Some(driver) = self.sender_of(asked) {
             driver.answered(&asked.fetch, answer, records);
         }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use peer::{Connected, Purpose, queue_frame};
 use replica::{Answer, Fetch};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
@@ -13,6 +12,7 @@ use types::{ByteCount, NodeId, ShardId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches};
 use wire::cluster::{decode, encode};
 
+use super::buffers::{Buffers, Records};
 use super::fetches::{Asked, fetch_message, read_answer};
 use crate::cluster::Dialer;
 use crate::shard::Router;
@@ -31,7 +31,7 @@ pub(super) trait Followers {
     /// The broker's present registration.
     fn broker_epoch(&self) -> i64;
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Bytes);
+    fn answered(&self, asked: &Asked, answer: &Answer, records: Records);
 
     /// The leader refuses a fetch, or the connection was lost.
     fn refused(&self, asked: &Asked);
@@ -41,6 +41,7 @@ pub(super) trait Followers {
 pub(super) struct Source {
     node: NodeId,
     dialer: Rc<Dialer>,
+    buffers: Rc<Buffers>,
     followers: Weak<dyn Followers>,
     /// How many shards the node has, as far as it is known.
     shards: Cell<u16>,
@@ -67,11 +68,13 @@ impl Source {
         node: NodeId,
         shards: u16,
         dialer: Rc<Dialer>,
+        buffers: Rc<Buffers>,
         followers: Weak<dyn Followers>,
     ) -> Rc<Self> {
         Rc::new(Self {
             node,
             dialer,
+            buffers,
             followers,
             shards: Cell::new(shards),
             links: RefCell::default(),
@@ -159,6 +162,7 @@ impl Source {
 
     async fn receive(&self, link: &Link, mut reader: FrameReader, version: i16) {
         while let Ok(Some(frame)) = reader.frame(FRAME_SIZE_MAX).await {
+            let held = self.buffers.receive(ByteCount::of(&frame));
             let Ok((answers, mut records)) = decode::<Answers>(&frame, version) else {
                 return;
             };
@@ -173,7 +177,7 @@ impl Source {
                 if size > records.len() {
                     return;
                 }
-                let of_partition = records.split_to(size);
+                let of_partition = Records::of(&held, records.split_to(size));
                 let Some(asked) = link.complete(id, message.number.cast_unsigned()) else {
                     continue;
                 };
@@ -182,7 +186,8 @@ impl Source {
                     None => followers.refused(&asked),
                 }
             }
-            drop(followers);
+            drop((followers, held, frame, records));
+            self.buffers.room_to_receive().await;
             runtime::yield_if_due().await;
         }
     }

@@ -3,15 +3,19 @@
 use std::rc::Rc;
 
 use controller::Image;
+use server::{Reservation, Room};
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 
 use crate::handlers::by_owner::{ByOwner, Group};
 use crate::handlers::failure;
 use crate::handlers::resolve::{check_epoch, check_leader, resolve};
 use crate::partition::{PartitionData, PartitionError};
-use crate::shard::{ReadPart, Shard, ShardRequest, ShardResponse, read_each};
+use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, read_each};
 
 use super::session::{PartitionRef, Want};
+
+/// The memory of one partition in a response, without its records.
+const PARTITION_HEAD_SIZE: usize = 48;
 
 /// Which replicas a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +33,8 @@ pub(super) struct Reading {
     nearer: Vec<Option<NodeId>>,
     sorted: ByOwner<ReadPart>,
     size_max: ByteCount,
+    /// The sum of the limits of the partitions.
+    wanted: ByteCount,
 }
 
 /// What was read, in the client's order.
@@ -56,6 +62,7 @@ impl Reading {
             nearer: Vec::with_capacity(wants.len()),
             sorted: ByOwner::new(),
             size_max,
+            wanted: ByteCount::ZERO,
         };
         for (slot, (named, want)) in wants.iter().enumerate() {
             let checked = check(&image, named, *want, source, shard.node());
@@ -71,6 +78,7 @@ impl Reading {
                 continue;
             };
             let limit = u64::try_from(want.bytes_max).unwrap_or(0).min(size_max.0);
+            reading.wanted.0 += limit;
             let part = ReadPart {
                 partition,
                 from,
@@ -107,8 +115,37 @@ impl Reading {
             .collect()
     }
 
+    /// Reads as much as there is memory for, and waits for memory only if the first batch does not fit.
+    pub(super) async fn gather_within(
+        &self,
+        shard: &Rc<Shard>,
+        room: &Room,
+    ) -> (Gathered, Reservation) {
+        let heads = ByteCount::from(self.refused.len() * PARTITION_HEAD_SIZE).0;
+        let owners = ByteCount::from(self.sorted.groups().len().max(1)).0;
+        let mut first_batch = ByteCount::ZERO;
+        loop {
+            let needed = ByteCount(heads + first_batch.0);
+            let memory = room
+                .for_response(needed, self.wanted.min(self.size_max))
+                .await;
+            let records = ByteCount(memory.size().0 - heads);
+            // Batches of the tail are in memory already, so they count only once it is known which are sent.
+            let budget = ReadBudget {
+                size_max: self.size_max,
+                shared_max: records.max(room.share()),
+                checked_max: ByteCount(records.0 / owners).max(first_batch),
+            };
+            let gathered = self.gather(shard, budget).await;
+            match gathered.within(records.max(room.share())) {
+                Ok(gathered) => return (gathered, memory),
+                Err(size) => first_batch = first_batch.max(size),
+            }
+        }
+    }
+
     /// Reads at every owner.
-    pub(super) async fn gather(&self, shard: &Rc<Shard>) -> Gathered {
+    async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> Gathered {
         let mut replies = Vec::new();
         for Group {
             owner,
@@ -119,7 +156,7 @@ impl Reading {
             if *owner != shard.id() {
                 let ask = ShardRequest::Read {
                     parts: parts.clone(),
-                    size_max: self.size_max,
+                    budget,
                 };
                 replies.push((slots, shard.mesh.call(*owner, ask).await));
             }
@@ -136,11 +173,7 @@ impl Reading {
         } in self.sorted.groups()
         {
             if *owner == shard.id() {
-                place(
-                    &mut portions,
-                    slots,
-                    read_each(shard, parts, self.size_max).await,
-                );
+                place(&mut portions, slots, read_each(shard, parts, budget).await);
             }
         }
         for (slots, reply) in replies {
@@ -190,16 +223,19 @@ impl Reading {
 }
 
 impl Gathered {
-    /// Drops what would take more than `memory_max` in memory: a client may hold it for long. As beyond the
-    /// limit of an answer, its first batch stays.
-    pub(super) fn within(mut self, mut memory_max: ByteCount) -> Self {
+    /// Drops what would take more than `memory_max` in memory: a client may hold it for long.
+    ///
+    /// *Errors*: the memory that the first batch needs, if it does not fit. That one is never left out (KIP-74).
+    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, ByteCount> {
         self.size = ByteCount::ZERO;
         for portion in self.portions.iter_mut().flatten() {
-            let is_first = self.size == ByteCount::ZERO;
-            portion.fit_memory(&mut memory_max, is_first);
+            portion.fit_memory(&mut memory_max);
             self.size.0 += portion.size.0;
+            if self.size == ByteCount::ZERO && portion.needs_memory > ByteCount::ZERO {
+                return Err(portion.needs_memory);
+            }
         }
-        self
+        Ok(self)
     }
 }
 

@@ -9,12 +9,13 @@
 //! Invariants:
 //! 1. A session's epoch counts up by one with every answered fetch, from 1, and wraps to 1.
 //! 2. A session is used with names or with ids, never with both.
-//! 3. The cache holds at most its configured count; a full cache answers without a session.
+//! 3. The cache holds at most its configured count and memory; a full cache answers without a session.
 //! 4. A session that goes on has partitions: one whose last is forgotten ends.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use types::{ErrorCode, Monotonic, TopicId};
+use types::{ByteCount, ErrorCode, Monotonic, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
 
 /// The epoch that asks for a new session.
@@ -27,10 +28,14 @@ pub const NO_SESSION: i32 = 0;
 /// A session that was used within this time is not evicted for a new one.
 const EVICTABLE_AFTER: std::time::Duration = std::time::Duration::from_mins(2);
 
+/// The memory of one partition in a session, without the name of its topic.
+const SLOT_SIZE: usize = 256;
+
 /// A topic as the client named it: by name up to version 12, by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicRef {
-    Name(String),
+    /// Shared by the partitions of one topic in a request.
+    Name(Rc<str>),
     Id(TopicId),
 }
 
@@ -38,7 +43,7 @@ impl TopicRef {
     /// Keeps what a request names.
     pub(super) fn of(topic: &WireTopicRef<'_>) -> Self {
         match topic {
-            WireTopicRef::Name(name) => Self::Name(name.to_string()),
+            WireTopicRef::Name(name) => Self::Name(Rc::from(&**name)),
             WireTopicRef::Id(id) => Self::Id(*id),
         }
     }
@@ -46,7 +51,7 @@ impl TopicRef {
     /// Returns the topic as messages name it.
     pub(super) fn on_wire(&self) -> WireTopicRef<'_> {
         match self {
-            Self::Name(name) => WireTopicRef::Name(name.into()),
+            Self::Name(name) => WireTopicRef::Name((&**name).into()),
             Self::Id(id) => WireTopicRef::Id(*id),
         }
     }
@@ -58,6 +63,17 @@ pub struct PartitionRef {
     pub topic: TopicRef,
     /// The partition's index as sent; not checked yet.
     pub partition: i32,
+}
+
+impl PartitionRef {
+    /// Returns its memory in a session, where it may be the only one that holds the name.
+    fn size(&self) -> u64 {
+        let name = match &self.topic {
+            TopicRef::Name(name) => name.len(),
+            TopicRef::Id(_) => 0,
+        };
+        ByteCount::from(SLOT_SIZE + name).0
+    }
 }
 
 /// What a client wants of one partition; numbers as on the wire, not checked yet.
@@ -99,6 +115,8 @@ struct Session {
     /// that a response limit starves none.
     turns: BTreeMap<u64, PartitionRef>,
     turn_next: u64,
+    /// The memory of its partitions.
+    size: u64,
 }
 
 impl Session {
@@ -107,6 +125,7 @@ impl Session {
             slot.want = want;
             return;
         }
+        self.size += partition.size();
         let turn = self.turn_next;
         self.turn_next += 1;
         self.turns.insert(turn, partition.clone());
@@ -123,6 +142,7 @@ impl Session {
     fn forget(&mut self, partition: &PartitionRef) {
         if let Some(slot) = self.partitions.remove(partition) {
             self.turns.remove(&slot.turn);
+            self.size -= partition.size();
         }
     }
 }
@@ -180,22 +200,36 @@ fn once(wants: Vec<(PartitionRef, Want)>) -> Vec<(PartitionRef, Want)> {
 /// The sessions of one shard.
 #[derive(Debug)]
 pub struct Sessions {
-    sessions: BTreeMap<i32, Session>,
+    by_id: BTreeMap<i32, Session>,
     count_max: usize,
+    size: u64,
+    size_max: u64,
 }
 
 impl Sessions {
-    /// Makes an empty cache for at most `count_max` sessions.
-    pub fn new(count_max: usize) -> Self {
+    /// Makes an empty cache for at most `count_max` sessions that take `size_max` of memory together.
+    pub fn new(count_max: usize, size_max: ByteCount) -> Self {
         Self {
-            sessions: BTreeMap::new(),
+            by_id: BTreeMap::new(),
             count_max,
+            size: 0,
+            size_max: size_max.0,
         }
     }
 
     /// Returns how many sessions there are.
     pub fn count(&self) -> usize {
-        self.sessions.len()
+        self.by_id.len()
+    }
+
+    /// Returns the memory of all sessions.
+    pub fn size(&self) -> ByteCount {
+        ByteCount(self.size)
+    }
+
+    /// Returns how many partitions a session has; none if there is no such session.
+    pub fn partition_count(&self, id: i32) -> usize {
+        self.by_id.get(&id).map_or(0, |it| it.partitions.len())
     }
 
     /// Finds out what a fetch asks for.
@@ -211,11 +245,11 @@ impl Sessions {
     ) -> Result<Plan, ErrorCode> {
         match opening.epoch {
             EPOCH_FINAL => {
-                self.sessions.remove(&opening.id);
+                self.remove(opening.id);
                 Ok(Plan::whole(NO_SESSION, once(opening.wants)))
             }
             EPOCH_INITIAL => {
-                self.sessions.remove(&opening.id);
+                self.remove(opening.id);
                 let wants = once(opening.wants);
                 let id = self.create(&wants, opening.uses_ids, id_candidate, now);
                 Ok(Plan::whole(id, wants))
@@ -232,7 +266,7 @@ impl Sessions {
         told: SentMarks,
         has_news: bool,
     ) -> bool {
-        let Some(session) = self.sessions.get_mut(&id) else {
+        let Some(session) = self.by_id.get_mut(&id) else {
             return true;
         };
         let Some(slot) = session.partitions.get_mut(partition) else {
@@ -252,7 +286,7 @@ impl Sessions {
     /// Takes note that a partition was answered with an error: it is told anew when it is well.
     pub fn tell_error(&mut self, id: i32, partition: &PartitionRef) {
         let slot = self
-            .sessions
+            .by_id
             .get_mut(&id)
             .and_then(|s| s.partitions.get_mut(partition));
         if let Some(slot) = slot {
@@ -267,7 +301,11 @@ impl Sessions {
         id_candidate: i32,
         now: Monotonic,
     ) -> i32 {
-        if id_candidate <= 0 || self.sessions.contains_key(&id_candidate) || !self.make_room(now) {
+        let size = wants.iter().map(|(partition, _)| partition.size()).sum();
+        if id_candidate <= 0
+            || self.by_id.contains_key(&id_candidate)
+            || !self.make_room(1, size, now)
+        {
             return NO_SESSION;
         }
         let mut session = Session {
@@ -277,32 +315,39 @@ impl Sessions {
             partitions: BTreeMap::new(),
             turns: BTreeMap::new(),
             turn_next: 0,
+            size: 0,
         };
         for (partition, want) in wants {
             session.set(partition.clone(), *want);
         }
-        self.sessions.insert(id_candidate, session);
-        assert!(self.sessions.len() <= self.count_max, "invariant 3");
+        self.size += session.size;
+        self.by_id.insert(id_candidate, session);
+        assert!(self.by_id.len() <= self.count_max, "invariant 3");
         id_candidate
     }
 
-    fn make_room(&mut self, now: Monotonic) -> bool {
-        if self.sessions.len() < self.count_max {
-            return true;
+    fn remove(&mut self, id: i32) {
+        self.size -= self.by_id.remove(&id).map_or(0, |it| it.size);
+    }
+
+    /// Evicts unused sessions until `count` more sessions and `size` more bytes fit; returns whether they do.
+    fn make_room(&mut self, count: usize, size: u64, now: Monotonic) -> bool {
+        if size > self.size_max {
+            return false;
         }
-        let oldest = self.sessions.iter().min_by_key(|(_, session)| session.used);
-        match oldest.map(|(&id, session)| (id, session.used)) {
-            Some((id, used)) if now.since(used) >= EVICTABLE_AFTER => {
-                self.sessions.remove(&id);
-                true
+        while self.by_id.len() + count > self.count_max || self.size + size > self.size_max {
+            let oldest = self.by_id.iter().min_by_key(|(_, session)| session.used);
+            match oldest.map(|(&id, session)| (id, session.used)) {
+                Some((id, used)) if now.since(used) >= EVICTABLE_AFTER => self.remove(id),
+                _ => return false,
             }
-            _ => false,
         }
+        true
     }
 
     fn go_on(&mut self, opening: Opening, now: Monotonic) -> Result<Plan, ErrorCode> {
         let session = self
-            .sessions
+            .by_id
             .get_mut(&opening.id)
             .ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.uses_ids != opening.uses_ids {
@@ -313,14 +358,16 @@ impl Sessions {
         }
         session.epoch = session.epoch.checked_add(1).unwrap_or(1); // invariant 1
         session.used = now;
+        self.size -= session.size;
         for (partition, want) in opening.wants {
             session.set(partition, want);
         }
         for partition in &opening.forgotten {
             session.forget(partition);
         }
+        self.size += session.size;
         if session.partitions.is_empty() {
-            self.sessions.remove(&opening.id);
+            self.remove(opening.id);
             return Ok(Plan::whole(NO_SESSION, Vec::new()));
         }
         let mut wants = Vec::with_capacity(session.turns.len());
@@ -330,6 +377,11 @@ impl Sessions {
                 .get(partition)
                 .expect("a turn has its partition");
             wants.push((partition.clone(), slot.want));
+        }
+        if !self.make_room(0, 0, now) {
+            // The client begins again, and then fetches without a session.
+            self.remove(opening.id);
+            return Err(ErrorCode::FetchSessionIdNotFound); // invariant 3
         }
         Ok(Plan {
             id: opening.id,
@@ -356,7 +408,7 @@ mod tests {
 
     fn named(partition: i32) -> PartitionRef {
         PartitionRef {
-            topic: TopicRef::Name("t".to_owned()),
+            topic: TopicRef::Name("t".into()),
             partition,
         }
     }
@@ -377,7 +429,7 @@ mod tests {
 
     #[test]
     fn a_session_remembers_and_leaves_out_what_did_not_change() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         let wants = vec![(named(0), want(5)), (named(1), want(6))];
         let plan = sessions
             .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
@@ -408,7 +460,7 @@ mod tests {
 
     #[test]
     fn the_last_want_of_a_partition_stands_in_the_place_of_the_first() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         for epoch in [EPOCH_INITIAL, EPOCH_FINAL] {
             let wants = vec![
                 (named(1), want(5)),
@@ -422,7 +474,7 @@ mod tests {
 
     #[test]
     fn a_session_ends_when_its_last_partition_is_forgotten() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         let wants = vec![(named(0), want(5))];
         sessions
             .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
@@ -439,7 +491,7 @@ mod tests {
 
     #[test]
     fn a_partition_with_news_goes_to_the_end() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         let wants = vec![(named(0), want(0)), (named(1), want(0))];
         sessions
             .open(opening(0, EPOCH_INITIAL, wants), 9, at(0))
@@ -452,7 +504,7 @@ mod tests {
 
     #[test]
     fn wrong_epochs_ids_and_names_are_refused() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         sessions
             .open(opening(0, EPOCH_INITIAL, Vec::new()), 9, at(0))
             .unwrap();
@@ -483,7 +535,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_answers_without_a_session_until_one_is_old() {
-        let mut sessions = Sessions::new(1);
+        let mut sessions = Sessions::new(1, ByteCount::mib(1));
         let open = |sessions: &mut Sessions, candidate, time| {
             sessions
                 .open(opening(0, EPOCH_INITIAL, Vec::new()), candidate, time)
@@ -494,5 +546,19 @@ mod tests {
         assert_eq!(open(&mut sessions, 10, at(1)), NO_SESSION);
         assert_eq!(open(&mut sessions, 10, at(200)), 10);
         assert_eq!(sessions.count(), 1);
+    }
+
+    #[test]
+    fn sessions_stay_within_their_memory() {
+        let mut sessions = Sessions::new(10, ByteCount(3 * named(0).size()));
+        let wants = |range: std::ops::Range<i32>| range.map(|it| (named(it), want(0))).collect();
+        let first = sessions.open(opening(0, EPOCH_INITIAL, wants(0..2)), 9, at(0));
+        assert_eq!(first.unwrap().id, 9);
+        let second = sessions.open(opening(0, EPOCH_INITIAL, wants(0..2)), 8, at(1));
+        assert_eq!(second.unwrap().id, NO_SESSION);
+        assert!(sessions.open(opening(9, 1, wants(2..3)), 7, at(2)).is_ok());
+        let grown = sessions.open(opening(9, 2, wants(3..4)), 7, at(3));
+        assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
+        assert_eq!((sessions.count(), sessions.size()), (0, ByteCount::ZERO));
     }
 }

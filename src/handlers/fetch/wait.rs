@@ -2,17 +2,57 @@
 
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
+use server::Room;
 use types::{Monotonic, Offset, ShardId, TopicPartition};
 
 use crate::shard::{Shard, ShardRequest, any_has_data, first_of};
+
+/// A fetch holds memory while it waits. If other requests need that, it waits no longer than this, which is what
+/// clients choose by default.
+const CONTENDED_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Until when a fetch waits for data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    pub(super) requested: Monotonic,
+    contended: Monotonic,
+}
+
+impl Deadline {
+    pub(super) fn new(received: Monotonic, wait: Duration) -> Self {
+        Self {
+            requested: received.after(wait),
+            contended: received.after(wait.min(CONTENDED_WAIT_MAX)),
+        }
+    }
+
+    pub(super) fn has_passed(self, room: &Room) -> bool {
+        runtime::now()
+            >= if room.is_contended() {
+                self.contended
+            } else {
+                self.requested
+            }
+    }
+
+    async fn passed(self, room: &Room) {
+        runtime::sleep_until(self.contended).await;
+        while !self.has_passed(room) {
+            let next = runtime::now().after(CONTENDED_WAIT_MAX);
+            runtime::sleep_until(next.min(self.requested)).await;
+        }
+    }
+}
 
 /// Returns when one of the partitions has more than up to the offset beside it, at the deadline, or when
 /// the node stops.
 pub(super) async fn for_data(
     shard: &Rc<Shard>,
     positions: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
-    deadline: Monotonic,
+    room: &Room,
+    deadline: Deadline,
 ) {
     let mut waits: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = Vec::new();
     for (owner, parts) in positions {
@@ -22,7 +62,7 @@ pub(super) async fn for_data(
             waits.push(Box::pin(there(Rc::clone(shard), owner, parts)));
         }
     }
-    waits.push(Box::pin(runtime::sleep_until(deadline)));
+    waits.push(Box::pin(deadline.passed(room)));
     runtime::race(first_of(waits), shard.waits.stopping()).await;
 }
 

@@ -1,15 +1,19 @@
 //! The listener of the admin port.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use runtime::{Accepted, Chunk, ConnectionLimits, Listener, Queue, Semaphore, Task, TaskGroup};
+use runtime::{
+    Accepted, Chunk, ConnectionLimits, Listener, Permit, Queue, Semaphore, Task, TaskGroup,
+};
+
+use types::ByteCount;
 
 use crate::node::StartError;
 
-use super::http::{Parsed, Part, Response, parse};
+use super::http::{Asked, Parsed, Part, REQUEST_SIZE_MAX, Response, parse};
 use super::pages::{Page, Pages};
 
 /// How many connections are open at a time; balancers keep some that they do not use.
@@ -20,6 +24,40 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long a client may take to hang up when it has its answer.
 const FAREWELL: Duration = Duration::from_secs(2);
+
+/// How many pages of one kind that go through all partitions are built at a time.
+const BUILDS_MAX: u64 = 2;
+
+/// The memory for such pages until their clients have taken them.
+const BODIES_SIZE_MAX: ByteCount = ByteCount::mib(8);
+
+/// The pages, and the limits on those whose memory grows with the number of partitions.
+struct Site {
+    pages: Pages,
+    metrics: Semaphore,
+    health: Semaphore,
+    bodies: Semaphore,
+}
+
+impl Site {
+    /// Builds a page; also returns the memory for its body.
+    async fn page(&self, asked: &Asked, peer: IpAddr) -> (Page, Option<Permit>) {
+        let _turn = match asked.path.as_str() {
+            "/metrics" | "/metrics/kafka" | "/api/live" => self.metrics.acquire(1).await,
+            "/healthz" => self.health.acquire(1).await,
+            _ => return (self.pages.page(asked, peer).await, None),
+        };
+        let page = self.pages.page(asked, peer).await;
+        let memory = match &page {
+            Page::Here(response) if response.body.len() > REQUEST_SIZE_MAX => {
+                let size = ByteCount::of(&response.body).min(BODIES_SIZE_MAX);
+                Some(self.bodies.acquire(size.0).await)
+            }
+            Page::Here(_) | Page::Elsewhere(_) => None,
+        };
+        (page, memory)
+    }
+}
 
 /// The admin port of a node; dropping it closes it.
 pub struct Admin {
@@ -40,7 +78,13 @@ impl Admin {
             .await
             .map_err(|source| StartError::Listen { address, source })?;
         let address = listener.local_addr();
-        let serving = runtime::spawn(Queue::Background, serve(Rc::new(pages), listener));
+        let site = Site {
+            pages,
+            metrics: Semaphore::new(BUILDS_MAX),
+            health: Semaphore::new(BUILDS_MAX),
+            bodies: Semaphore::new(BODIES_SIZE_MAX.0),
+        };
+        let serving = runtime::spawn(Queue::Background, serve(Rc::new(site), listener));
         Ok(Some(Self {
             address,
             _serving: serving,
@@ -53,7 +97,7 @@ impl Admin {
     }
 }
 
-async fn serve(pages: Rc<Pages>, listener: Listener) {
+async fn serve(site: Rc<Site>, listener: Listener) {
     let connections = TaskGroup::new();
     let room = Semaphore::new(CONNECTIONS_MAX);
     loop {
@@ -65,9 +109,9 @@ async fn serve(pages: Rc<Pages>, listener: Listener) {
                 return;
             }
         };
-        let pages = Rc::clone(&pages);
+        let site = Rc::clone(&site);
         connections.spawn(Queue::Background, async move {
-            let served = runtime::timeout(PATIENCE, answer(&pages, accepted)).await;
+            let served = runtime::timeout(PATIENCE, Box::pin(answer(&site, accepted))).await;
             if let Ok(Err(error)) = served {
                 tracing::debug!(%error, "an admin connection failed");
             }
@@ -76,24 +120,24 @@ async fn serve(pages: Rc<Pages>, listener: Listener) {
     }
 }
 
-async fn answer(pages: &Pages, accepted: Accepted) -> std::io::Result<()> {
+async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
     let peer = accepted.peer_addr().ip();
     let connection = accepted.into_connection(ConnectionLimits::default())?;
     let (mut reader, mut writer) = connection.split();
     let mut request = BytesMut::new();
-    let (response, part) = loop {
+    let (response, part, memory) = loop {
         let Some(bytes) = reader.bytes().await? else {
             return Ok(());
         };
         request.extend_from_slice(&bytes);
         let refusal = match parse(&request) {
             Parsed::Partial => continue,
-            Parsed::Asked(asked) => match pages.page(&asked, peer).await {
-                Page::Here(response) => break (response, asked.part),
-                Page::Elsewhere(question) => {
+            Parsed::Asked(asked) => match site.page(&asked, peer).await {
+                (Page::Here(response), memory) => break (response, asked.part, memory),
+                (Page::Elsewhere(question), _) => {
                     let accepted = Accepted::reunite(reader, writer).await?;
                     if let Some(stream) = accepted.into_stream()? {
-                        pages.inquire(question, stream, asked.part);
+                        site.pages.inquire(question, stream, asked.part);
                     }
                     return Ok(());
                 }
@@ -108,12 +152,13 @@ async fn answer(pages: &Pages, accepted: Accepted) -> std::io::Result<()> {
                 "not HTTP: this is the admin port; Kafka clients must use another port\n",
             ),
         };
-        break (refusal, Part::Whole);
+        break (refusal, Part::Whole, None);
     };
     for piece in response.into_pieces(part) {
         writer.queue(Chunk::Memory(piece));
     }
     writer.close().await?;
+    drop(memory);
     // What was sent and is not read, such as a body, would cost the client its answer: the kernel
     // resets a connection that is closed on it.
     let hung_up = async { while let Ok(Some(_)) = reader.bytes().await {} };

@@ -14,10 +14,14 @@ pub(super) const FILES_MAX: u64 = 32;
 /// cannot stop the others.
 const MEMORY_MAX: ByteCount = ByteCount::mib(16);
 
+/// Reads through the page cache that are in memory at a time.
+const BY_HELPER_MAX: u64 = 16;
+
 pub(super) struct ColdLimits {
     pub(super) memory: Semaphore,
     pub(super) under_way: Semaphore,
     pub(super) files: Semaphore,
+    pub(super) by_helper: Semaphore,
 }
 
 impl ColdLimits {
@@ -26,6 +30,7 @@ impl ColdLimits {
             memory: Semaphore::new(MEMORY_MAX.0),
             under_way: Semaphore::new(UNDER_WAY_MAX),
             files: Semaphore::new(FILES_MAX),
+            by_helper: Semaphore::new(BY_HELPER_MAX),
         }
     }
 }

@@ -4,16 +4,14 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use super::cgroup::{self, Version};
 use super::sys;
-
-/// Where control groups are mounted: the second version at the top, the first per controller.
-const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Returns the allowed cores, in order.
 pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
     let mut cpus = sys::affinity()?;
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    if let Some(quota) = quota(Path::new(CGROUP_ROOT), &groups) {
+
+    if let Some(quota) = quota(Path::new(cgroup::ROOT), &cgroup::own_groups()) {
         cpus.truncate(quota.max(1));
     }
     if cpus.is_empty() {
@@ -24,45 +22,13 @@ pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
 
 /// Returns the smallest quota of the process's groups and of all above them, in whole cores, rounded
 /// up; `None` if there is none.
-///
-/// *Layout*: `groups` is /proc/self/cgroup: `number:controllers:path` per line, number 0 and no
-/// controllers for the second version.
 fn quota(root: &Path, groups: &str) -> Option<usize> {
-    let mut smallest: Option<u64> = None;
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
-            continue;
-        };
-        let second = controllers.is_empty();
-        let mount = match controllers.split(',').find(|name| *name == "cpu") {
-            Some(_) => first_version_mount(root, controllers),
-            None if second => root.to_owned(),
-            None => continue,
-        };
-        // Inside a container the path may lie outside of what is mounted: then the mount's root is
-        // the group itself, and it is the last one looked at here.
-        for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            let directory = mount.join(group);
-            let cores = if second {
-                second_version(&directory)
-            } else {
-                first_version(&directory)
-            };
-            smallest = [smallest, cores].into_iter().flatten().min();
-        }
-    }
-    smallest.and_then(|cores| usize::try_from(cores).ok())
-}
-
-/// The controllers of one hierarchy share a mount, named after them or after one of them.
-fn first_version_mount(root: &Path, controllers: &str) -> std::path::PathBuf {
-    let joint = root.join(controllers);
-    if joint.is_dir() {
-        joint
-    } else {
-        root.join("cpu")
-    }
+    let directories = cgroup::directories(root, groups, "cpu").into_iter();
+    let quotas = directories.filter_map(|(version, directory)| match version {
+        Version::First => first_version(&directory),
+        Version::Second => second_version(&directory),
+    });
+    usize::try_from(quotas.min()?).ok()
 }
 
 /// `cpu.max`: quota or `max`, and period, in microseconds.

@@ -224,13 +224,19 @@ async fn send_warm(
 }
 
 /// Sends a piece that is not in the page cache by way of it, with the descriptor that there is.
+///
+/// Any number of connections may come here, so none keeps the bytes while it waits for its client. The page cache
+/// has what the socket does not take.
 async fn send_by_helper(stream: &Stream, range: &Range, queue: &mut SendQueue) -> io::Result<()> {
+    stream.writable().await;
+    let _turn = context::with(|context| context.cold.by_helper.acquire(1)).await;
     let piece = ByteCount(range.length.min(PIECE_SPARE)).as_usize();
     let bytes = range.reader.read_at(range.position, piece).await?;
     if bytes.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    send_all(stream, &bytes, queue).await
+    queue.advance(ByteCount::from(stream.send_now(&bytes)?).0);
+    Ok(())
 }
 
 /// Sends bytes that were read ahead, taking them off the queue as they go.

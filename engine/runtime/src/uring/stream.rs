@@ -55,6 +55,19 @@ impl Stream {
         self.registration.writable().await;
     }
 
+    /// Sends what the socket takes now, which may be nothing.
+    pub(super) fn send_now(&self, bytes: &[u8]) -> io::Result<usize> {
+        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        match self.socket().send_with_flags(bytes, flags) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.registration.write_blocked();
+                Ok(0)
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
+            result => result,
+        }
+    }
+
     /// Calls until it does not block, waiting for room in between.
     pub(super) async fn when_writable(
         &self,

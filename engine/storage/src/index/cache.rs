@@ -1,33 +1,95 @@
-//! Indexes that are in memory, least recently used out first.
+//! The parts of indexes that are in memory; the least recently used ones are evicted first.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::rc::Rc;
 
+use runtime::Semaphore;
 use types::{ByteCount, Incarnation, Offset};
 
-use super::entry::{ENTRY_SIZE, Entry};
+use super::entry::{ENTRY_SIZE, Entry, IndexKey};
 
-type Key = (Incarnation, Offset);
+/// The entries in one block of an index file. The header takes the place of one in the first block.
+pub(super) const PAGE_ENTRIES: u64 = 128;
 
-/// One segment's index as its file has it, shared with readers.
+/// The memory of a cached part besides its entries.
+const PART_OVERHEAD: u64 = 192;
+
+/// A whole index that grows beyond this many entries is read in pages from then on.
+const WHOLE_ENTRIES_MAX: usize = 1024;
+
+/// How many index files are open for reading at a time.
+const READS_MAX: u64 = 4;
+
+/// Consecutive entries of an index, shared with readers.
 pub(crate) type Entries = Rc<Vec<Entry>>;
+
+/// What is cached of a segment's index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    /// All entries, if they were in memory anyway or the file cannot be used.
+    Whole,
+    /// The [`Summary`] of a closed segment.
+    Summary,
+    /// The first entry of a page: a search needs no more of most pages that it visits.
+    First(u64),
+    /// The entries of one block of the file.
+    Page(u64),
+}
+
+/// What both ends of the complete index file of a closed segment say.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    pub(super) key: IndexKey,
+    pub(super) count: u64,
+    pub(super) last: Entry,
+}
+
+type Key = (Incarnation, Offset, Part);
+
+#[derive(Clone, Debug)]
+enum Value {
+    Entries(Entries),
+    Summary(Summary),
+}
+
+impl Value {
+    fn size(&self) -> u64 {
+        let count = match self {
+            Self::Entries(entries) => entries.capacity(),
+            Self::Summary(_) => 1,
+        };
+        PART_OVERHEAD + ByteCount::from(count * ENTRY_SIZE).0
+    }
+}
 
 #[derive(Debug, Default)]
 struct State {
-    entries: BTreeMap<Key, (Entries, u64)>,
+    parts: BTreeMap<Key, (Value, u64)>,
     used: BTreeMap<u64, Key>,
     clock: u64,
     size: u64,
 }
 
-/// The loaded indexes of a shard's segments; their memory is bounded.
+impl State {
+    fn remove(&mut self, key: Key) -> Option<Value> {
+        let (value, stamp) = self.parts.remove(&key)?;
+        self.used.remove(&stamp);
+        self.size -= value.size();
+        Some(value)
+    }
+}
+
+/// The cached indexes of a store's segments; their memory is bounded.
 ///
-/// The most recently used one stays even if it is larger than the bound.
+/// The most recently inserted part stays even if it is larger than the bound.
 #[derive(Debug)]
 pub(crate) struct IndexCache {
     size_max: u64,
     state: RefCell<State>,
+    /// A permit for each read of an index file.
+    pub(super) reads: Semaphore,
 }
 
 impl IndexCache {
@@ -35,75 +97,165 @@ impl IndexCache {
         Self {
             size_max: size_max.0,
             state: RefCell::default(),
+            reads: Semaphore::new(READS_MAX),
         }
     }
 
-    /// Returns a loaded index.
+    /// Returns the memory in use, in bytes.
+    pub(crate) fn size(&self) -> u64 {
+        self.state.borrow().size
+    }
+
+    /// Returns an index that is in memory as a whole.
     pub(crate) fn find(&self, incarnation: Incarnation, segment: Offset) -> Option<Entries> {
-        let state = &mut *self.state.borrow_mut();
-        let key = (incarnation, segment);
-        let (entries, stamp) = state.entries.get_mut(&key)?;
-        state.clock += 1;
-        state.used.remove(stamp);
-        *stamp = state.clock;
-        state.used.insert(state.clock, key);
-        Some(Rc::clone(entries))
+        self.entries((incarnation, segment, Part::Whole))
     }
 
-    /// Takes an index in; others go if there is no room.
-    pub(crate) fn insert(&self, incarnation: Incarnation, segment: Offset, entries: Vec<Entry>) {
-        self.remove(incarnation, segment);
-        let state = &mut *self.state.borrow_mut();
-        state.clock += 1;
-        state.size += size_of_index(&entries);
-        let value = (Rc::new(entries), state.clock);
-        state.entries.insert((incarnation, segment), value);
-        state.used.insert(state.clock, (incarnation, segment));
-        while state.size > self.size_max && state.used.len() > 1 {
-            let Some((_, key)) = state.used.pop_first() else {
-                break;
-            };
-            if let Some((entries, _)) = state.entries.remove(&key) {
-                state.size -= size_of_index(&entries);
-            }
+    pub(super) fn entries(&self, key: Key) -> Option<Entries> {
+        match self.get(key)? {
+            Value::Entries(entries) => Some(entries),
+            Value::Summary(_) => None,
         }
     }
 
-    /// Adds what was flushed to an index that is in memory.
-    pub(crate) fn extend(&self, incarnation: Incarnation, segment: Offset, flushed: &[Entry]) {
-        let Some(known) = self.find(incarnation, segment) else {
-            return;
-        };
-        self.remove(incarnation, segment);
-        let mut entries = Rc::unwrap_or_clone(known);
-        entries.extend_from_slice(flushed);
-        self.insert(incarnation, segment, entries);
+    pub(super) fn summary(&self, incarnation: Incarnation, segment: Offset) -> Option<Summary> {
+        match self.get((incarnation, segment, Part::Summary))? {
+            Value::Summary(summary) => Some(summary),
+            Value::Entries(_) => None,
+        }
     }
 
-    /// Forgets the indexes of a log.
-    pub(crate) fn remove_all(&self, incarnation: Incarnation) {
-        let keys = (incarnation, Offset::ZERO)..(Incarnation(incarnation.0 + 1), Offset::ZERO);
-        let state = self.state.borrow();
-        let segments = state.entries.range(keys).map(|(&(_, segment), _)| segment);
-        let segments: Vec<Offset> = segments.collect();
-        drop(state);
-        for segment in segments {
+    /// Returns whether a part is cached, without counting that as a use.
+    pub(super) fn contains(&self, key: Key) -> bool {
+        self.state.borrow().parts.contains_key(&key)
+    }
+
+    fn get(&self, key: Key) -> Option<Value> {
+        let state = &mut *self.state.borrow_mut();
+        let (value, stamp) = state.parts.get_mut(&key)?;
+        // The newest quarter is far from eviction, and reordering it would be most of the cost of a hit.
+        if state.clock - *stamp > ByteCount::from(state.used.len() / 4).0 {
+            state.clock += 1;
+            state.used.remove(stamp);
+            *stamp = state.clock;
+            state.used.insert(state.clock, key);
+        }
+        Some(value.clone())
+    }
+
+    /// Caches a whole index in place of all that is known of the segment.
+    pub(crate) fn insert(
+        &self,
+        incarnation: Incarnation,
+        segment: Offset,
+        entries: impl Into<Entries>,
+    ) {
+        self.remove(incarnation, segment);
+        self.put_entries((incarnation, segment, Part::Whole), entries.into());
+    }
+
+    /// The same for an index that its file has too. A large one would evict the pages that others use.
+    pub(crate) fn insert_if_small(
+        &self,
+        incarnation: Incarnation,
+        segment: Offset,
+        mut entries: Vec<Entry>,
+    ) {
+        if entries.len() <= WHOLE_ENTRIES_MAX {
+            entries.shrink_to_fit();
+            self.insert(incarnation, segment, entries);
+        } else {
             self.remove(incarnation, segment);
         }
     }
 
+    pub(super) fn put_entries(&self, key: Key, entries: Entries) {
+        self.put(key, Value::Entries(entries));
+    }
+
+    pub(super) fn put_summary(&self, incarnation: Incarnation, summary: Summary) {
+        let key = (incarnation, summary.key.segment, Part::Summary);
+        self.put(key, Value::Summary(summary));
+    }
+
+    fn put(&self, key: Key, value: Value) {
+        let state = &mut *self.state.borrow_mut();
+        state.remove(key);
+        state.clock += 1;
+        state.size += value.size();
+        state.parts.insert(key, (value, state.clock));
+        state.used.insert(state.clock, key);
+        while state.size > self.size_max && state.used.len() > 1 {
+            let Some((_, &oldest)) = state.used.first_key_value() else {
+                break;
+            };
+            state.remove(oldest);
+        }
+    }
+
+    /// Adds entries that were written behind the first `before` ones, if the end of the index is cached: its
+    /// readers follow the writer.
+    pub(crate) fn extend(
+        &self,
+        incarnation: Incarnation,
+        segment: Offset,
+        before: u64,
+        written: &[Entry],
+    ) {
+        if let Some(known) = self.find(incarnation, segment) {
+            self.insert_if_small(incarnation, segment, [&known[..], written].concat());
+            return;
+        }
+        let mut page = before / PAGE_ENTRIES;
+        let key = |page| (incarnation, segment, Part::Page(page));
+        let known = self
+            .state
+            .borrow()
+            .parts
+            .get(&key(page))
+            .map(|it| it.0.clone());
+        let Some(Value::Entries(known)) = known else {
+            return;
+        };
+        if known.len() != page_length(page, before) {
+            return;
+        }
+        let count = before + ByteCount::from(written.len()).0;
+        let all = [&known[..], written].concat();
+        let mut rest = &all[..];
+        while !rest.is_empty() {
+            let (entries, behind) = rest.split_at(page_length(page, count));
+            self.put_entries(key(page), Rc::new(entries.to_vec()));
+            (page, rest) = (page + 1, behind);
+        }
+    }
+
+    /// Forgets the indexes of a log.
+    pub(crate) fn remove_all(&self, incarnation: Incarnation) {
+        let start = |incarnation| (incarnation, Offset::ZERO, Part::Whole);
+        self.remove_range(start(incarnation)..start(Incarnation(incarnation.0 + 1)));
+    }
+
     /// Forgets one index.
     pub(crate) fn remove(&self, incarnation: Incarnation, segment: Offset) {
+        let key = |part| (incarnation, segment, part);
+        self.remove_range(key(Part::Whole)..=key(Part::Page(u64::MAX)));
+    }
+
+    fn remove_range(&self, keys: impl RangeBounds<Key>) {
         let state = &mut *self.state.borrow_mut();
-        if let Some((entries, stamp)) = state.entries.remove(&(incarnation, segment)) {
-            state.used.remove(&stamp);
-            state.size -= size_of_index(&entries);
+        let keys: Vec<Key> = state.parts.range(keys).map(|(&key, _)| key).collect();
+        for key in keys {
+            state.remove(key);
         }
     }
 }
 
-fn size_of_index(entries: &[Entry]) -> u64 {
-    ByteCount::from(entries.len() * ENTRY_SIZE).0
+/// Returns how many entries a page has in a file of `count` entries.
+pub(super) fn page_length(page: u64, count: u64) -> usize {
+    let first = (page * PAGE_ENTRIES).max(1);
+    let end = ((page + 1) * PAGE_ENTRIES).min(count + 1);
+    ByteCount(end.saturating_sub(first)).as_usize()
 }
 
 #[cfg(test)]
@@ -111,6 +263,8 @@ mod tests {
     use types::{LeaderEpoch, TimestampMs};
 
     use super::*;
+
+    const LOG: Incarnation = Incarnation(1);
 
     fn entries(count: usize) -> Vec<Entry> {
         let entry = Entry {
@@ -124,18 +278,29 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_index_goes_first() {
-        let cache = IndexCache::new(ByteCount(10 * 32));
-        let log = Incarnation(1);
+        let cache = IndexCache::new(ByteCount(10 * 32 + 2 * PART_OVERHEAD));
         let segment = |offset| Offset::new(offset).unwrap();
-        cache.insert(log, segment(1), entries(4));
-        cache.insert(log, segment(2), entries(4));
-        assert!(cache.find(log, segment(1)).is_some());
-        cache.insert(log, segment(3), entries(4));
-        assert!(cache.find(log, segment(2)).is_none());
-        assert!(cache.find(log, segment(1)).is_some());
-        cache.extend(log, segment(3), &entries(2));
-        assert_eq!(cache.find(log, segment(3)).unwrap().len(), 6);
-        cache.remove(log, segment(1));
-        assert_eq!(cache.state.borrow().size, 6 * 32);
+        cache.insert(LOG, segment(1), entries(4));
+        cache.insert(LOG, segment(2), entries(4));
+        assert!(cache.find(LOG, segment(1)).is_some());
+        cache.insert(LOG, segment(3), entries(4));
+        assert!(cache.find(LOG, segment(2)).is_none());
+        assert!(cache.find(LOG, segment(1)).is_some());
+        cache.extend(LOG, segment(3), 4, &entries(2));
+        assert_eq!(cache.find(LOG, segment(3)).unwrap().len(), 6);
+        cache.remove(LOG, segment(1));
+        assert_eq!(cache.size(), 6 * 32 + PART_OVERHEAD);
+    }
+
+    #[test]
+    fn written_entries_continue_a_cached_last_page() {
+        let cache = IndexCache::new(ByteCount::mib(1));
+        let key = |page| (LOG, Offset::ZERO, Part::Page(page));
+        cache.put_entries(key(0), Rc::new(entries(100)));
+        cache.extend(LOG, Offset::ZERO, 100, &entries(200));
+        let lengths = [0, 1, 2].map(|page| cache.entries(key(page)).unwrap().len());
+        assert_eq!(lengths, [127, 128, 45]);
+        cache.remove(LOG, Offset::ZERO);
+        assert_eq!(cache.size(), 0);
     }
 }

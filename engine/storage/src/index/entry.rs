@@ -101,6 +101,11 @@ impl IndexKey {
         if header != self.header() {
             return None;
         }
+        Some(self.read_entries(rest))
+    }
+
+    /// Reads consecutive entries up to the first invalid one.
+    pub(crate) fn read_entries(self, rest: &[u8]) -> Vec<Entry> {
         let mut entries: Vec<Entry> = Vec::with_capacity(rest.len() / ENTRY_SIZE);
         for bytes in rest.chunks_exact(ENTRY_SIZE) {
             let Some(entry) = self.read_entry(bytes) else {
@@ -117,7 +122,7 @@ impl IndexKey {
             }
             entries.push(entry);
         }
-        Some(entries)
+        entries
     }
 
     fn read_entry(self, bytes: &[u8]) -> Option<Entry> {

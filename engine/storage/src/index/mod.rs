@@ -15,8 +15,10 @@
 
 mod cache;
 mod entry;
+mod file;
 mod tail;
 
 pub(crate) use cache::{Entries, IndexCache};
 pub(crate) use entry::{ENTRY_SIZE, Entry, IndexKey};
+pub(crate) use file::{Around, IndexFile, Miss};
 pub(crate) use tail::{IndexTail, Indexed};

@@ -1,4 +1,4 @@
-//! Making journal files: in the background, as load asks.
+//! Making journal files in the background as the load needs them, and deleting those that have become too small.
 
 use std::convert::Infallible;
 use std::io;
@@ -20,17 +20,24 @@ use crate::shared::Shared;
 /// How much is written at a time.
 const PIECE_SIZE: u64 = 1024 * 1024;
 
+/// A ring of very large heads may have this many files, even beyond its limit.
+const FILES_MIN: u64 = 4;
+
 /// Makes files whenever more are wanted than there are; ends with the first failed write or sync.
 pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Result<Infallible> {
     loop {
+        delete_unfit(journal).await?;
         let (size, wanted, needed) = journal.sizes();
-        let too_small = !journal.has_free() && needed > largest_next(&shared.options, size);
+        let next = next_file_size(&shared.options, size, needed);
+        let may_grow = size < shared.options.journal_size_max.0.max(FILES_MIN * next);
+        let too_small =
+            may_grow && !journal.has_free() && needed > largest_next(&shared.options, size);
         let stuck = too_small || !journal.has_other();
         if size >= wanted && !stuck {
             journal.changed.changed().await;
             continue;
         }
-        let next = largest_next(&shared.options, size).max(block_ceil(needed));
+
         let path = shared.layout.journal(shared.shard);
         let path = path.join(journal_name(journal.take_index()));
         match make_file(&path, next, shared.layout.run()).await {
@@ -39,12 +46,31 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                 // The ring that there is goes on working, only in smaller laps.
                 journal.stop_wanting();
                 remove_if_there(&path).await?;
+                delete_unfit(journal).await?;
                 shared.space.report_full().await?;
                 // One without a file that is of use stands still until then.
                 shared.space.has_room().await;
             }
             Err(error) => return Err(error),
         }
+    }
+}
+
+/// A file that returns after a crash is free and too small again, so the directory is not synced.
+async fn delete_unfit(journal: &Journal) -> io::Result<()> {
+    while let Some(path) = journal.take_unfit() {
+        remove_if_there(&path).await?;
+    }
+    Ok(())
+}
+
+/// A file that only just fits would be too small after the next new log, so it gets a quarter more.
+fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
+    let usual = largest_next(options, ring_size);
+    if needed <= usual {
+        usual
+    } else {
+        block_ceil(needed + needed / 4)
     }
 }
 
@@ -92,5 +118,9 @@ pub(crate) async fn make_file(path: &Path, size: u64, run: Run) -> io::Result<Jo
         .parent()
         .expect("a journal file lies in its shard's directory");
     runtime::sync_dir(directory).await?;
-    Ok(JournalFile { file, size })
+    Ok(JournalFile {
+        file,
+        path: path.to_owned(),
+        size,
+    })
 }

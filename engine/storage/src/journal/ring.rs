@@ -20,6 +20,7 @@ use crate::shared::Shared;
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     pub(crate) file: File,
+    pub(crate) path: PathBuf,
     /// Its size in bytes; all of it has been written once.
     pub(crate) size: u64,
 }
@@ -68,6 +69,8 @@ pub(crate) enum Place {
 struct State {
     /// May be overwritten.
     free: Vec<Rc<JournalFile>>,
+    /// Free, too small to be used again, and not deleted yet.
+    unfit: Vec<Rc<JournalFile>>,
     /// Checkpointed, with the last counter placed then; free once a later one is synced.
     retired: Vec<(Rc<JournalFile>, u64)>,
     /// Oldest first; the last one is being written.
@@ -121,12 +124,13 @@ impl State {
 
     /// Lets go of free files that cannot hold a head and the largest chunk any more: logs were added,
     /// or an earlier run had other options. Counted as part of the ring they would keep growth and
-    /// checkpoints from happening, and nothing else could come free. A later start finds them.
+    /// checkpoints from happening, and nothing else could come free. The task that makes files deletes them.
     fn drop_unfit(&mut self) -> bool {
         let before = self.size;
         let needed = self.needed_file_size;
         for unfit in self.free.extract_if(.., |file| file.size < needed) {
             self.size -= unfit.size;
+            self.unfit.push(unfit);
         }
         self.size < before
     }
@@ -165,6 +169,7 @@ impl Journal {
         let size = first.size + others.iter().map(|file| file.size).sum::<u64>();
         let state = State {
             free: vec![Rc::new(first)],
+            unfit: Vec::new(),
             retired: others.into_iter().map(|file| (Rc::new(file), 0)).collect(),
             live: VecDeque::new(),
             next_index,
@@ -362,6 +367,12 @@ impl Journal {
         let retired = state.retired.iter().map(|(file, _)| file);
         let mut others = state.free.iter().chain(retired).chain(before);
         others.any(|file| file.size >= state.needed_file_size)
+    }
+
+    /// Closes a file that has left the ring, and returns its path for it to be deleted.
+    pub(crate) fn take_unfit(&self) -> Option<PathBuf> {
+        let unfit = self.state.borrow_mut().unfit.pop();
+        unfit.map(|file| file.path.clone())
     }
 
     /// Returns a new file's number.

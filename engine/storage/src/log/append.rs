@@ -9,6 +9,7 @@ use super::handle::Log;
 use crate::error::AppendError;
 use crate::positions::{AppendContext, Appended, Repeated};
 use crate::producers::Judgement;
+use crate::tail::copy_batch;
 
 impl Log {
     /// Appends one checked batch and returns the offsets it took.
@@ -115,7 +116,7 @@ impl Log {
             log_append_time,
         };
         let bytes = batch.stamped(&stamp, |header: &[u8; BATCH_HEADER_SIZE], body| {
-            self.shared.blocks.borrow_mut().copy(header, body)
+            copy_batch(header, body)
         });
         let next = first.advance(batch.offset_count());
         let new = NewBatch {

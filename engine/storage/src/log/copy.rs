@@ -16,6 +16,7 @@ use super::handle::Log;
 use crate::error::{CopyError, Offline};
 use crate::log_core::Past;
 use crate::mutants::{self, Mutant};
+use crate::tail::copy_batch;
 
 impl Log {
     /// Copies a leader's whole batches, byte by byte, and returns where the log ends with them.
@@ -107,7 +108,7 @@ impl Log {
             // To copy it would hold up the shard.
             all.slice_ref(batch.bytes())
         } else {
-            self.shared.blocks.borrow_mut().copy(batch.bytes(), &[])
+            copy_batch(batch.bytes(), &[])
         };
         let mut new = NewBatch {
             bytes,

@@ -29,10 +29,17 @@ pub struct ReadResult {
     pub size: ByteCount,
     /// Where the next read goes on: behind the last batch; `None` if there is none.
     pub end: Option<Offset>,
+    /// The bytes that were read from the disk and checked.
+    pub checked: ByteCount,
+    /// The memory that the next batches need, if the read has stopped for lack of it.
+    pub needs_memory: ByteCount,
 }
 
 impl ReadResult {
-    fn push(&mut self, chunk: Chunk, end: Offset) {
+    fn push(&mut self, chunk: Chunk, end: Offset, is_checked: bool) {
+        if is_checked {
+            self.checked.0 += chunk.size().0;
+        }
         self.size.0 += chunk.size().0;
         self.chunks.push(chunk);
         self.end = Some(end);
@@ -51,7 +58,7 @@ impl ReadResult {
             if batch.first >= limits.until || !fits {
                 return None;
             }
-            self.push(Chunk::Memory(batch.bytes.clone()), batch.next);
+            self.push(Chunk::Memory(batch.bytes.clone()), batch.next, false);
         }
         self.end
     }
@@ -79,6 +86,26 @@ impl Log {
     /// between it and the end is no error. [`ReadError::Corrupt`] for damage at `from`.
     /// *Cost*: no copy for what is in the tail, or was written or read before by this run.
     pub async fn read(&self, from: Offset, limits: ReadLimits) -> Result<ReadResult, ReadError> {
+        self.read_with(from, limits, None).await
+    }
+
+    /// Reads for a consumer, as [`Log::read`] does, and keeps at most `memory_max` of what comes from the disk in
+    /// memory. A first batch that does not fit is sent by file, if a file can be kept open for it.
+    pub async fn read_within(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+        memory_max: ByteCount,
+    ) -> Result<ReadResult, ReadError> {
+        self.read_with(from, limits, Some(memory_max.0)).await
+    }
+
+    async fn read_with(
+        &self,
+        from: Offset,
+        limits: ReadLimits,
+        memory_max: Option<u64>,
+    ) -> Result<ReadResult, ReadError> {
         let mut result = ReadResult::default();
         // A log out of service may not know where it ends: nothing is out of range then.
         self.core.check_online()?;
@@ -112,6 +139,7 @@ impl Log {
                 size_max: left,
                 until: limits.until,
                 first_batch: result.chunks.is_empty().then_some(limits.first_batch),
+                memory_max: memory_max.map(|max| max.saturating_sub(result.checked.0)),
             };
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;
@@ -122,11 +150,13 @@ impl Log {
                 }
                 return Ok(result);
             }
+            let is_checked = matches!(read, Ok(RangeRead::Checked(..)));
             match read {
-                Ok(RangeRead::Batches(chunk, end)) => {
+                Ok(RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end)) => {
                     assert!(end > next);
                     health::note_success(&self.core);
-                    result.push(chunk, end);
+
+                    result.push(chunk, end, is_checked);
                     next = end;
                 }
                 Ok(RangeRead::GoOn(end)) => {
@@ -134,6 +164,10 @@ impl Log {
                     next = end;
                 }
                 Ok(RangeRead::Nothing) => return Ok(result),
+                Ok(RangeRead::NeedsMemory(size)) => {
+                    result.needs_memory = ByteCount(size);
+                    return Ok(result);
+                }
                 // What was read is whole; the next read meets the error first.
                 Err(_) if !result.chunks.is_empty() => return Ok(result),
                 Err(error) => {

@@ -12,7 +12,10 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::handle::Log;
 use crate::error::ReadError;
 use crate::load::load;
-use crate::segment::{OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, open_at};
+use crate::read_buffers::ReadKind;
+use crate::segment::{
+    OpenSegment, WALK_PIECE_SIZE, index_at, is_on_disk, length_at, open_at, version,
+};
 use crate::tail::TailBatch;
 
 /// A record's place by time.
@@ -77,11 +80,14 @@ impl Log {
 
     /// Finds the first of the records below `until` with the largest timestamp.
     ///
+    /// As in Kafka, a record below the log start counts until its segment is deleted.
+    /// *Source*: `UnifiedLog.fetchOffsetByTimestamp`.
+    ///
     /// *Errors*: [`ReadError`].
     pub async fn max_timestamp(&self, until: Offset) -> Result<Option<TimestampOffset>, ReadError> {
         load(&self.shared, &self.core).await?;
         let mut largest = TimestampMs::NONE;
-        let mut from = self.core.state.borrow().start;
+        let mut from = self.core.state.borrow().first_segment;
         while is_on_disk(&self.core.state.borrow(), from) {
             let index = index_at(&self.shared, &self.core, from).await?;
             let of_segment = match index.max_timestamp() {
@@ -95,14 +101,19 @@ impl Log {
             let state = self.core.state.borrow();
             let timestamps = state
                 .tail
-                .from(state.start)
+                .from(state.first_segment)
                 .map(|batch| batch.max_timestamp);
             largest = timestamps.fold(largest, Ord::max);
         }
         if largest == TimestampMs::NONE {
             return Ok(None);
         }
-        self.offset_for_timestamp(largest, until).await
+        let wanted = Wanted {
+            offsets: vec![self.core.state.borrow().first_segment],
+            timestamp: largest,
+        };
+        let found = self.find(&wanted, until).await;
+        Ok(found.map_err(|error| self.noted(error))?.pop())
     }
 
     async fn find(
@@ -115,9 +126,16 @@ impl Log {
         let mut found = Vec::new();
         while found.is_empty() && from < until {
             if is_on_disk(&self.core.state.borrow(), from) {
-                let open = open_at(&self.shared, &self.core, from).await?;
-                found = self.find_in_segment(&open, from, wanted).await?;
-                from = open.index.end.0;
+                let before = version(&self.core);
+                let looked = Box::pin(self.find_on_disk(from, wanted)).await;
+                let first_segment = self.core.state.borrow().first_segment;
+                match looked {
+                    Ok(looked) => (found, from) = looked,
+                    // The segment was deleted or replaced meanwhile.
+                    Err(_) if from < first_segment => from = first_segment,
+                    Err(_) if version(&self.core) != before => {}
+                    Err(error) => return Err(error),
+                }
             } else if let Some(batch) = self.next_in_tail(from, wanted.timestamp) {
                 from = batch.next;
                 let looked = match wanted.look_here(&batch.bytes, batch.epoch) {
@@ -131,6 +149,30 @@ impl Log {
         }
         found.retain(|found| found.offset < until);
         Ok(found)
+    }
+
+    /// Looks through the segment that holds `from`; also returns where the search continues.
+    async fn find_on_disk(
+        &self,
+        from: Offset,
+        wanted: &Wanted,
+    ) -> Result<(Vec<TimestampOffset>, Offset), ReadError> {
+        let length = length_at(&self.core.state.borrow(), from);
+        let _buffers = self.shared.reads.reserve(ReadKind::Scan, length).await;
+        if !is_on_disk(&self.core.state.borrow(), from) {
+            return Ok((Vec::new(), from));
+        }
+        // Most segments are too old, and their files need not be opened to see that.
+        let index = index_at(&self.shared, &self.core, from).await?;
+        if index
+            .max_timestamp()
+            .is_some_and(|largest| largest < wanted.timestamp)
+        {
+            return Ok((Vec::new(), index.end.0));
+        }
+        let open = open_at(&self.shared, &self.core, from).await?;
+        let found = self.find_in_segment(&open, from, wanted).await?;
+        Ok((found, open.index.end.0))
     }
 
     /// Returns the first batch of the tail at or behind `from` with a record that is not older.
@@ -163,19 +205,13 @@ impl Log {
 
     async fn find_in_segment(
         &self,
-        open: &OpenSegment,
+        open: &OpenSegment<'_>,
         from: Offset,
         wanted: &Wanted,
     ) -> Result<Vec<TimestampOffset>, ReadError> {
         let (index, segment) = (&open.index, open.index.segment);
-        if index
-            .max_timestamp()
-            .is_some_and(|largest| largest < wanted.timestamp)
-        {
-            return Ok(Vec::new());
-        }
-        let by_time = index.floor_by_time(wanted.timestamp);
-        let by_offset = index.floor(from);
+        let by_time = index.floor_by_time(wanted.timestamp).await?;
+        let by_offset = index.floor(from).await?;
         let entry = std::cmp::max_by_key(by_time, by_offset, |entry| entry.offset);
         let scanner = open.walk((entry.offset, entry.position), entry.epoch);
         let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
@@ -193,6 +229,7 @@ impl Log {
             let is_wanted = found.max_timestamp >= wanted.timestamp && found.next > from;
             let looked = match looked {
                 Some(Some(Err(Unseen::Large))) | None if is_wanted => {
+                    let _turn = self.shared.reads.oversize.acquire(1).await;
                     let bytes = scanner.read_again(&found).await;
                     let bytes = bytes.map_err(|error| error.in_segment(segment))?;
                     self.look_beside(bytes, found.epoch, wanted).await

@@ -97,7 +97,7 @@ impl Log {
             return Ok(None);
         }
         let open = open_at(&self.shared, &self.core, segment).await?;
-        let entry = open.index.floor_by_position(position);
+        let entry = open.index.floor_by_position(position).await?;
         let mut scanner = open.walk((entry.offset, entry.position), entry.epoch);
         while open.index.segment == segment && scanner.position() <= position {
             match scanner.next().await {
@@ -155,7 +155,7 @@ impl Log {
         if is_on_disk {
             let open = open_at(&self.shared, &self.core, cut.segment).await?;
             let known = &open.index;
-            entries = known.entries_below(cut.position.min(known.end.1));
+            entries = known.entries_below(cut.position.min(known.end.1)).await?;
             if let Some(last) = entries.last() {
                 index = IndexTail::behind(last);
                 (position, next, epoch) = (last.position, last.offset, last.epoch);

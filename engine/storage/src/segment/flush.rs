@@ -35,6 +35,13 @@ const PENDING_ENTRIES_MAX: usize = 128;
 /// The distance, in bytes, that is worth a snapshot of a log with idempotent producers.
 const SNAPSHOT_DISTANCE_MIN: u64 = 128 * 1024;
 
+/// A log gets this many times the size of its snapshot between two of them, so that snapshots are a small part of
+/// the writes however many producers they hold.
+const SNAPSHOT_DISTANCE_FACTOR: u64 = 16;
+
+/// The size of a producer with five batches in a snapshot.
+const SNAPSHOT_PRODUCER_SIZE: u64 = 192;
+
 /// Closes the segment being written, because batches of `next_segment` come next.
 ///
 /// The caller holds the log's `io` permit.
@@ -182,12 +189,13 @@ pub(crate) async fn flush_index(
     let is_current = state.truncations == truncations;
     if let Some(index) = state.indexes.get_mut(&segment).filter(|_| is_current) {
         index.pending.drain(..entries.len());
+        index.pending.shrink_to(2 * index.pending.len());
         index.flushed = flushed + ByteCount::from(entries.len()).0;
         index.truncations = key.truncations;
         index.flushed_at = runtime::now();
         shared
             .indexes
-            .extend(core.id.incarnation, segment, &entries);
+            .extend(core.id.incarnation, segment, flushed, &entries);
     }
     Ok(())
 }
@@ -216,7 +224,8 @@ pub(crate) async fn write_index(
             .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
             .await?;
         let kept = block.get(..ByteCount(start - floor).as_usize());
-        bytes.extend_from_slice(kept.ok_or(io::ErrorKind::UnexpectedEof)?);
+        // Somebody has deleted or emptied the file, which the store can do without.
+        bytes.extend_from_slice(kept.ok_or(io::ErrorKind::NotFound)?);
     }
     for entry in entries {
         bytes.extend_from_slice(&key.entry(entry));
@@ -244,15 +253,18 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     let state = &mut *core.state.borrow_mut();
     let active = state.active.place;
     let snapshots = &state.snapshots;
+    let count = ByteCount::from(state.producers.count()).0;
+    let is_worth_it =
+        snapshots.distance >= SNAPSHOT_DISTANCE_FACTOR * SNAPSHOT_PRODUCER_SIZE * count;
     let is_behind = snapshots.distance >= DISTANCE_MAX
         || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN && is_long_ago(snapshots.taken_at));
     let is_due = snapshots.segment != active.segment
         || snapshots.is_expired
-        || (state.has_producers && is_behind);
+        || (state.has_producers && is_behind && is_worth_it);
     if !knows_past(state) || !is_due || snapshots.waiting.is_some() {
         return;
     }
-    let count = ByteCount::from(state.producers.count()).0;
+
     if let Some(room) = shared.snapshot_room.try_acquire(count) {
         let snapshot = snapshot_of(state);
         state.snapshots.waiting = Some(WaitingSnapshot { snapshot, room });
@@ -379,12 +391,12 @@ mod tests {
         let directory = shared.layout.log(&id);
         runtime::create_dir_all(&directory).await.unwrap();
         let core = LogCore::new(id, LogConfig::default(), LogEnd::empty(id.incarnation));
-        note_producers(&mut core.state.borrow_mut());
+        note_producers(&mut core.state.borrow_mut(), 0..3);
         Rc::new(core)
     }
 
-    fn note_producers(state: &mut LogState) {
-        for number in 0..3 {
+    fn note_producers(state: &mut LogState, ids: std::ops::Range<i64>) {
+        for number in ids {
             let producer = Producer {
                 id: ProducerId(number),
                 epoch: ProducerEpoch(0),
@@ -460,6 +472,21 @@ mod tests {
             flush_due(&shared, &core).await.unwrap();
             assert!(has_snapshot(&shared, &core).await);
             assert_eq!(shared.snapshot_room.available(), 7);
+        }
+    );
+
+    runtime::both_arms!(
+        a_large_snapshot_is_taken_after_many_times_its_size,
+        |dir| async move {
+            let shared = shared(&dir, 10_000);
+            let core = log(&shared, 1).await;
+            note_producers(&mut core.state.borrow_mut(), 3..5_000);
+            sync(&core);
+            flush_due(&shared, &core).await.unwrap();
+            assert!(!has_snapshot(&shared, &core).await);
+            core.state.borrow_mut().snapshots.distance = 2 * DISTANCE_MAX;
+            flush_due(&shared, &core).await.unwrap();
+            assert!(has_snapshot(&shared, &core).await);
         }
     );
 }

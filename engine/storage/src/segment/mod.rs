@@ -27,7 +27,7 @@ mod write;
 pub(crate) use beginning::{find_beginning, first_timestamp};
 pub(crate) use direct::run_direct_writes;
 pub(crate) use flush::{close_snapshot, flush_index, is_waiting_for_past, write_index};
-pub(crate) use open::{OpenSegment, index_at, is_on_disk, open_at};
+pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, version};
 pub use read::FirstBatch;
 pub(crate) use read::{RangeLimits, RangeRead, WALK_PIECE_SIZE, place_of, read_range};
 pub(crate) use remove::remove_segments;

@@ -2,7 +2,11 @@
 //!
 //! Compaction may put another file in the place of a segment at any time. Whoever opens one gets file and
 //! index of the same, and keeps them as long as he likes.
+//!
+//! The index is read in pages as it is searched. A search after a truncation or compaction fails, and the caller
+//! opens the segment again.
 
+use std::cell::OnceCell;
 use std::io;
 use std::rc::Rc;
 
@@ -13,7 +17,7 @@ use super::succession::Succession;
 use crate::error::ReadError;
 use crate::failure::is_dispensable;
 use crate::files::SegmentFile;
-use crate::index::{ENTRY_SIZE, Entries, Entry, IndexKey, IndexTail};
+use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
 use crate::layout::index_name;
 use crate::log_core::{LogCore, LogState};
 use crate::shared::Shared;
@@ -22,14 +26,14 @@ use crate::shared::Shared;
 const INDEX_SIZE_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug)]
-pub(crate) struct OpenSegment {
+pub(crate) struct OpenSegment<'a> {
     pub(crate) file: Rc<SegmentFile>,
-    pub(crate) index: IndexedSegment,
+    pub(crate) index: IndexedSegment<'a>,
     /// Which of the files that had its place this is.
     pub(crate) edition: u64,
 }
 
-impl OpenSegment {
+impl OpenSegment<'_> {
     /// Starts a walk at a place between batches.
     pub(crate) fn walk(&self, (next, position): (Offset, u64), epoch: LeaderEpoch) -> Scanner<'_> {
         let end = self.index.end.1;
@@ -49,47 +53,52 @@ pub(crate) fn is_on_disk(state: &LogState, offset: Offset) -> bool {
 }
 
 /// Opens the segment that holds an offset which [`is_on_disk`].
-pub(crate) async fn open_at(
-    shared: &Shared,
-    core: &LogCore,
+pub(crate) async fn open_at<'a>(
+    shared: &'a Shared,
+    core: &'a LogCore,
     offset: Offset,
-) -> Result<OpenSegment, ReadError> {
+) -> Result<OpenSegment<'a>, ReadError> {
     loop {
-        let (segment, edition) = holding(core, offset);
-        let opened = open(shared, core, segment, edition).await;
+        let (segment, before) = holding(core, offset);
+        let opened = open(shared, core, segment, before.0).await;
         // What was opened while another file took the place may be some of this and some of that.
-        if core.state.borrow().edition == edition {
+        if version(core) == before {
             return opened;
         }
     }
 }
 
 /// Returns the index of the segment that holds an offset which [`is_on_disk`].
-pub(crate) async fn index_at(
-    shared: &Shared,
-    core: &LogCore,
+pub(crate) async fn index_at<'a>(
+    shared: &'a Shared,
+    core: &'a LogCore,
     offset: Offset,
-) -> Result<IndexedSegment, ReadError> {
+) -> Result<IndexedSegment<'a>, ReadError> {
     loop {
-        let (segment, edition) = holding(core, offset);
+        let (segment, before) = holding(core, offset);
         let index = index_of(shared, core, segment).await;
-        if core.state.borrow().edition == edition {
+        if version(core) == before {
             return index;
         }
     }
 }
 
-fn holding(core: &LogCore, offset: Offset) -> (Offset, u64) {
-    let state = core.state.borrow();
-    (segment_of(&state, offset), state.edition)
+fn holding(core: &LogCore, offset: Offset) -> (Offset, (u64, u32)) {
+    (segment_of(&core.state.borrow(), offset), version(core))
 }
 
-async fn open(
-    shared: &Shared,
-    core: &LogCore,
+/// Returns a value that changes with every compaction and truncation of the log.
+pub(crate) fn version(core: &LogCore) -> (u64, u32) {
+    let state = core.state.borrow();
+    (state.edition, state.truncations)
+}
+
+async fn open<'a>(
+    shared: &'a Shared,
+    core: &'a LogCore,
     segment: Offset,
     edition: u64,
-) -> Result<OpenSegment, ReadError> {
+) -> Result<OpenSegment<'a>, ReadError> {
     let index = index_of(shared, core, segment).await?;
     let file = shared.files.open(&shared.layout, &core.id, segment).await?;
     Ok(OpenSegment {
@@ -110,85 +119,171 @@ pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
 
 /// A segment with its index and where it ends on disk.
 #[derive(Debug)]
-pub(crate) struct IndexedSegment {
+pub(crate) struct IndexedSegment<'a> {
     pub(crate) segment: Offset,
     /// The offset behind its last batch on disk, and where that is; the next segment's base if closed.
     pub(crate) end: (Offset, u64),
     pub(crate) succession: Succession,
     /// No sound batch of it has a later epoch.
     pub(crate) epoch_max: LeaderEpoch,
-    in_file: Entries,
+    shared: &'a Shared,
+    core: &'a LogCore,
+    wanted: Segment,
+    /// The key of the index file, and how many entries it has.
+    in_file: (IndexKey, u64),
+    /// The last of them, if the segment is closed.
+    last: Option<Entry>,
+    /// All of them, if they are in memory as a whole.
+    whole: OnceCell<Entries>,
     pending: Vec<Entry>,
 }
 
-impl IndexedSegment {
+impl IndexedSegment<'_> {
     /// Returns the last entry at or below an offset, else the segment's start.
-    pub(crate) fn floor(&self, offset: Offset) -> Entry {
-        self.last_until(|entry| entry.offset <= offset)
+    pub(crate) async fn floor(&self, offset: Offset) -> Result<Entry, ReadError> {
+        self.last_until(|entry| entry.offset <= offset).await
     }
 
     /// Returns the last entry before which every timestamp is below `timestamp`.
-    pub(crate) fn floor_by_time(&self, timestamp: TimestampMs) -> Entry {
+    pub(crate) async fn floor_by_time(&self, timestamp: TimestampMs) -> Result<Entry, ReadError> {
         self.last_until(|entry| entry.max_timestamp < timestamp)
+            .await
     }
 
     /// Returns the last entry at or below a position.
-    pub(crate) fn floor_by_position(&self, position: u64) -> Entry {
-        self.last_until(|entry| entry.position <= position)
-    }
-
-    /// Returns the last entry in `(position, position_max]`: a place between batches.
-    pub(super) fn last_between(&self, position: u64, position_max: u64) -> Option<Entry> {
-        let entry = self.floor_by_position(position_max);
-        (entry.position > position).then_some(entry)
+    pub(crate) async fn floor_by_position(&self, position: u64) -> Result<Entry, ReadError> {
+        self.last_until(|entry| entry.position <= position).await
     }
 
     /// Returns the first place behind a position that is known: that of an entry, or the end.
-    pub(super) fn first_behind(&self, position: u64) -> (Offset, u64) {
-        let parts = [&self.in_file[..], &self.pending[..]];
-        let first = parts.iter().find_map(|entries| {
-            let count = entries.partition_point(|entry| entry.position <= position);
-            entries.get(count)
-        });
-        first.map_or(self.end, |entry| (entry.offset, entry.position))
+    pub(super) async fn first_behind(&self, position: u64) -> Result<(Offset, u64), ReadError> {
+        let next = self.around(|entry| entry.position <= position).await?.next;
+        Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
     }
 
     /// Returns the last entry of those, from the first on, that satisfy a condition.
-    fn last_until(&self, condition: impl Fn(&Entry) -> bool) -> Entry {
-        let parts = [&self.pending[..], &self.in_file[..]];
-        let last = parts.iter().find_map(|entries| {
-            let count = entries.partition_point(&condition);
-            entries.get(count.checked_sub(1)?)
-        });
-        last.copied().unwrap_or(Entry {
+    async fn last_until(&self, condition: impl Fn(&Entry) -> bool) -> Result<Entry, ReadError> {
+        Ok(self.around(condition).await?.last.unwrap_or(Entry {
             offset: self.segment,
             position: 0,
             max_timestamp: TimestampMs::NONE,
             epoch: LeaderEpoch::ZERO,
+        }))
+    }
+
+    async fn around(&self, condition: impl Fn(&Entry) -> bool) -> Result<Around, ReadError> {
+        let pending = Around::of(&self.pending, &condition);
+        if pending.last.is_some() {
+            return Ok(pending);
+        }
+        let (key, count) = self.in_file;
+        let found = match self.whole.get() {
+            Some(whole) => Around::of(whole, &condition),
+            None if count == 0 => Around::default(),
+            None => match self
+                .with_file(async |file| file.search(key, count, &condition).await)
+                .await?
+            {
+                Some(found) => found,
+                None => Around::of(self.whole().await?, &condition),
+            },
+        };
+        Ok(Around {
+            next: found.next.or(pending.next),
+            ..found
         })
     }
 
-    pub(crate) fn entries_below(&self, position: u64) -> Vec<Entry> {
-        let entries = self.in_file.iter().chain(&self.pending);
-        entries
+    /// Reads from the index file; `None` if it cannot be used.
+    async fn with_file<T>(
+        &self,
+        read: impl AsyncFnOnce(&IndexFile<'_>) -> Result<T, Miss>,
+    ) -> Result<Option<T>, ReadError> {
+        let file = IndexFile {
+            cache: &self.shared.indexes,
+            incarnation: self.core.id.incarnation,
+            segment: self.segment,
+            path: &|| {
+                self.shared
+                    .layout
+                    .log(&self.core.id)
+                    .join(index_name(self.segment))
+            },
+            is_current: &|| self.is_current(),
+        };
+        match read(&file).await {
+            Ok(found) => Ok(Some(found)),
+            Err(Miss::Unusable) => Ok(None),
+            Err(Miss::Replaced) => Err(replaced()),
+            Err(Miss::Io(error)) => Err(error.into()),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        let state = self.core.state.borrow();
+        (state.truncations, state.edition) == (self.wanted.truncations, self.wanted.edition)
+    }
+
+    /// Returns all entries of the file, which is rebuilt if it is that of a closed segment and not complete.
+    async fn whole(&self) -> Result<&Entries, ReadError> {
+        if let Some(whole) = self.whole.get() {
+            return Ok(whole);
+        }
+        let (shared, incarnation) = (self.shared, self.core.id.incarnation);
+        let _turn = shared.reads.oversize.acquire(1).await;
+        if !self.is_current() {
+            return Err(replaced());
+        }
+        if let Some(whole) = shared.indexes.find(incarnation, self.segment) {
+            return Ok(self.whole.get_or_init(|| whole));
+        }
+        let whole = Rc::new(Box::pin(read_or_rebuild(shared, self.core, self.wanted)).await?);
+        // Of a segment that was closed meanwhile they may not be all; another file has others.
+        let is_closed = self.core.state.borrow().closed.contains_key(&self.segment);
+        if self.is_current() && is_closed == self.wanted.is_closed {
+            shared
+                .indexes
+                .insert(incarnation, self.segment, Rc::clone(&whole));
+        }
+        Ok(self.whole.get_or_init(|| whole))
+    }
+
+    pub(crate) async fn entries_below(&self, position: u64) -> Result<Vec<Entry>, ReadError> {
+        let is_empty = self.whole.get().is_none() && self.in_file.1 == 0;
+        let in_file = if is_empty {
+            &[][..]
+        } else {
+            self.whole().await?
+        };
+        let entries = in_file.iter().chain(&self.pending);
+        Ok(entries
             .filter(|entry| entry.position < position)
             .copied()
-            .collect()
+            .collect())
     }
 
     /// Returns the largest timestamp, if the segment is closed and its index whole.
     pub(crate) fn max_timestamp(&self) -> Option<TimestampMs> {
-        let last = self.in_file.last()?;
+        let last = self.last.or_else(|| self.whole.get()?.last().copied())?;
         (last.position == self.end.1).then_some(last.max_timestamp)
     }
 }
 
-/// Returns a segment's index; read from its file, or rebuilt when that does not hold.
-async fn index_of(
-    shared: &Shared,
-    core: &LogCore,
+fn replaced() -> ReadError {
+    io::Error::other("the log was truncated or compacted during the read").into()
+}
+
+/// Returns the length on disk of the segment that holds an offset.
+pub(crate) fn length_at(state: &LogState, offset: Offset) -> u64 {
+    end_on_disk(state, segment_of(state, offset)).1
+}
+
+/// Returns a segment's index. That of a closed segment is rebuilt if its file is not complete.
+async fn index_of<'a>(
+    shared: &'a Shared,
+    core: &'a LogCore,
     segment: Offset,
-) -> Result<IndexedSegment, ReadError> {
+) -> Result<IndexedSegment<'a>, ReadError> {
     let (wanted, pending, flushed) = {
         let state = core.state.borrow();
         let tail = state.indexes.get(&segment);
@@ -211,32 +306,35 @@ async fn index_of(
         let pending = tail.map_or_else(Vec::new, |tail| tail.pending.clone());
         (wanted, pending, flushed)
     };
-    let incarnation = core.id.incarnation;
-    let cached = shared.indexes.find(incarnation, segment);
-    let in_file = match cached {
-        Some(entries) => entries,
-        None if !wanted.is_closed && flushed == 0 => Entries::default(),
-        None => {
-            let entries = read_or_rebuild(shared, core, wanted).await?;
-            let state = core.state.borrow();
-            // Of a segment that was closed meanwhile they may not be all; another file has others.
-            let is_same = (state.truncations, state.edition)
-                == (wanted.truncations, wanted.edition)
-                && state.closed.contains_key(&segment) == wanted.is_closed;
-            if is_same {
-                shared.indexes.insert(incarnation, segment, entries.clone());
-            }
-            Rc::new(entries)
-        }
-    };
-    Ok(IndexedSegment {
+    let cached = shared.indexes.find(core.id.incarnation, segment);
+    let mut index = IndexedSegment {
         segment,
         end: wanted.end,
         succession: wanted.succession,
         epoch_max: wanted.epoch_max,
-        in_file,
+        shared,
+        core,
+        wanted,
+        in_file: (wanted.key, flushed),
+        last: None,
+        whole: cached.map_or_else(OnceCell::new, OnceCell::from),
         pending,
-    })
+    };
+    if wanted.is_closed && index.whole.get().is_none() {
+        let summary = if core.state.borrow().stale_index == Some(segment) {
+            None
+        } else {
+            index
+                .with_file(async |file| file.summary(wanted.end).await)
+                .await?
+        };
+        if let Some((key, count, last)) = summary {
+            (index.in_file, index.last) = ((key, count), Some(last));
+        } else {
+            index.whole().await?;
+        }
+    }
+    Ok(index)
 }
 
 /// Returns the offset and position where a segment ends on disk.
@@ -255,7 +353,7 @@ fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
 }
 
 /// What an index is read or made for.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct Segment {
     key: IndexKey,
     end: (Offset, u64),

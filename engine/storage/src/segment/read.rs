@@ -5,17 +5,18 @@
 //! cold reader does not push others out of the page cache. So is what would keep more files open for
 //! clients than a store may have.
 //!
-//! A batch that is too large to be held is checked in pieces, and then sent by file.
+//! A batch that is too large to be held, or for which the reader has no memory, is checked and then sent by file.
 
 use record::{BATCH_HEADER_SIZE, Batches};
-use runtime::Chunk;
+use runtime::{Chunk, FileReader};
 use types::{ByteCount, Offset};
 
-use super::open::{IndexedSegment, OpenSegment, is_on_disk, open_at};
+use super::open::{IndexedSegment, OpenSegment, is_on_disk, length_at, open_at, version};
 use super::scan::ScanError;
 use super::succession::Leap;
 use crate::error::ReadError;
 use crate::log_core::{LogCore, LogState, Place};
+use crate::read_buffers::ReadKind;
 use crate::shared::Shared;
 
 /// How much that is not yet checked is read at a time.
@@ -40,6 +41,22 @@ pub(crate) struct RangeLimits {
     pub(crate) until: Offset,
     /// What is done with a first batch that is larger; `None` if the read holds batches already.
     pub(crate) first_batch: Option<FirstBatch>,
+    /// How much of the range may be returned in memory; `None` for the broker's own reads, which have no limit.
+    pub(crate) memory_max: Option<u64>,
+}
+
+impl RangeLimits {
+    /// Returns the limits for a range that passes through memory.
+    fn for_check(self, can_send_file: bool) -> Self {
+        // A read that has nothing yet gets a whole piece by file, because many small reads would cost more.
+        let may_go_by_file = can_send_file && self.first_batch.is_some();
+        let memory_max = self.memory_max.filter(|_| !may_go_by_file);
+        let piece_max = CHECKED_READ_SIZE_MAX.min(memory_max.unwrap_or(u64::MAX));
+        Self {
+            size_max: self.size_max.min(piece_max),
+            ..self
+        }
+    }
 }
 
 /// What a segment has for a read.
@@ -47,10 +64,14 @@ pub(crate) struct RangeLimits {
 pub(crate) enum RangeRead {
     /// Batches, and the offset behind the last one.
     Batches(Chunk, Offset),
+    /// The same for batches that had to be read and checked for it.
+    Checked(Chunk, Offset),
     /// Nothing from the offset on: the read goes on at this one, in the next segment.
     GoOn(Offset),
     /// Nothing within the limits.
     Nothing,
+    /// The next batches cannot be sent by file, and need this much memory.
+    NeedsMemory(u64),
 }
 
 /// Reads batches from the one that holds `from` on, or the first behind it, all from one segment file.
@@ -62,13 +83,54 @@ pub(crate) async fn read_range(
     from: Offset,
     limits: RangeLimits,
 ) -> Result<RangeRead, ReadError> {
-    let written = {
+    let (kind, length) = {
         let state = core.state.borrow();
-        (!is_on_disk(&state, from)).then_some(state.written)
+        let is_urgent = limits.memory_max.is_none() || continues_verified(&state, from);
+        let kind = if is_urgent {
+            ReadKind::Urgent
+        } else {
+            ReadKind::Cold
+        };
+        (kind, length_at(&state, from))
     };
-    if let Some(written) = written {
-        return Ok(RangeRead::GoOn(written));
+    let before = version(core);
+    let _buffers = shared.reads.reserve(kind, length).await;
+    let mut edition = before.0;
+    loop {
+        let written = {
+            let state = core.state.borrow();
+            if state.truncations != before.1 || from < state.first_segment {
+                return Ok(RangeRead::Nothing);
+            }
+            (!is_on_disk(&state, from)).then_some(state.written)
+        };
+        if let Some(written) = written {
+            return Ok(RangeRead::GoOn(written));
+        }
+        let read = read_segment(shared, core, from, limits).await;
+        let edition_before = std::mem::replace(&mut edition, version(core).0);
+        if read.is_ok() || edition == edition_before {
+            return read;
+        }
     }
+}
+
+/// Returns whether a reader in order has stopped at `from`, before batches that need no check.
+fn continues_verified(state: &LogState, from: Offset) -> bool {
+    state
+        .cursor(from)
+        .is_some_and(|Place { segment, position }| {
+            let ranges = state.verified.get(&segment);
+            ranges.is_some_and(|ranges| ranges.end_from(position) > position)
+        })
+}
+
+async fn read_segment(
+    shared: &Shared,
+    core: &LogCore,
+    from: Offset,
+    limits: RangeLimits,
+) -> Result<RangeRead, ReadError> {
     let open = open_at(shared, core, from).await?;
     let (segment, file_end) = (open.index.segment, open.index.end);
     let start = match cursor(core, &open, from) {
@@ -91,13 +153,11 @@ pub(crate) async fn read_range(
     };
     let reader = shared.files.lend(&open.file);
     let is_verified = verified >= stop.1.min(start.1.saturating_add(limits.size_max));
+    let memory_max = limits.memory_max.unwrap_or(u64::MAX);
     let bounded = if is_verified && reader.is_some() {
         limits
     } else {
-        RangeLimits {
-            size_max: limits.size_max.min(CHECKED_READ_SIZE_MAX),
-            ..limits
-        }
+        limits.for_check(reader.is_some())
     };
     let Some(end) = choose_end(&open, start, stop, bounded).await? else {
         return Ok(RangeRead::Nothing);
@@ -108,15 +168,14 @@ pub(crate) async fn read_range(
     if is_large {
         note_verified(core, &open, start.1, length);
     }
+    let by_file = |reader, end| (file_chunk(reader, start.1, end), end);
+    let is_checked = end.1 > verified || reader.is_none();
     let (chunk, end) = match reader {
-        Some(reader) if is_large || end.1 <= verified => {
-            let chunk = Chunk::File {
-                reader,
-                position: start.1,
-                length,
-            };
-            (chunk, end)
+        Some(reader) if is_large || end.1 <= verified => by_file(reader, end),
+        Some(reader) if length > memory_max => {
+            by_file(reader, read_checked(core, &open, start, length).await?.1)
         }
+        None if length > memory_max => return Ok(RangeRead::NeedsMemory(length)),
         _ => read_checked(core, &open, start, length).await?,
     };
     if end.0 <= from {
@@ -128,12 +187,25 @@ pub(crate) async fn read_range(
         let position = end.1;
         state.note_cursor(end.0, Place { segment, position });
     });
-    Ok(RangeRead::Batches(chunk, end.0))
+    Ok(if is_checked {
+        RangeRead::Checked(chunk, end.0)
+    } else {
+        RangeRead::Batches(chunk, end.0)
+    })
+}
+
+fn file_chunk(reader: FileReader, position: u64, (_, end): (Offset, u64)) -> Chunk {
+    let length = end - position;
+    Chunk::File {
+        reader,
+        position,
+        length,
+    }
 }
 
 /// Returns the place that a read from `position` must not pass: that of `until`, of damage, or the file's end.
 async fn find_stop(
-    open: &OpenSegment,
+    open: &OpenSegment<'_>,
     position: u64,
     until: Offset,
 ) -> Result<(Offset, u64), ReadError> {
@@ -148,7 +220,7 @@ async fn find_stop(
 }
 
 /// Returns where a reader in order stopped in this segment.
-fn cursor(core: &LogCore, open: &OpenSegment, from: Offset) -> Option<u64> {
+fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     let state = core.state.borrow();
     let is_current = state.edition == open.edition;
     let place = state.cursor(from).filter(|_| is_current)?;
@@ -156,14 +228,14 @@ fn cursor(core: &LogCore, open: &OpenSegment, from: Offset) -> Option<u64> {
 }
 
 /// Notes something of a segment's file, unless another one has its place by now.
-fn note(core: &LogCore, open: &OpenSegment, note: impl FnOnce(&mut LogState)) {
+fn note(core: &LogCore, open: &OpenSegment<'_>, note: impl FnOnce(&mut LogState)) {
     let state = &mut *core.state.borrow_mut();
     if state.edition == open.edition {
         note(state);
     }
 }
 
-fn note_verified(core: &LogCore, open: &OpenSegment, position: u64, length: u64) {
+fn note_verified(core: &LogCore, open: &OpenSegment<'_>, position: u64, length: u64) {
     let segment = open.index.segment;
     note(core, open, |state| {
         state.note_verified(Place { segment, position }, length);
@@ -213,9 +285,9 @@ impl Reached {
 /// not read.
 ///
 /// Damaged batches on the way are passed if it can be told where they end.
-async fn find(open: &OpenSegment, offset: Offset) -> Result<Reached, ReadError> {
+async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadError> {
     let index = &open.index;
-    let entry = index.floor(offset);
+    let entry = index.floor(offset).await?;
     if entry.offset == offset {
         return Ok(Reached::Goal((offset, entry.position)));
     }
@@ -229,7 +301,7 @@ async fn find(open: &OpenSegment, offset: Offset) -> Result<Reached, ReadError> 
             Ok(None) => return Ok(Reached::Goal((offset, position))),
             Err(ScanError::Damaged { .. }) => {
                 let first = scanner.next_offset();
-                let known = index.first_behind(scanner.position());
+                let known = index.first_behind(scanner.position()).await?;
                 let passed = scanner.pass_damage(known).await;
                 let passed = passed.map_err(|error| corrupt(index, error))?;
                 if passed.is_none() || scanner.next_offset() > offset {
@@ -241,13 +313,13 @@ async fn find(open: &OpenSegment, offset: Offset) -> Result<Reached, ReadError> 
     }
 }
 
-fn corrupt(index: &IndexedSegment, error: ScanError) -> ReadError {
+fn corrupt(index: &IndexedSegment<'_>, error: ScanError) -> ReadError {
     error.in_segment(index.segment)
 }
 
 /// Chooses where a range ends: between batches, within the limits if it can be.
 async fn choose_end(
-    open: &OpenSegment,
+    open: &OpenSegment<'_>,
     start: (Offset, u64),
     stop: (Offset, u64),
     limits: RangeLimits,
@@ -256,7 +328,8 @@ async fn choose_end(
     if stop.1 <= position_max {
         return Ok(Some(stop));
     }
-    if let Some(entry) = open.index.last_between(start.1, position_max) {
+    let entry = open.index.floor_by_position(position_max).await?;
+    if entry.position > start.1 {
         return Ok(Some((entry.offset, entry.position)));
     }
     // No entry in between: the batches are larger than the interval, or the limit is small. A read
@@ -264,7 +337,7 @@ async fn choose_end(
     let Some(first_batch) = limits.first_batch else {
         return Ok(None);
     };
-    let scanner = open.walk(start, open.index.floor(start.0).epoch);
+    let scanner = open.walk(start, open.index.floor(start.0).await?.epoch);
     let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
     let mut end = None;
     while scanner.position() < stop.1 {
@@ -289,7 +362,7 @@ async fn choose_end(
 /// Reads a range past the page cache and checks every batch; ends before the first damage.
 async fn read_checked(
     core: &LogCore,
-    open: &OpenSegment,
+    open: &OpenSegment<'_>,
     start: (Offset, u64),
     length: u64,
 ) -> Result<(Chunk, (Offset, u64)), ReadError> {
@@ -298,7 +371,7 @@ async fn read_checked(
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
     let wanted = ByteCount(with_header.min(open.index.end.1 - start.1));
     let mut bytes = file.read_at(start.1, wanted.as_usize()).await?.into_bytes();
-    let mut epoch = open.index.floor(start.0).epoch;
+    let mut epoch = open.index.floor(start.0).await?.epoch;
     let mut next = start.0;
     let mut size = 0;
     let range = bytes.get(..ByteCount(length).as_usize());

@@ -221,9 +221,13 @@ impl<'a> Scanner<'a> {
 
     /// Reads the batch found last as a whole, however large.
     pub(crate) async fn read_again(&self, found: &Found) -> Result<Bytes, ScanError> {
-        let size = ByteCount(self.position - found.position).as_usize();
-        let read = self.file.read_at(found.position, size).await?;
-        Ok(read.into_bytes())
+        let mut bytes = Vec::with_capacity(ByteCount(self.position - found.position).as_usize());
+        for position in (found.position..self.position).step_by(ByteCount(HELD_SIZE_MAX).as_usize())
+        {
+            let size = ByteCount(HELD_SIZE_MAX.min(self.position - position));
+            bytes.extend_from_slice(&self.file.read_at(position, size.as_usize()).await?);
+        }
+        Ok(bytes.into())
     }
 
     /// Returns what is known of a sound batch at the walk's place; `None` if it does not continue the log.

@@ -5,6 +5,8 @@ mod append_and_read;
 #[cfg(test)]
 mod behind;
 #[cfg(test)]
+mod budget;
+#[cfg(test)]
 mod compaction;
 #[cfg(test)]
 #[cfg(feature = "sim")]

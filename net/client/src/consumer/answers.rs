@@ -128,6 +128,7 @@ impl Consumer {
         partition.place = Wanted::Records { from: end };
         self.held += length(&bytes);
         self.fetched.push_back(Fetched {
+            begun: None,
             topic: place.0.clone(),
             partition: place.1,
             from,

@@ -5,10 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use record::{Batch, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress};
+use record::{Batch, BatchHeader, Batches, DECOMPRESSED_SIZE_MAX, Record, Records, decompress};
 use types::{Offset, TimestampMs};
 
 use crate::error::RecordsFault;
+
+/// How many records are unpacked at a time: each takes far more memory than the smallest one has bytes.
+const RECORDS_MAX: usize = 1024;
 
 /// A record, its bytes shared with the answer it came in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +40,18 @@ pub(super) struct Fetched {
     /// Of which assignment of the partition it is.
     pub(super) assignment: u64,
     pub(super) bytes: Bytes,
+    /// The batch before them, if some of its records are left.
+    pub(super) begun: Option<Begun>,
+}
+
+/// The records of a batch that are not unpacked yet.
+#[derive(Debug)]
+pub(super) struct Begun {
+    header: BatchHeader,
+    body: Bytes,
+    left: u32,
+    /// The offset behind the batch.
+    end: i64,
 }
 
 impl Fetched {
@@ -51,37 +66,64 @@ impl Fetched {
         Ok(end)
     }
 
-    /// Takes the records of the next batch off the front; `None` if no whole batch is left.
+    /// Takes the next records of one batch off the front; `None` if no whole batch is left.
     ///
-    /// *Errors*: the batch or its records are damaged; nothing is taken then.
-    pub(super) fn next_batch(&mut self) -> Result<Option<VecDeque<ConsumedRecord>>, RecordsFault> {
+    /// *Errors*: the batch or its records are damaged; none of these records is taken then.
+    pub(super) fn next_records(
+        &mut self,
+        headers_max: usize,
+    ) -> Result<Option<VecDeque<ConsumedRecord>>, RecordsFault> {
+        if self.begun.is_none() {
+            self.begun = self.begin_batch()?;
+        }
+        let Some(mut begun) = self.begun.take() else {
+            return Ok(None);
+        };
+        let mut records = VecDeque::new();
+        let mut walk = Records::resume(&begun.header, &begun.body, begun.left);
+        for record in walk.by_ref().take(RECORDS_MAX) {
+            let record = record?;
+            if record.offset.get() >= self.from {
+                records.push_back(self.consumed(&record, &begun.body, headers_max));
+            }
+        }
+        let (rest, left) = walk.rest();
+        if left == 0 {
+            self.from = self.from.max(begun.end);
+        } else {
+            (begun.body, begun.left) = (begun.body.slice_ref(rest), left);
+            self.begun = Some(begun);
+        }
+        Ok(Some(records))
+    }
+
+    fn begin_batch(&mut self) -> Result<Option<Begun>, RecordsFault> {
         let whole = self.bytes.clone();
         let Some(batch) = Batches::new(&whole).next().transpose()? else {
             return Ok(None);
         };
-        let mut records = VecDeque::new();
+        let mut begun = Begun {
+            header: *batch.header(),
+            body: Bytes::new(),
+            left: 0,
+            end: batch_end(&batch),
+        };
         // Markers of transactions take offsets and are not for consumers.
         if !batch.header().attributes().is_control() {
             batch.check_crc()?;
-            let body = match decompress(&batch, DECOMPRESSED_SIZE_MAX)? {
+            begun.left = u32::try_from(batch.header().record_count()).unwrap_or(0);
+            begun.body = match decompress(&batch, DECOMPRESSED_SIZE_MAX)? {
                 Cow::Borrowed(body) => whole.slice_ref(body),
                 Cow::Owned(body) => Bytes::from(body),
             };
-            for record in Records::new(batch.header(), &body) {
-                let record = record?;
-                if record.offset.get() >= self.from {
-                    records.push_back(self.consumed(&record, &body));
-                }
-            }
         }
         self.bytes = whole.slice(batch.bytes().len()..);
-        self.from = self.from.max(batch_end(&batch));
-        Ok(Some(records))
+        Ok(Some(begun))
     }
 
-    fn consumed(&self, record: &Record<'_>, body: &Bytes) -> ConsumedRecord {
+    fn consumed(&self, record: &Record<'_>, body: &Bytes, headers_max: usize) -> ConsumedRecord {
         let shared = |bytes: &[u8]| body.slice_ref(bytes);
-        let headers = record.headers.clone();
+        let headers = record.headers.clone().take(headers_max);
         ConsumedRecord {
             topic: Arc::clone(&self.topic),
             partition: self.partition,

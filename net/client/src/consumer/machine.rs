@@ -168,7 +168,7 @@ impl Consumer {
             }
             let fetched = self.fetched.front_mut()?;
             let before = length(&fetched.bytes);
-            match fetched.next_batch() {
+            match fetched.next_records(self.options.headers_max) {
                 Ok(Some(records)) => {
                     self.held -= before - length(&fetched.bytes);
                     self.batch_assignment = fetched.assignment;

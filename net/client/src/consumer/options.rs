@@ -40,6 +40,8 @@ pub struct ConsumerOptions {
     pub partition_size: ByteCount,
     /// Nothing more is fetched while this much waits to be taken.
     pub buffer_max: ByteCount,
+    /// Only this many headers of a record are returned.
+    pub headers_max: usize,
     /// What becomes of a partition whose position does not exist.
     pub out_of_range: OutOfRange,
     /// How long after a retriable error the same partition is tried again.
@@ -56,6 +58,7 @@ impl Default for ConsumerOptions {
             fetch_size: ByteCount::mib(16),
             partition_size: ByteCount::mib(1),
             buffer_max: ByteCount::mib(16),
+            headers_max: usize::MAX,
             out_of_range: OutOfRange::Fail,
             retry_pause: Duration::from_millis(100),
             unreadable_time_max: Duration::from_secs(5),

@@ -266,7 +266,9 @@ impl<'a> Reader<'a> {
     ///
     /// *Errors*: [`Malformed`] if the message would take more than its bound.
     pub fn book<T>(&mut self, count: usize) -> Result<(), Malformed> {
-        let size = ByteCount::from(count.saturating_mul(size_of::<T>()));
+        // A partition number takes four bytes here, and much more in the response.
+        const ELEMENT_SIZE_MIN: usize = 16;
+        let size = ByteCount::from(count.saturating_mul(size_of::<T>().max(ELEMENT_SIZE_MIN)));
         self.memory_left = self
             .memory_left
             .checked_sub(size.0)
@@ -381,7 +383,7 @@ mod tests {
     fn booked_memory_is_bounded() {
         let bytes = Bytes::new();
         let mut reader = reader(&bytes);
-        assert_eq!(reader.book::<u64>(8), Ok(()));
+        assert_eq!(reader.book::<u64>(4), Ok(()));
         assert!(reader.book::<u8>(1).is_err());
         assert!(reader.book::<u64>(usize::MAX).is_err());
     }

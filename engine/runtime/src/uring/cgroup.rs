@@ -1,0 +1,121 @@
+//! The control groups of this process, in both versions, and the memory that they allow it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use types::ByteCount;
+
+/// Where control groups are mounted: the second version at the top, the first per controller.
+pub(super) const ROOT: &str = "/sys/fs/cgroup";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    First,
+    Second,
+}
+
+/// Returns the text of /proc/self/cgroup.
+pub(super) fn own_groups() -> String {
+    fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
+}
+
+/// Returns the directories of the process's groups for a controller, and of all groups above them.
+///
+/// *Layout*: `groups` is /proc/self/cgroup: `number:controllers:path` per line, number 0 and no
+/// controllers for the second version.
+pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(Version, PathBuf)> {
+    let mut found = Vec::new();
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
+            continue;
+        };
+        let (version, mount) = if controllers.is_empty() {
+            (Version::Second, root.to_owned())
+        } else if controllers.split(',').any(|name| name == controller) {
+            // The controllers of one hierarchy share a mount, named after them or after one of them.
+            let joint = Some(root.join(controllers)).filter(|joint| joint.is_dir());
+            (
+                Version::First,
+                joint.unwrap_or_else(|| root.join(controller)),
+            )
+        } else {
+            continue;
+        };
+        // Inside a container the path may lie outside of what is mounted: then the mount's root is
+        // the group itself, and it is the last one here.
+        let above = Path::new(path.trim_start_matches('/')).ancestors();
+        found.extend(above.map(|group| (version, mount.join(group))));
+    }
+    found
+}
+
+/// Returns the memory that the process may use: the lowest limit of its groups, or the machine's memory.
+pub(crate) fn memory_limit() -> Option<ByteCount> {
+    let machine = fs::read_to_string("/proc/meminfo").ok();
+    let machine = machine.as_deref().and_then(machine_memory);
+    let of_groups = lowest_memory_limit(Path::new(ROOT), &own_groups());
+    machine.into_iter().chain(of_groups).min()
+}
+
+fn machine_memory(meminfo: &str) -> Option<ByteCount> {
+    let total = meminfo
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(ByteCount::kib(
+        total.split_whitespace().next()?.parse().ok()?,
+    ))
+}
+
+/// Without a limit, the second version says `max` and the first a number beyond any machine.
+fn lowest_memory_limit(root: &Path, groups: &str) -> Option<ByteCount> {
+    let files = directories(root, groups, "memory")
+        .into_iter()
+        .flat_map(|(version, directory)| {
+            let names: &[&str] = match version {
+                Version::First => &["memory.limit_in_bytes"],
+                // Above `memory.high` the kernel throttles the process.
+                Version::Second => &["memory.max", "memory.high"],
+            };
+            names.iter().map(move |name| directory.join(name))
+        });
+    let limit = |path| fs::read_to_string(path).ok()?.trim().parse().ok();
+    files.filter_map(limit).min().map(ByteCount)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_memory_limit_of_either_version_counts() {
+        let root =
+            std::env::temp_dir().join(format!("riverrun-memory-limit-{}", std::process::id()));
+        for (path, content) in [
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/a/memory.limit_in_bytes", "536870912\n"),
+            ("memory/a/b/memory.limit_in_bytes", "1073741824\n"),
+            ("pod/memory.max", "268435456\n"),
+            ("pod/node/memory.max", "max\n"),
+            ("throttled/memory.high", "134217728\n"),
+            ("free/memory.max", "max\n"),
+        ] {
+            let path = root.join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        let limit = |groups| lowest_memory_limit(&root, groups);
+        assert_eq!(
+            limit("4:memory:/a/b\n1:cpu:/\n0::/"),
+            Some(ByteCount::mib(512))
+        );
+        assert_eq!(limit("0::/pod/node"), Some(ByteCount::mib(256)));
+        assert_eq!(limit("0::/throttled"), Some(ByteCount::mib(128)));
+        assert_eq!(limit("0::/free"), None);
+        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(
+            machine_memory("MemTotal:    2048 kB\n"),
+            Some(ByteCount::mib(2))
+        );
+    }
+}

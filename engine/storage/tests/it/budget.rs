@@ -1,0 +1,173 @@
+//! Memory and files stay within their limits, and lookups do not depend on what is cached.
+
+use std::path::Path;
+use std::time::Duration;
+
+use runtime::{Chunk, both_arms};
+use storage::{FirstBatch, Log, LogConfig, ReadLimits, StoreOptions};
+use types::{ByteCount, TimestampMs};
+
+use crate::support::*;
+
+const BATCHES: i64 = 3_000;
+
+const CACHE_SIZE: ByteCount = ByteCount::kib(16);
+
+/// Opens a log with an index entry for each batch, in segments of about 1,000 batches.
+async fn with_large_indexes(dir: &Path) -> Node {
+    let options = StoreOptions {
+        index_cache_size_max: CACHE_SIZE,
+        ..tiny_options()
+    };
+    let config = LogConfig {
+        index_interval: ByteCount(1),
+        ..small_segments(ByteCount::kib(90))
+    };
+    Node::open_with(dir, options, 1, config).await.unwrap()
+}
+
+/// Writes one record for each offset, whose timestamp is that offset after [`NOW`].
+async fn fill(dir: &Path) {
+    let node = with_large_indexes(dir).await;
+    for number in 0..BATCHES {
+        let batch = batch_of(&[NOW.0 + number], 10, 0, None);
+        append(&node.log(0), &batch).await.unwrap();
+    }
+    node.close().await;
+}
+
+fn up_to(log: &Log, size: u64) -> ReadLimits {
+    ReadLimits {
+        size_max: ByteCount(size),
+        until: log.positions().end,
+        first_batch: FirstBatch::Whole,
+    }
+}
+
+async fn assert_finds(log: &Log, number: i64) {
+    let read = log.read(offset(number), up_to(log, 1)).await.unwrap();
+    assert_eq!(read.end, Some(offset(number + 1)));
+    assert_eq!(stored(&bytes_of(read.chunks).await).len(), 1);
+    let found = log.offset_for_timestamp(TimestampMs(NOW.0 + number), offset(BATCHES));
+    assert_eq!(found.await.unwrap().unwrap().offset, offset(number));
+}
+
+both_arms!(
+    indexes_larger_than_the_cache_are_searched_within_it,
+    |dir| async move {
+        fill(&dir).await;
+        let node = with_large_indexes(&dir).await;
+        let scattered = (0..100).map(|step| step * 1_237 % BATCHES);
+        for number in scattered.chain([0, 126, 127, 128, BATCHES - 1]) {
+            assert_finds(&node.log(0), number).await;
+            // The index of the last segment is in memory as a whole when the log has just been loaded.
+            let cached = node.store.metrics().index_cache_bytes;
+            assert!(number == 0 || cached <= CACHE_SIZE.0, "{cached}");
+        }
+        assert_eq!(read_all(&node.log(0)).await.len(), 3_000);
+        node.close().await;
+    }
+);
+
+both_arms!(
+    an_index_that_is_damaged_in_its_middle_is_rebuilt,
+    |dir| async move {
+        fill(&dir).await;
+        let logs = dir.join("data/logs");
+        let log = logs.join(&runtime::list_dir(&logs).await.unwrap()[0].name);
+        let index = log.join(format!("{:020}.index", 0));
+        let read = async || runtime::read_file(&index, ByteCount::mib(1)).await.unwrap();
+        let sound = read().await;
+        flip(&index, 3 * 4096 + 100).await;
+        let node = with_large_indexes(&dir).await;
+        assert_finds(&node.log(0), 400).await;
+        node.close().await;
+        assert_eq!(read().await, sound);
+    }
+);
+
+both_arms!(
+    a_read_without_memory_sends_its_first_batches_by_file,
+    |dir| async move {
+        fill(&dir).await;
+        let node = with_large_indexes(&dir).await;
+        let log = node.log(0);
+        let read = log.read_within(offset(0), up_to(&log, 1 << 20), ByteCount(10));
+        let read = read.await.unwrap();
+        assert!(matches!(read.chunks[..], [Chunk::File { .. }]));
+        let next = read.end.unwrap();
+        assert_eq!(
+            stored(&bytes_of(read.chunks).await).len(),
+            usize::try_from(next.get()).unwrap()
+        );
+        let read = log.read_within(next, up_to(&log, 1 << 20), ByteCount::kib(100));
+        let read = read.await.unwrap();
+        assert!(matches!(read.chunks[0], Chunk::Memory(_)));
+        assert!(read.checked <= ByteCount::kib(100));
+        node.close().await;
+    }
+);
+
+both_arms!(
+    the_largest_timestamp_is_found_after_its_record_was_deleted,
+    |dir| async move {
+        for is_restarted in [false, true] {
+            let dir = dir.join(is_restarted.to_string());
+            let mut node = Node::open(&dir, 1).await;
+            for timestamps in [[10, 90], [20, 30]] {
+                let timestamps = timestamps.map(|it| NOW.0 + it);
+                append_durably(&node.log(0), &batch_of(&timestamps, 10, 0, None)).await;
+            }
+            node.log(0).delete_prefix(offset(2)).await.unwrap();
+            if is_restarted {
+                node.close().await;
+                node = Node::open(&dir, 1).await;
+            }
+            let log = node.log(0);
+            let newest = log.max_timestamp(offset(4)).await.unwrap().unwrap();
+            assert_eq!((newest.offset, newest.timestamp.0), (offset(1), NOW.0 + 90));
+            let first = log.offset_for_timestamp(NOW, offset(4)).await.unwrap();
+            assert_eq!(first.unwrap().offset, offset(2));
+            node.close().await;
+        }
+    }
+);
+
+async fn size_of_journal_files(dir: &Path) -> u64 {
+    let shard = dir.join("data/shard-0");
+    let mut size = 0;
+    for entry in runtime::list_dir(&shard).await.unwrap() {
+        if entry.name.starts_with("journal-") {
+            let read = runtime::read_file(&shard.join(&entry.name), ByteCount::mib(64)).await;
+            size += read.map_or(0, |bytes| ByteCount::of(&bytes).0);
+        }
+    }
+    size
+}
+
+both_arms!(
+    journal_files_that_became_too_small_are_deleted,
+    |dir| async move {
+        let node = Node::open(&dir, 1).await;
+        for step in 0..4 {
+            for number in 1..=600 {
+                node.store.create_log(log_id(step * 600 + number), config());
+            }
+            for seed in 0..60 {
+                append_durably(&node.log(0), &batch(1, 20_000, seed)).await;
+            }
+        }
+        let settled = async {
+            while size_of_journal_files(&dir).await != node.store.metrics().journal_size_bytes {
+                runtime::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(30), settled)
+            .await
+            .unwrap();
+        node.kill();
+        let node = Node::open(&dir, 2_401).await;
+        assert_eq!(read_all(&node.log(0)).await.len(), 240);
+        node.close().await;
+    }
+);

@@ -1,0 +1,181 @@
+//! The memory budget of a node, and its division into pools (decision 0037).
+
+use types::ByteCount;
+
+use super::node::{FULL_SCALE, NodeConfig};
+
+/// No pool shrinks below this scale: a shard could not serve batches of the usual size with less.
+const SCALE_MIN: u64 = 80;
+
+/// The memory of an idempotent producer in its partition, and in a snapshot that waits to be written.
+const PRODUCER_SIZE: u64 = 600;
+
+/// Memory that each shard has for one purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    Requests,
+    Tail,
+    Indexes,
+    Reads,
+    FetchSessions,
+    Replication,
+    Producers,
+    Compaction,
+}
+
+impl Pool {
+    pub const ALL: [Self; 8] = [
+        Self::Requests,
+        Self::Tail,
+        Self::Indexes,
+        Self::Reads,
+        Self::FetchSessions,
+        Self::Replication,
+        Self::Producers,
+        Self::Compaction,
+    ];
+
+    /// Returns its name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Tail => "tail",
+            Self::Indexes => "indexes",
+            Self::Reads => "reads",
+            Self::FetchSessions => "fetch_sessions",
+            Self::Replication => "replication",
+            Self::Producers => "producers",
+            Self::Compaction => "compaction",
+        }
+    }
+
+    /// Returns the memory that this many producers count for.
+    pub fn of_producers(count: u64) -> ByteCount {
+        ByteCount(count * PRODUCER_SIZE)
+    }
+}
+
+impl NodeConfig {
+    /// Returns the size of a pool on one of `shards` shards.
+    pub fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
+        match pool {
+            Pool::Requests => self.request_memory_max,
+            // Journalled batches, batches too large for the journal, and a quarter for the latest large writes.
+            Pool::Tail => ByteCount(self.tail_memory_max.0 / 4 * 9),
+            Pool::Indexes => self.index_cache_max,
+            Pool::Reads => self.read_buffers_max(),
+            Pool::FetchSessions | Pool::Replication => self.scaled(ByteCount::mib(16)),
+            Pool::Producers => Pool::of_producers(ByteCount::from(self.producers_max).0),
+            // The key map holds a part of its former table while it grows.
+            Pool::Compaction => ByteCount(self.compaction_keys_max.0 / u64::from(shards) / 8 * 9),
+        }
+    }
+
+    pub(super) fn read_buffers_max(&self) -> ByteCount {
+        self.scaled(ByteCount::mib(24))
+    }
+
+    /// Returns the size of all pools of all shards.
+    pub fn pools_size(&self, shards: u16) -> ByteCount {
+        let of_shard: u64 = Pool::ALL
+            .iter()
+            .map(|&pool| self.pool_size(pool, shards).0)
+            .sum();
+        ByteCount(of_shard.saturating_mul(u64::from(shards)))
+    }
+
+    /// Settles the budget for a process that may use `limit`, and shrinks the pools whose keys are not set until all
+    /// of them take half of it. The other half is for partitions, connections and the process itself.
+    pub fn fit_memory(&mut self, shards: u16, limit: Option<ByteCount>) {
+        // The kernel charges socket buffers and its own structures to the same limit.
+        let of_limit = limit.map(|limit| ByteCount(limit.0 / 8 * 7));
+        self.memory_max = self.memory_max.or(of_limit);
+        let Some(budget) = self.memory_max else {
+            return;
+        };
+        let [fixed, full] =
+            [0, FULL_SCALE].map(|scale| self.with_scale(scale).pools_size(shards).0);
+        let left = (budget.0 / 2).saturating_sub(fixed);
+        let scale = left.saturating_mul(FULL_SCALE) / (full - fixed).max(1);
+        *self = self.with_scale(scale.clamp(SCALE_MIN, FULL_SCALE));
+    }
+
+    /// Logs the budget that [`NodeConfig::fit_memory`] has settled.
+    pub fn log_memory(&self, shards: u16) {
+        let Some(budget) = self.memory_max else {
+            tracing::warn!("the memory limit of the process is not known: set memory.max.bytes");
+            return;
+        };
+        let pools = self.pools_size(shards);
+        let (budget_mib, pools_mib) = (budget.0 >> 20, pools.0 >> 20);
+        tracing::info!(budget_mib, pools_mib, shards, "memory budget");
+        if pools.0 > budget.0 / 2 {
+            tracing::warn!(
+                budget_mib,
+                pools_mib,
+                "the memory pools take more than half of the budget: raise memory.max.bytes, or use fewer cores or \
+                 smaller pools"
+            );
+        }
+    }
+
+    fn with_scale(&self, scale: u64) -> Self {
+        let mut config = self.clone();
+        config.pool_scale = scale;
+        let size = |key, size: ByteCount| match self.given(key) {
+            Some(_) => size,
+            None => ByteCount(size.0 * scale / FULL_SCALE),
+        };
+        config.request_memory_max = size("request.memory.max.bytes", self.request_memory_max);
+        config.tail_memory_max = size("tail.memory.max.bytes", self.tail_memory_max);
+        config.index_cache_max = size("index.cache.max.bytes", self.index_cache_max);
+        config.compaction_keys_max =
+            size("log.cleaner.dedupe.buffer.size", self.compaction_keys_max);
+        config.producers_max = size("producer.ids.max", self.producers_max.into()).as_usize();
+        config
+    }
+
+    fn scaled(&self, size: ByteCount) -> ByteCount {
+        ByteCount(size.0 * self.pool_scale / FULL_SCALE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fitted(settings: &[&str], shards: u16, limit_mib: u64) -> NodeConfig {
+        let mut config = NodeConfig::parse("", settings).unwrap();
+        config.fit_memory(shards, Some(ByteCount::mib(limit_mib)));
+        config
+    }
+
+    #[test]
+    fn the_pools_take_half_of_a_small_budget() {
+        for shards in [1, 2, 4] {
+            let config = fitted(&[], shards, 512);
+            assert_eq!(config.memory_max, Some(ByteCount::mib(448)));
+            let pools = config.pools_size(shards);
+            assert!(
+                (ByteCount::mib(220)..=ByteCount::mib(224)).contains(&pools),
+                "{pools}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_large_budget_leaves_the_pools_at_their_defaults() {
+        let (config, default) = (fitted(&[], 4, 16 << 10), NodeConfig::default());
+        assert_eq!(config.pools_size(4), default.pools_size(4));
+        assert_eq!(config.store_options(), default.store_options());
+    }
+
+    #[test]
+    fn a_pool_whose_key_is_set_keeps_its_size_and_the_others_share_the_rest() {
+        let settings = ["memory.max.bytes=400MiB", "request.memory.max.bytes=128MiB"];
+        let config = fitted(&settings, 1, 16 << 10);
+        assert_eq!(config.memory_max, Some(ByteCount::mib(400)));
+        assert_eq!(config.request_memory_max, ByteCount::mib(128));
+        assert!(config.pools_size(1) <= ByteCount::mib(200));
+    }
+}

@@ -1,0 +1,120 @@
+//! The memory of one shard for records on their way between replicas.
+//!
+//! Besides this, each connection between two shards holds the one frame that it sends or receives.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use runtime::{Either, Permit, Semaphore, Watch, race};
+use types::ByteCount;
+
+/// Half of the memory is for the partitions that the shard follows, and half for those that it leads.
+#[derive(Debug)]
+pub(super) struct Buffers {
+    /// The bytes of received frames with records that no log has taken yet.
+    received: Rc<Watch<u64>>,
+    /// Records that were read from the disk and are not sent yet.
+    read: Semaphore,
+}
+
+/// A frame that counts as received until the last of its records is dropped.
+#[derive(Debug)]
+pub(super) struct Frame {
+    received: Rc<Watch<u64>>,
+    size: u64,
+}
+
+/// The records of one partition, which keep their whole frame in memory.
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    pub(super) bytes: Bytes,
+    _frame: Option<Rc<Frame>>,
+}
+
+impl Buffers {
+    pub(super) fn new(size_max: ByteCount) -> Self {
+        Self {
+            received: Rc::new(Watch::new(0)),
+            read: Semaphore::new(size_max.0 / 2),
+        }
+    }
+
+    /// Returns the bytes in use.
+    pub(super) fn size(&self) -> ByteCount {
+        ByteCount(self.received.get() + self.read.capacity() - self.read.available())
+    }
+
+    /// Waits until another frame may be received. Meanwhile TCP holds the leader back.
+    pub(super) async fn room_to_receive(&self) {
+        let size_max = self.read.capacity();
+        self.received.wait_until(|&size| size <= size_max).await;
+    }
+
+    pub(super) fn receive(&self, size: ByteCount) -> Rc<Frame> {
+        self.received.update(|received| *received += size.0);
+        let received = Rc::clone(&self.received);
+        Rc::new(Frame {
+            received,
+            size: size.0,
+        })
+    }
+
+    /// Waits for the memory of one read for a follower. `own` holds one read of its connection, so that a follower
+    /// that takes nothing cannot stop the others.
+    pub(super) async fn room_to_read(&self, own: &Semaphore) -> Permit {
+        let size = own.capacity();
+        let shared = self.read.acquire(size.min(self.read.capacity()));
+        let (Either::Left(permit) | Either::Right(permit)) = race(own.acquire(size), shared).await;
+        permit
+    }
+}
+
+impl Records {
+    pub(super) fn of(frame: &Rc<Frame>, bytes: Bytes) -> Self {
+        let frame = Some(Rc::clone(frame));
+        Self {
+            bytes,
+            _frame: frame,
+        }
+    }
+}
+
+impl Drop for Frame {
+    fn drop(&mut self) {
+        self.received.update(|received| *received -= self.size);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+        future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn no_frame_is_received_while_waiting_records_keep_too_many() {
+        let buffers = Buffers::new(ByteCount::mib(8));
+        let waiting = |()| Records::of(&buffers.receive(ByteCount::mib(4)), Bytes::new());
+        let [first, _second] = [(), ()].map(waiting);
+        let mut room = pin!(buffers.room_to_receive());
+        assert!(poll(room.as_mut()).is_pending());
+        drop(first);
+        assert!(poll(room.as_mut()).is_ready());
+        assert_eq!(buffers.size(), ByteCount::mib(4));
+    }
+
+    #[test]
+    fn a_follower_that_takes_nothing_stops_only_its_own_reads() {
+        let buffers = Buffers::new(ByteCount(4));
+        let (stalled, other) = (Semaphore::new(1), Semaphore::new(1));
+        let held = [(); 3].map(|()| poll(pin!(buffers.room_to_read(&stalled))));
+        assert!(held.iter().all(Poll::is_ready));
+        assert!(poll(pin!(buffers.room_to_read(&stalled))).is_pending());
+        assert!(poll(pin!(buffers.room_to_read(&other))).is_ready());
+    }
+}

@@ -1,0 +1,86 @@
+//! The memory that a request other than Produce or Fetch takes while it is served, estimated before it is decoded.
+
+use server::{Request, Reservation};
+use types::ByteCount;
+use wire::Message as _;
+use wire::api::ApiKey;
+use wire::messages::metadata;
+
+use crate::shard::Shard;
+
+/// How many times its size a request takes once it is decoded and each of its entries has a result.
+const EXPANSION: usize = 32;
+
+/// The limit on decoded arrays keeps most requests below this.
+const WORK_SIZE_MAX: usize = 64 << 20;
+
+/// How many times smaller an encoded response is than the structures that it is built from.
+const ENCODING_GAIN: usize = 8;
+
+/// The memory to describe one partition or topic of the cluster.
+const ENTRY_SIZE: usize = 256;
+
+/// The estimate for a response with the state of groups or producers, whose size is not known in advance.
+const STATE_SIZE: usize = 192 << 10;
+
+/// Waits until there is memory to serve a request.
+pub(super) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2] {
+    let work = decoded_size(request);
+    let work = (work + described_size(shard, request)).min(WORK_SIZE_MAX);
+    let reserved = request.room.for_work(ByteCount::from(work)).await;
+    // Metadata is built without waiting, so only its response stays in memory beside that of other requests.
+    let response = (work + metadata_size(shard, request)) / ENCODING_GAIN;
+    let response = request
+        .room
+        .for_response(ByteCount::from(response), ByteCount::ZERO);
+    [reserved, response.await]
+}
+
+fn decoded_size(request: &Request) -> usize {
+    let size = request.body.len();
+    match request.key {
+        // Subscriptions and assignments are opaque bytes.
+        ApiKey::JoinGroup | ApiKey::SyncGroup => 2 * size,
+        // A name of a few bytes gets all keys with their documentation.
+        ApiKey::DescribeConfigs => 32 * EXPANSION * size,
+        _ => EXPANSION * size,
+    }
+}
+
+/// Returns the part that depends on the state of the cluster and not on the request.
+fn described_size(shard: &Shard, request: &Request) -> usize {
+    match request.key {
+        ApiKey::DescribeLogDirs | ApiKey::ElectLeaders | ApiKey::ListConfigResources => {
+            shard.image().partition_count() * ENTRY_SIZE
+        }
+        ApiKey::DescribeGroups
+        | ApiKey::DescribeProducers
+        | ApiKey::DescribeTopicPartitions
+        | ApiKey::ListGroups
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::OffsetFetch => STATE_SIZE,
+        _ => 0,
+    }
+}
+
+fn metadata_size(shard: &Shard, request: &Request) -> usize {
+    if request.key != ApiKey::Metadata {
+        return 0;
+    }
+    let Ok(body) = metadata::Request::decode(&request.body, request.version) else {
+        return 0;
+    };
+    let image = shard.image();
+    let partitions_of = |topic: &metadata::RequestTopic| {
+        let known = match &topic.name {
+            Some(name) => image.topic_named(name),
+            None => image.topic(topic.topic_id),
+        };
+        known.map_or(0, |known| known.partitions.len())
+    };
+    let named = body
+        .topics
+        .filter(|it| request.version > 0 || !it.is_empty());
+    let named = named.map(|topics| topics.iter().map(partitions_of).sum());
+    named.unwrap_or(usize::MAX).min(image.partition_count()) * ENTRY_SIZE
+}

@@ -1,0 +1,127 @@
+//! The memory budget: requests wait or shrink within it, and the metrics state it.
+
+use types::ErrorCode;
+use wire::messages::{fetch, list_offsets};
+
+use crate::admin::{get, sample};
+use crate::support::requests::{create_topic, fetch_request, produce_request};
+use crate::support::{Broker, Caller, Scratch};
+
+const TOPIC: &str = "events";
+
+/// Starts a node of one shard with the smallest request memory, and a topic with one record.
+fn start(name: &str) -> (Scratch, Broker, Caller) {
+    let scratch = Scratch::new(name);
+    let arguments = [
+        ["--cores", "1"],
+        ["--admin", "127.0.0.1:0"],
+        ["--set", "memory.max.bytes=256MiB"],
+        ["--set", "request.memory.max.bytes=4MiB"],
+    ];
+    let broker = Broker::start_with(scratch.path(), arguments.as_flattened());
+    let mut caller = Caller::new(broker.address(), "client");
+    create_topic(&mut caller, TOPIC, 1);
+    produce(&mut caller, b"value");
+    (scratch, broker, caller)
+}
+
+fn produce(caller: &mut Caller, value: &[u8]) {
+    let response = caller.call(&produce_request(TOPIC, value), 9);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// Fetches from this many partitions, of which only the first exists.
+fn wide_fetch(partitions: i32, fetch_offset: i64) -> fetch::Request {
+    let mut request = fetch_request(TOPIC, i32::MAX);
+    let partition = |partition| fetch::Partition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: i32::MAX,
+        ..Default::default()
+    };
+    request.topics[0].partitions = (0..partitions).map(partition).collect();
+    request
+}
+
+fn record_bytes(response: &fetch::Response) -> usize {
+    let records = response.responses[0].partitions[0].records.as_ref();
+    records.map_or(0, bytes::Bytes::len)
+}
+
+#[test]
+fn the_metrics_state_the_budget_and_its_pools() {
+    let (_scratch, broker, _caller) = start("memory-metrics");
+    let (_, page) = get(broker.admin(), "/metrics");
+    let mib = |name: &str| sample(&page, name) / f64::from(1 << 20);
+    assert_eq!(
+        mib("riverrun_memory_budget_bytes").to_bits(),
+        256_f64.to_bits()
+    );
+    let requests = mib("riverrun_memory_pool_size_bytes{shard=\"0\",pool=\"requests\"}");
+    assert_eq!(requests.to_bits(), 4_f64.to_bits());
+    let sizes = page
+        .lines()
+        .filter(|it| it.starts_with("riverrun_memory_pool_size_bytes{"));
+    let pools: f64 = sizes.map(mib).sum();
+    assert!((127.0..=128.0).contains(&pools), "{pools}");
+    assert!(mib("riverrun_memory_pool_used_bytes{shard=\"0\",pool=\"tail\"}") > 0.0);
+}
+
+#[test]
+fn a_fetch_of_more_partitions_than_a_cluster_has_closes_its_connection() {
+    let (_scratch, broker, mut caller) = start("memory-huge-fetch");
+    assert!(caller.try_call(&wide_fetch(200_001, 0), 4).is_none());
+    let mut other = Caller::new(broker.address(), "other");
+    assert!(record_bytes(&other.call(&wide_fetch(1, 0), 4)) > 0);
+}
+
+#[test]
+fn fetches_that_wait_for_data_make_room_for_others() {
+    let (_scratch, broker, mut caller) = start("memory-waiting");
+    let waiting = fetch::Request {
+        max_wait_ms: i32::MAX,
+        min_bytes: 1,
+        ..wide_fetch(2_000, 1)
+    };
+    let mut first = Caller::new(broker.address(), "first");
+    let mut second = Caller::new(broker.address(), "second");
+    // Each takes all the memory for large requests, so one of them has to return without records.
+    first.send(&waiting, 4);
+    second.send(&waiting, 4);
+    assert!(record_bytes(&caller.call(&wide_fetch(1, 0), 4)) > 0);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+    while !first.has_answer() && !second.has_answer() {
+        assert!(std::time::Instant::now() < deadline);
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    produce(&mut caller, b"next");
+    let sizes = [first, second].map(|mut it| record_bytes(&it.answer::<fetch::Request>(4)));
+    assert!(sizes.contains(&0), "{sizes:?}");
+}
+
+#[test]
+fn a_batch_larger_than_the_share_of_a_response_is_sent_whole() {
+    let (_scratch, _broker, mut caller) = start("memory-first-batch");
+    produce(&mut caller, &vec![7; 1_000_000]);
+    produce(&mut caller, &vec![8; 1_000_000]);
+    let size = record_bytes(&caller.call(&wide_fetch(1, 1), 4));
+    assert!((1_000_000..2_000_000).contains(&size), "{size}");
+}
+
+#[test]
+fn a_partition_is_looked_up_a_few_times_in_one_request() {
+    let (_scratch, _broker, mut caller) = start("memory-repeats");
+    let request = list_offsets::Request {
+        topics: vec![list_offsets::Topic {
+            name: TOPIC.to_owned(),
+            partitions: vec![list_offsets::Partition::default(); 100],
+        }],
+        ..Default::default()
+    };
+    let response = caller.call(&request, 7);
+    let (found, refused) = response.topics[0].partitions.split_at(17);
+    assert!(found.iter().all(|it| (it.error_code, it.offset) == (0, 0)));
+    assert_eq!(refused.len(), 83);
+    let invalid = ErrorCode::InvalidRequest.code();
+    assert!(refused.iter().all(|it| it.error_code == invalid));
+}
