@@ -22,7 +22,9 @@ use crate::plausible;
 use crate::reads::Reads;
 use crate::snapshots::Snapshots;
 use crate::status::{Contact, Contacts, Replica, Role, Status};
-use crate::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout};
+use crate::timing::{
+    EARLY_ELECTIONS, ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout,
+};
 use crate::vote_guard::VoteGuard;
 
 mod history;
@@ -64,6 +66,7 @@ pub struct Member {
     votes: VoteGuard,
     /// When it stands for election because its leader's host refuses connections.
     early_election: Option<u64>,
+    early_elections_until: u64,
     /// The last entry when the members changed, while it is not sure that a majority knows of it.
     members_told_behind: Option<u64>,
 }
@@ -118,6 +121,7 @@ impl Member {
             contacts: Contacts::default(),
             votes: VoteGuard::new(),
             early_election: None,
+            early_elections_until: 0,
             members_told_behind: Some(0),
         }
     }
@@ -250,6 +254,7 @@ impl Member {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, NOBODY);
             self.early_election = Some(self.now + 1 + self.number() % 4);
+            self.early_elections_until = self.now + EARLY_ELECTIONS;
         }
     }
 

@@ -28,6 +28,10 @@ pub(crate) fn election_timeout(number: u64) -> usize {
     ELECTION[place % ELECTION.len()]
 }
 
+/// Early elections are repeated for this long. They follow each other faster than votes arrive over a slow link, so
+/// the ordinary timeouts have to take over.
+pub(crate) const EARLY_ELECTIONS: u64 = 12;
+
 /// A member that starts without a leader waits this long for all other voters before it votes.
 pub(crate) const STARTUP_WAIT: u64 = 60;
 

@@ -205,10 +205,11 @@ impl Member {
         self.leads_unsynced()
     }
 
-    /// Stands for election, and again until somebody leads.
+    /// Stands for election, and again for a short while until somebody leads.
     pub(super) fn stand_early(&mut self) {
         let raft = &self.raw.raft;
-        let is_needed = raft.leader_id == NOBODY && raft.promotable();
+        let is_needed =
+            raft.leader_id == NOBODY && raft.promotable() && self.now <= self.early_elections_until;
         self.early_election = is_needed.then(|| self.now + 2 + self.number() % 5);
         if is_needed {
             let _stood = self.raw.campaign();

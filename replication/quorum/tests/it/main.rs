@@ -7,6 +7,7 @@
 
 mod founding;
 mod hostile;
+mod latency;
 mod restored;
 mod simulation;
 mod support;
