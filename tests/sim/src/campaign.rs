@@ -79,16 +79,23 @@ pub(crate) fn live_share(lot: &Lot, share: (u64, u64)) -> io::Result<()> {
 
 /// Lives with a broken rule until a checker notices, and tells its parent.
 pub(crate) fn hunt(mutant: Chosen, lot: &Lot) -> io::Result<()> {
-    assert!(mutant::choose(mutant), "the parent was built with mutants");
+    let live = |life: Life, is_broken| {
+        let has_mutants = mutant::choose(mutant, is_broken);
+        assert!(has_mutants, "the parent was built with mutants");
+        life.live(Telling::Outcome).violations
+    };
     let lot = Lot {
         kinds: mutant::kinds(mutant).unwrap_or_else(|| lot.kinds.clone()),
         ..lot.clone()
     };
     for life in lot.lives() {
         tell(&format!("begin {life}"))?;
-        let outcome = life.live(Telling::Outcome);
+        let violations = live(life, true);
         tell("lived 0 0 0 0")?;
-        if let Some(violation) = outcome.violations.first() {
+        // A seed that fails anyway says nothing about the mutant.
+        if let Some(violation) = violations.first()
+            && live(life, false).is_empty()
+        {
             tell("failed")?;
             tell(&format!("| {}", violation.to_string().replace('\n', " ")))?;
             break;

@@ -124,7 +124,7 @@ fn live_many(lot: &Lot, jobs: usize) -> io::Result<u8> {
 }
 
 fn try_mutants(mutants: &[Chosen], lot: &Lot, jobs: usize) -> io::Result<u8> {
-    if mutants.iter().any(|&mutant| !mutant::choose(mutant)) {
+    if mutants.iter().any(|&mutant| !mutant::choose(mutant, true)) {
         eprintln!("this build has no mutants\n\n{USAGE}");
         return Ok(MISUSED);
     }

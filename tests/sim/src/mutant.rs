@@ -218,23 +218,23 @@ pub(crate) fn kinds(mutant: Chosen) -> Option<Vec<Kind>> {
     tables.into_iter().find(has_it).map(|(_, kind)| vec![kind])
 }
 
-/// Breaks a rule from now on; returns whether this build can.
+/// Breaks a rule from now on, or keeps it again; returns whether this build can.
 #[cfg(feature = "mutants")]
-pub(crate) fn choose(mutant: Chosen) -> bool {
+pub(crate) fn choose(mutant: Chosen, is_on: bool) -> bool {
     match mutant {
-        Chosen::Storage(mutant) => storage::mutants::choose(Some(mutant)),
-        Chosen::Group(mutant) => coordinator::mutants::choose(Some(mutant)),
-        Chosen::Replica(mutant) => replica::mutants::choose(Some(mutant)),
-        Chosen::Controller(mutant) => controller::mutants::choose(Some(mutant)),
-        Chosen::Quorum(mutant) => quorum::mutants::choose(Some(mutant)),
-        Chosen::Broker(mutant) => riverrun::mutants::choose(Some(mutant)),
+        Chosen::Storage(mutant) => storage::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Group(mutant) => coordinator::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Replica(mutant) => replica::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Controller(mutant) => controller::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Quorum(mutant) => quorum::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Broker(mutant) => riverrun::mutants::choose(is_on.then_some(mutant)),
     }
     true
 }
 
-/// Breaks a rule from now on; returns whether this build can.
+/// Breaks a rule from now on, or keeps it again; returns whether this build can.
 #[cfg(not(feature = "mutants"))]
-pub(crate) fn choose(_: Chosen) -> bool {
+pub(crate) fn choose(_: Chosen, _: bool) -> bool {
     false
 }
 

@@ -57,6 +57,7 @@ impl Monitor {
         {
             self.adopt(state, &newest.image(), now);
         }
+        check_membership(state, shards, now);
         for (&node, of_node) in shards {
             for shard in of_node {
                 check_electable(state, shards, node, shard);
@@ -138,6 +139,34 @@ fn check_fencing(state: &State, [before, after]: [&Image; 2], now: Monotonic) {
         let healthy_since = state.healthy_since.borrow().get(&node).copied();
         if broker.is_fenced && healthy_since.is_some_and(|it| now.since(it) > FENCING_DELAY_MAX) {
             state.violate("fencing", format!("node {node} is healthy, and was fenced"));
+        }
+    }
+}
+
+/// A healthy node always follows the quorum, with or without a vote. Otherwise it would act on old metadata.
+fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
+    let healthy_since = state.healthy_since.borrow();
+    let healthy = healthy_since
+        .iter()
+        .filter(|(_, since)| now.since(**since) > FENCING_DELAY_MAX);
+    let healthy: Vec<NodeId> = healthy.map(|(node, _)| *node).collect();
+    let controllers = healthy
+        .iter()
+        .filter_map(|it| shards.get(it)?[0].controller.get());
+    for controller in controllers.filter(|it| it.leads()) {
+        let status = controller.status();
+        let is_member = |node: NodeId| {
+            status
+                .voters
+                .iter()
+                .chain(&status.observers)
+                .any(|it| it.id.node() == node)
+        };
+        if let Some(node) = healthy.iter().find(|&&it| !is_member(it)) {
+            state.violate(
+                "membership",
+                format!("node {node} is healthy, and no member of the quorum"),
+            );
         }
     }
 }
