@@ -135,10 +135,6 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
         ShardRequest::Read { parts, budget } => {
             ShardResponse::Read(read_each(shard, &parts, budget).await)
         }
-        ShardRequest::Throttle {
-            size,
-            bytes_per_second,
-        } => ShardResponse::Charged(shard.replicas.reserve_throttled(size, bytes_per_second)),
         ShardRequest::Inquire(inquiries) => {
             ShardResponse::Found(inquire_each(shard, &inquiries).await)
         }
@@ -188,6 +184,7 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
         | ShardRequest::Propose(_)
         | ShardRequest::TellLogEnds(_)
         | ShardRequest::Resign(_)
+        | ShardRequest::Throttle { .. }
         | ShardRequest::OutOfService(_) => answer_of_cluster(shard, ask).await,
         ShardRequest::Append { .. }
         | ShardRequest::AwaitData { .. }
@@ -242,6 +239,10 @@ async fn answer_of_cluster(shard: &Shard, ask: ShardRequest) -> ShardResponse {
                 None => false,
             })
         }
+        ShardRequest::Throttle {
+            size,
+            bytes_per_second,
+        } => ShardResponse::Charged(shard.replicas.reserve_throttled(size, bytes_per_second)),
         ShardRequest::Propose(proposals) => {
             if let Some(broker) = shard.broker.get() {
                 broker.propose(proposals).await;

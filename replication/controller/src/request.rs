@@ -31,6 +31,7 @@ pub enum Mode {
 
 /// A request to the controller. Each kind is answered by the [`Reply`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "requests are not kept in bulk")]
 pub enum Request {
     /// Creates topics, each judged by itself.
     CreateTopics {

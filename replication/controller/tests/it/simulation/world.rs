@@ -20,6 +20,7 @@ pub(crate) const LEASE: Duration = Duration::from_millis(1_500);
 
 /// A request on its way, which may come late or twice.
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "few are under way at a time")]
 pub(crate) enum Mail {
     Proposal(NodeId, BrokerEpoch, IsrProposal),
     Registration(u64, Registration),
