@@ -131,11 +131,12 @@ def measure(cluster: Cluster, count: int, kills_controller: bool) -> Measurement
     controller = survivor.metadata([]).controller
     cpu = cpu_seconds(cluster, controller) - before[controller]
 
+    expected = {victim: cluster.times_fenced(victim)}
     began = time.monotonic()
     cluster.start(victim)
     await_in_sync(survivor, count)
     rejoin_seconds = time.monotonic() - began
-    fenced = [node for node in NODES if cluster.times_fenced(node) > (node == victim)]
+    fenced = [node for node in NODES if cluster.times_fenced(node) > expected.get(node, 0)]
     memory = max(memory_bytes(cluster, node) for node in NODES)
     return Measurement(count, creation_seconds, failover_seconds, cpu, rejoin_seconds, memory, fenced)
 
