@@ -281,8 +281,12 @@ impl Leader {
 
     /// Returns the offset below which no replica of a live broker has records: the low watermark that
     /// DeleteRecords waits for. Zero until all were heard of.
+    ///
+    /// Below `min.insync.replicas` every replica counts. One that is down stays electable then, and as the next
+    /// leader it would serve the deleted records again.
     pub fn low_watermark(&self) -> Offset {
-        let live = self.replicas.followers().iter().filter(|it| it.may_join);
+        let followers = self.replicas.followers().iter();
+        let live = followers.filter(|it| it.may_join || !self.has_enough_replicas());
         let starts = live.map(|it| it.reported.map_or(Offset::ZERO, |said| said.log_start));
         starts.fold(self.log.start, Offset::min)
     }

@@ -286,9 +286,11 @@ fn recovered(
     let brokers = ActiveBrokers::of(image);
     let has_reported = |it: &&Replica| brokers.can_lead(it) && ends.get(image, id, it).is_some();
     let replicas = present.replicas.iter();
-    let all: Vec<&Replica> = replicas
+    let mut all: Vec<&Replica> = replicas
         .filter(|it| image.broker(it.node).is_some())
         .collect();
+    // The first of equal logs is elected, and one that was out of sync may have missed a deletion.
+    all.sort_by_key(|it| it.state == ReplicaState::OutOfSync);
     // These had every committed record when their brokers ran last.
     let holders = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
     let holders: Vec<&Replica> = holders.copied().collect();

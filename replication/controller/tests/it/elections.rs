@@ -367,6 +367,15 @@ fn the_last_in_sync_replica_is_compared_with_all_others_after_a_crash() {
 }
 
 #[test]
+fn of_equal_logs_the_one_that_was_in_sync_is_elected() {
+    let mut machine = cluster(2, &[&[1, 2]]);
+    machine.fence(&[1]);
+    machine.restart(1);
+    restart_uncleanly(&mut machine, 2, &[]);
+    assert_eq!(report(&mut machine, &[(1, 500), (2, 500)]), "2@3 1o 2i");
+}
+
+#[test]
 fn an_order_elects_the_only_replica_after_its_disk_was_lost() {
     let mut machine = cluster(2, &[&[1]]);
     machine.fence(&[1]);

@@ -410,6 +410,19 @@ fn a_follower_learns_that_the_log_starts_later_and_the_leader_when_all_have_dele
 }
 
 #[test]
+fn a_deletion_waits_for_a_replica_that_is_down_only_while_it_can_be_elected() {
+    for (min_isr, low_watermark) in [(1, 50), (2, 0)] {
+        let mut committed = Committed::new(2, 1, min_isr);
+        committed.replicas[1].may_join = false;
+        let mut leader = leader(&committed);
+        let mut deleted = log(100, 100);
+        deleted.start = offset(50);
+        leader.moved(deleted, at(1));
+        assert_eq!(leader.low_watermark(), offset(low_watermark));
+    }
+}
+
+#[test]
 fn a_log_that_has_reached_an_epoch_cannot_lead_in_it() {
     let mut committed = Committed::new(1, 1, 1);
     committed.leader_epoch = 4;

@@ -56,6 +56,9 @@ impl Run<'_> {
                 None if self.is_available(follower) => self.cut_from(follower, &[leader]),
                 _ => {}
             }
+            if is_interrupted && self.is_available(follower) && self.chance.percent(60) {
+                self.cut_from(follower, &[leader]);
+            }
         }
         self.begin(action, partition, follower);
         self.wait(100)?;
