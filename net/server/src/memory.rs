@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | small frames | requests up to [`SMALL_FRAME_MAX`] | 1/2 |
 //! | large frames | longer requests | 1/4 |
-//! | read frames | small Fetch and ListOffsets requests of many partitions | 1/16 |
+//! | fetch and lookup frames | small Fetch and ListOffsets requests of many partitions | 1/16 each |
 //! | light and heavy work | the decoded form of requests | 1/32 and 1/8 |
 //! | produce work | the same for Produce requests | 1/16 |
 //! | responses | responses that are being built or written | 1/2 |
@@ -84,7 +84,8 @@ struct Waiting {
 pub(crate) enum Account {
     SmallFrames,
     LargeFrames,
-    ReadFrames,
+    FetchFrames,
+    LookupFrames,
     LightWork,
     HeavyWork,
     ProduceWork,
@@ -94,10 +95,11 @@ pub(crate) enum Account {
 
 impl Account {
     /// In the order of their declaration.
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::SmallFrames,
         Self::LargeFrames,
-        Self::ReadFrames,
+        Self::FetchFrames,
+        Self::LookupFrames,
         Self::LightWork,
         Self::HeavyWork,
         Self::ProduceWork,
@@ -107,13 +109,12 @@ impl Account {
 
     /// Chooses the account of a frame, whose API key is known if its first bytes have arrived.
     fn of_frame(length: ByteCount, key: Option<ApiKey>) -> Self {
-        let is_read = matches!(key, Some(ApiKey::Fetch | ApiKey::ListOffsets));
-        if length > SMALL_FRAME_MAX {
-            Self::LargeFrames
-        } else if is_read && length > FEW_PARTITIONS_FRAME_MAX {
-            Self::ReadFrames
-        } else {
-            Self::SmallFrames
+        match key {
+            _ if length > SMALL_FRAME_MAX => Self::LargeFrames,
+            _ if length <= FEW_PARTITIONS_FRAME_MAX => Self::SmallFrames,
+            Some(ApiKey::Fetch) => Self::FetchFrames,
+            Some(ApiKey::ListOffsets) => Self::LookupFrames,
+            _ => Self::SmallFrames,
         }
     }
 
@@ -122,7 +123,7 @@ impl Account {
             Self::SmallFrames | Self::Responses | Self::QueuedResponses => total / 2,
             Self::LargeFrames => total / 4,
             Self::HeavyWork => total / 8,
-            Self::ReadFrames | Self::ProduceWork => total / 16,
+            Self::FetchFrames | Self::LookupFrames | Self::ProduceWork => total / 16,
             Self::LightWork => total / 32,
         }
     }
@@ -130,7 +131,7 @@ impl Account {
     fn is_of_frames(self) -> bool {
         matches!(
             self,
-            Self::SmallFrames | Self::LargeFrames | Self::ReadFrames
+            Self::SmallFrames | Self::LargeFrames | Self::FetchFrames | Self::LookupFrames
         )
     }
 
@@ -539,6 +540,7 @@ mod tests {
         assert!(budget.contention().get());
         assert!(poll(frame(1024, ApiKey::Produce).as_mut()).is_ready());
         assert!(poll(frame(1, ApiKey::Fetch).as_mut()).is_ready());
+        assert!(poll(frame(160, ApiKey::ListOffsets).as_mut()).is_ready());
         drop(second);
         assert!(!budget.contention().get());
     }

@@ -1,6 +1,6 @@
 //! Records of a topic: the newest ones, or those from an offset or a time on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::blocking::{Cluster, Consumer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use serde_json::{Value, json};
-use types::{ByteCount, Offset, TimestampMs};
+use types::{ByteCount, Offset, OffsetRange, TimestampMs};
 
 use crate::cli::connect::{find_topic, places_of};
 use crate::cli::failure::Failure;
@@ -27,6 +27,10 @@ const HEADERS_MAX: usize = 100;
 
 /// How much is fetched from a broker at a time.
 const FETCH_SIZE: ByteCount = ByteCount::mib(1);
+
+/// How many partitions are read at a time. A broker that is short of memory serves such a small fetch without queueing
+/// it behind those of many partitions.
+const PARTITIONS_AT_ONCE: usize = 50;
 
 /// One request reads records at a time, because a batch is decompressed as a whole.
 static TURN: Mutex<()> = Mutex::new(());
@@ -55,37 +59,33 @@ pub(super) fn read(
     let start = from.map(start_at::parse).transpose()?;
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let options = ConsumerOptions {
+        wait_max: Duration::ZERO,
         fetch_size: FETCH_SIZE,
         buffer_max: FETCH_SIZE,
         headers_max: HEADERS_MAX,
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(cluster, options);
-    let mut left = 0;
-    for (&index, range) in &ends {
-        let newest = || {
-            let before = i64::try_from(count)
-                .ok()
-                .and_then(|it| Offset::new(range.end.get() - it));
-            Start::At(before.unwrap_or(range.start).max(range.start))
-        };
-        let start = match start {
-            Some(Start::At(offset)) => Start::At(offset.clamp(range.start, range.end)),
-            Some(start) => start,
-            None => newest(),
-        };
-        if range.start < range.end && start != Start::At(range.end) {
-            consumer.assign(topic, index, start)?;
-            left += 1;
-        }
-    }
+    let unread = ends
+        .iter()
+        .filter_map(|(&index, &range)| Some((index, start_in(range, start, count)?)));
+    let unread: Vec<_> = unread.collect();
     let give_up = consumer.cluster().now().after(TIME_MAX);
     let (mut shown, mut size) = (BTreeMap::new(), 0);
     // Of all partitions the newest are wanted, and which those are is known at the end.
     let is_enough = |shown: usize| start.is_some() && shown == count;
-    while left > 0 && !is_enough(shown.len()) && size < BYTES_MAX {
+    let mut groups = unread.chunks(PARTITIONS_AT_ONCE);
+    let mut reading = BTreeSet::new();
+    while !is_enough(shown.len()) && size < BYTES_MAX {
+        if reading.is_empty() || consumer.is_at_end() {
+            let is_in_time = consumer.cluster().now() <= give_up;
+            let Some(group) = groups.next().filter(|_| is_in_time) else {
+                break;
+            };
+            reading = assign(&mut consumer, topic, &reading, group)?;
+        }
         let Some(record) = consumer.next_record(LOOK)? else {
-            if consumer.is_at_end() || consumer.cluster().now() > give_up {
+            if consumer.cluster().now() > give_up {
                 break;
             }
             continue;
@@ -95,7 +95,7 @@ pub(super) fn read(
             .map_or(Offset::ZERO, |it| it.end);
         if record.offset.advance(1) >= end {
             consumer.unassign(topic, record.partition);
-            left -= 1;
+            reading.remove(&record.partition);
         }
         let record = Shown::of(record);
         size += record.size();
@@ -106,6 +106,38 @@ pub(super) fn read(
     }
     let documents: Result<Vec<Value>, _> = shown.into_values().map(Shown::document).collect();
     Ok(documents?.into())
+}
+
+/// Reads a group of partitions in place of the former ones, and returns their numbers.
+fn assign(
+    consumer: &mut Consumer,
+    topic: &str,
+    former: &BTreeSet<i32>,
+    group: &[(i32, Start)],
+) -> Result<BTreeSet<i32>, Failure> {
+    for &index in former {
+        consumer.unassign(topic, index);
+    }
+    for &(index, start) in group {
+        consumer.assign(topic, index, start)?;
+    }
+    Ok(group.iter().map(|&(index, _)| index).collect())
+}
+
+/// Returns where reading a partition with these offsets begins; `None` if there is nothing to read.
+fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<Start> {
+    let newest = || {
+        let before = i64::try_from(count)
+            .ok()
+            .and_then(|it| Offset::new(range.end.get() - it));
+        Start::At(before.unwrap_or(range.start).max(range.start))
+    };
+    let start = match start {
+        Some(Start::At(offset)) => Start::At(offset.clamp(range.start, range.end)),
+        Some(start) => start,
+        None => newest(),
+    };
+    (range.start < range.end && start != Start::At(range.end)).then_some(start)
 }
 
 /// A record cut to what can be looked at. Its bytes are copies, so it does not keep its batch in memory.
