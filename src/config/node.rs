@@ -498,7 +498,7 @@ mod tests {
     fn there_are_few_keys_each_with_a_name_of_its_own() {
         let names: BTreeSet<_> = keys().map(|key| key.name).collect();
         assert_eq!(names.len(), keys().count());
-        assert!(NODE_KEYS.len() <= 55, "{}", NODE_KEYS.len());
+        assert!(NODE_KEYS.len() <= 56, "{}", NODE_KEYS.len());
         assert!(TOPIC_KEYS.len() <= 20, "{}", TOPIC_KEYS.len());
     }
 
