@@ -285,6 +285,14 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
 }
 
 fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) -> Planned {
+    if asked.offset == delete_records::ONLY_LOST_RECORDS {
+        // Any replica of any topic may have lost records.
+        let image = shard.image();
+        let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
+        let partition = PartitionIndex::new(asked.partition_index);
+        let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        return Ok((TopicPartition { topic, partition }, Inquiry::AcceptLoss));
+    }
     let partition = locate(shard, topic, asked.partition_index, -1)?;
     if is_internal(topic) {
         // The beginning may hold the only record of an offset.

@@ -117,6 +117,9 @@ families! {
     /// Damaged segments that were repaired with records of other replicas.
     SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
         "increases: check the disk";
+    /// Gaps that were found where segment files were deleted by hand.
+    SEGMENTS_MISSING = "riverrun_segments_missing_total", Counter, ["shard", "directory"],
+        "increases: see `riverrun cluster health`";
     /// Journal files that were checkpointed.
     CHECKPOINTS = "riverrun_checkpoints_total", Counter, ["shard", "directory"], "";
     /// Longest checkpoint, in microseconds.

@@ -230,6 +230,7 @@ const STORE_FAMILIES: &[StoreFamily<u64>] = &[
     (&families::JOURNAL_STALLS, |it| it.journal_stalls),
     (&families::SEGMENT_BYTES, |it| it.segment_written_bytes),
     (&families::SEGMENTS_REPAIRED, |it| it.repaired_segments),
+    (&families::SEGMENTS_MISSING, |it| it.missing_segments),
     (&families::CHECKPOINTS, |it| it.checkpoints),
     (&families::CHECKPOINT_MAX, |it| it.checkpoint_us_max),
     (&families::COMPACTION_PASSES, |it| it.compaction.passes),

@@ -31,9 +31,14 @@ impl Conditions {
         for topic in image.topics() {
             let config = TopicConfig::effective(config, image, topic);
             let durability = durability(config.durability());
-            let partitions = topic.partitions.iter();
-            for replica in partitions.filter_map(|partition| partition.replica(node)) {
-                conditions.judge(replica.incarnation, durability, directories);
+            for partition in &topic.partitions {
+                let Some(log) = partition.replica(node).map(|it| it.incarnation) else {
+                    continue;
+                };
+                // A log without its folder keeps its end. It need not give way if there is no other replica.
+                let is_damaged = directories.has_twice(log)
+                    || (directories.has_lost(log) && partition.replicas.len() > 1);
+                conditions.judge(log, is_damaged, durability, directories);
             }
         }
         conditions
@@ -42,6 +47,7 @@ impl Conditions {
     fn judge(
         &mut self,
         log: Incarnation,
+        is_damaged: bool,
         durability: replica::Durability,
         directories: &Directories,
     ) {
@@ -50,7 +56,7 @@ impl Conditions {
                 let recovered = Recovered {
                     log_end: end.end(),
                     high_watermark: end.high_watermark(),
-                    is_damaged: directories.has_lost(log),
+                    is_damaged,
                     durability,
                     // The directory remembers the power failure until it was reported; whatever else is lost
                     // is found again by every start.

@@ -11,6 +11,7 @@
 //! | `worker` | one core: its shard, its connections, its background work |
 //! | `peers`, `for_others` | answers to other shards, and to other nodes |
 //! | `heartbeat` | whether all shards still turn |
+//! | `inspections` | the search for deleted files |
 //! | `repairs` | damaged logs and full disks, where other nodes can help |
 //! | `directories`, `unknown_logs` | the data directories at a start |
 //! | `descriptors` | how many open files and connections a node may have |
@@ -21,6 +22,7 @@ pub(crate) mod descriptors;
 mod directories;
 mod for_others;
 mod heartbeat;
+mod inspections;
 mod join;
 mod metadata;
 mod peers;

@@ -77,26 +77,27 @@ impl Attempts {
 
 /// Repairs the logs of a store whenever damage is met, for ever.
 pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
-    let Some(dialer) = shard.dialer() else {
-        return;
-    };
-    let calls = Calls::new(Rc::clone(dialer));
+    let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
     let mut left = BTreeMap::new();
     while store.offline().is_none() {
         let noted = store.fault_noted();
         let mut earlier = std::mem::take(&mut left);
         for partition in shard.partitions() {
             let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
-            if let Some(segment) = store.log(incarnation).and_then(|log| log.damaged_segment()) {
+            let log = store.log(incarnation);
+            let segments = log.map(|log| log.damaged_segments()).unwrap_or_default();
+            if !segments.is_empty() {
                 let attempts = earlier.remove(&incarnation);
                 let mut attempts = attempts.unwrap_or_else(|| {
                     // It may be left from earlier damage.
                     partition.take_stall();
                     Attempts::new(now)
                 });
-                if now < attempts.next
-                    || !repair(&shard, &calls, &partition, segment, &mut attempts).await
-                {
+                let is_given_up = |&segment: &Offset| partition.log().is_loss_accepted(segment);
+                if now >= attempts.next || segments.iter().any(is_given_up) {
+                    repair(&shard, calls.as_ref(), &partition, &segments, &mut attempts).await;
+                }
+                if partition.log().damaged_segment().is_some() {
                     left.insert(incarnation, attempts);
                 }
             }
@@ -110,48 +111,56 @@ pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     }
 }
 
-/// Repairs a segment with batches of other replicas; returns whether it is whole.
+/// Repairs segments with batches of other replicas. If none can be repaired, this replica may resign.
 async fn repair(
     shard: &Rc<Shard>,
-    calls: &Calls,
+    calls: Option<&Calls>,
     partition: &Partition,
-    segment: Offset,
+    segments: &[Offset],
     attempts: &mut Attempts,
-) -> bool {
-    let id = partition.id();
+) {
+    let (id, log) = (partition.id(), partition.log());
     // Only an attempt that begins after a stall shows that a repair does not end it.
     let stall = partition.take_stall();
     let others = others(shard, id);
+    let find = async |from, until| find(calls?, &others, id, (from, until)).await;
+    let topic = shard.topic_name(id.topic);
+    let (mut has_progressed, mut failure) = (false, None);
+    for &segment in segments {
+        let is_given_up = log.is_loss_accepted(segment);
+        if others.is_empty() && !is_given_up {
+            continue;
+        }
+        match log.repair(segment, &find).await {
+            Ok(()) if is_given_up => has_progressed = true,
+            Ok(()) => {
+                has_progressed = true;
+                let topic = topic.clone();
+                // The log tells of the damage a moment after it was met.
+                shard.tasks.spawn(Queue::Background, async move {
+                    runtime::sleep(GATHER_TIME * 2).await;
+                    tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
+                });
+            }
+            Err(RepairError::InUse | RepairError::Changed) => {}
+            Err(error) => failure = failure.or_else(|| Some((segment, with_causes(&error)))),
+        }
+    }
+    if let Some((segment, reason)) = failure.filter(|(_, reason)| *reason != attempts.told) {
+        tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        attempts.told = reason;
+    }
     if others.is_empty() {
         attempts.failed(Role::Follower, None, runtime::now());
-        return false;
-    }
-    let find = async |from, until| find(calls, &others, id, (from, until)).await;
-    let repaired = partition.log().repair(segment, find).await;
-    let topic = shard.topic_name(id.topic);
-    match repaired {
-        Ok(()) => {
-            // The log tells of the damage a moment after it was met.
-            shard.tasks.spawn(Queue::Background, async move {
-                runtime::sleep(GATHER_TIME * 2).await;
-                tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
-            });
-            return true;
-        }
-        Err(RepairError::InUse | RepairError::Changed) => {}
-        Err(error) => {
-            let reason = with_causes(&error);
-            if reason != attempts.told {
-                tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
-                attempts.told = reason;
-            }
-        }
-    }
-    if let Some(resignation) = attempts.failed(partition.role(), stall, runtime::now()) {
+    } else if let Some(resignation) = attempts.failed(partition.role(), stall, runtime::now())
+        && log.damaged_segment().is_some()
+    {
         let resigning = resign(Rc::clone(shard), vec![(id, resignation)]);
         shard.tasks.spawn(Queue::Background, resigning);
     }
-    false
+    if has_progressed {
+        attempts.next = runtime::now();
+    }
 }
 
 /// Tells the controller. The callers tell it again as long as they have a reason.

@@ -15,6 +15,7 @@ use crate::handlers::Handlers;
 use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
+use crate::node::inspections::{inspect_unreadable, keep_inspected, until_full};
 use crate::node::repairs::{keep_led, keep_repaired};
 use crate::partition::Partition;
 use crate::shard::faults::{FaultyPartition, KnownFaults};
@@ -68,7 +69,8 @@ impl Worker {
     pub async fn keep_retention(self: Rc<Self>) {
         self.shard.ready().await;
         loop {
-            runtime::sleep(self.shard.config.retention_interval).await;
+            let interval = runtime::sleep(self.shard.config.retention_interval);
+            runtime::race(interval, until_full(&self.shard)).await;
             let partitions = self.shard.partitions();
             for partition in partitions.iter().filter(|it| it.keeps_retention()) {
                 let now = runtime::wall_clock();
@@ -116,6 +118,10 @@ impl Worker {
             let tasks = &self.shard.tasks;
             let repairing = keep_repaired(Rc::clone(&self.shard), store.clone());
             tasks.spawn(Queue::Background, repairing);
+            let inspecting = keep_inspected(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Background, inspecting);
+            let inspecting = inspect_unreadable(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Background, inspecting);
             tasks.spawn(
                 Queue::Background,
                 keep_led(Rc::clone(&self.shard), store.clone()),

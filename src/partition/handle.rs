@@ -184,7 +184,9 @@ pub enum Inquiry {
     Fault,
     /// Delete everything below this offset; `None` is the high watermark.
     DeleteBelow(Option<Offset>),
-    /// Wait until the followers have done so too.
+    /// Give up the damaged and missing records of this replica that no other one has.
+    AcceptLoss,
+    /// Wait until the followers have deleted what lies below `start`.
     DeletedByAll {
         start: Offset,
         deadline: Monotonic,
@@ -535,7 +537,7 @@ impl Partition {
         if !leads(&self.role.get()) {
             return self.acknowledged_earlier(placed);
         }
-        reached.map(|_| placed)
+        reached.map(|()| placed)
     }
 
     fn late(&self) -> AppendRefused {
@@ -720,6 +722,12 @@ impl Partition {
                 let start = self.log.delete_prefix(offset).await?;
                 self.note_moved();
                 Finding::Start(start)
+            }
+            Inquiry::AcceptLoss => {
+                self.log.inspect_files().await?;
+                self.log.accept_loss();
+                // No follower has to confirm anything.
+                Finding::Start(Offset::ZERO)
             }
             Inquiry::DeletedByAll { start, deadline } => {
                 self.deleted_by_all(start, deadline).await?;

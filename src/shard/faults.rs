@@ -206,6 +206,7 @@ fn text(kind: FaultKind) -> &'static str {
         FaultKind::Denied => "partitions are offline: their files cannot be accessed",
         FaultKind::Failed => "partitions are offline until a restart: their files cannot be used",
         FaultKind::Damaged => "partitions have damaged data, which cannot be read",
+        FaultKind::Missing => "partitions have missing files, whose records cannot be read",
         FaultKind::Unreadable => "partitions cannot be read",
     }
 }

@@ -53,10 +53,15 @@ impl Directories {
         self.list.iter().any(|it| it.has_lost_power)
     }
 
-    /// Returns whether a log lacks what it had: its files are gone, or two directories have it.
-    pub fn has_lost(&self, log: Incarnation) -> bool {
+    /// Returns whether two directories have a log, so that neither can be believed.
+    pub fn has_twice(&self, log: Incarnation) -> bool {
         let known = self.list.iter().filter(|it| it.end_of(log).is_some());
-        known.count() > 1 || self.list.iter().any(|it| it.has_lost(log))
+        known.count() > 1
+    }
+
+    /// Returns whether the folder of a log is gone.
+    pub fn has_lost(&self, log: Incarnation) -> bool {
+        self.list.iter().any(|it| it.has_lost(log))
     }
 }
 
@@ -217,9 +222,6 @@ impl Sorted {
             let ends = directories.list.iter().enumerate();
             let mut ends = ends.filter_map(|(index, it)| Some((index, it.end_of(id.incarnation)?)));
             match (ends.next(), ends.next()) {
-                (Some((index, _)), None) if directories.list[index].has_lost(id.incarnation) => {
-                    sorted.lose(id, config, "files of partitions are missing");
-                }
                 (Some((index, end)), None) => {
                     let end = Some(end);
                     sorted.by_directory[index].push(OpenLog { id, config, end });

@@ -30,6 +30,7 @@ mod lone_node;
 mod membership;
 mod memory;
 mod metadata_damage;
+mod missing_files;
 mod moving;
 mod offsets_topic;
 mod operating;

@@ -62,7 +62,7 @@ pub use header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, LENGTH_END, Timesta
 pub use invalid::{Invalid, RECORD_ERRORS_MAX, RecordError, RecordErrors, Rejection};
 pub use iter::{Header, Headers, Record, Records};
 pub use recompress::{RecompressError, recompress};
-pub use retain::{RetainError, Retained, retain, without_records};
+pub use retain::{RetainError, Retained, empty_batch, retain, without_records};
 pub use rules::{Keys, Rules, TimestampWindow};
 pub use stamp::{Stamp, stamp, stamp_log_append_time, stamp_max_timestamp};
 pub use times::{TimesError, visit_times};

@@ -11,14 +11,14 @@
 
 use bytes::Bytes;
 use thiserror::Error;
-use types::{ByteCount, TimestampMs};
-use zerocopy::byteorder::big_endian::{I32, I64, U16};
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use zerocopy::byteorder::big_endian::{I16, I32, I64, U16, U32};
 
 use crate::builder::{BuildError, length_of, seal};
 use crate::checked::CheckedBatch;
 use crate::compression::{DECOMPRESSED_SIZE_MAX, DecompressError, compress, decompress};
 use crate::error::RecordFault;
-use crate::header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, TimestampType};
+use crate::header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, MAGIC, TimestampType};
 use crate::iter::{Record, Records};
 use crate::source::{SliceSource, Source};
 use crate::varint::{put_varint, put_varlong, varlong_size};
@@ -128,6 +128,29 @@ pub fn without_records(header: &BatchHeader) -> Bytes {
     empty.base_timestamp = I64::new(TimestampMs::NONE.0);
     empty.record_count = I32::new(0);
     seal(vec![0; BATCH_HEADER_SIZE], empty).expect("a header alone fits its length field")
+}
+
+/// Returns a batch without records and without a producer that takes `count` offsets.
+///
+/// *Panics*: unless `count` is from 1 to `i32::MAX`.
+pub fn empty_batch(first: Offset, count: u32, epoch: LeaderEpoch) -> Bytes {
+    let count = i32::try_from(count).ok().filter(|&count| count > 0);
+    let header = BatchHeader {
+        base_offset: I64::new(first.get()),
+        length: I32::ZERO,
+        leader_epoch: I32::new(epoch.get()),
+        magic: MAGIC,
+        crc: U32::ZERO,
+        attributes: U16::ZERO,
+        last_offset_delta: I32::new(count.expect("a batch has at least one offset") - 1),
+        base_timestamp: I64::new(TimestampMs::NONE.0),
+        max_timestamp: I64::new(TimestampMs::NONE.0),
+        producer_id: I64::new(-1),
+        producer_epoch: I16::new(-1),
+        base_sequence: I32::new(-1),
+        record_count: I32::ZERO,
+    };
+    without_records(&header)
 }
 
 fn survey(

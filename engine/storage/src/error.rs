@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use record::Damaged;
 use thiserror::Error;
-use types::{Incarnation, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId};
+use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId};
 
 use crate::catalog::Identity;
 
@@ -117,14 +117,6 @@ pub enum Error {
         path: PathBuf,
         /// Where the sequence of chunks breaks.
         position: u64,
-    },
-    /// A segment's bytes disagree with its journal.
-    #[error("log {incarnation}: segment {segment} is shorter than its log")]
-    SegmentMissing {
-        /// Which log.
-        incarnation: Incarnation,
-        /// The segment's base offset.
-        segment: Offset,
     },
     /// The shard's store is offline.
     #[error(transparent)]

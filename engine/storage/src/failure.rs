@@ -4,7 +4,8 @@
 //! |---|---|---|
 //! | no descriptor, or no memory for one, while opening | nothing of the disk | nothing: the runtime waits for one |
 //! | no space | the disk is full | appends, until there is room (`space`) |
-//! | a name is missing or may not be used, while opening | somebody changed the files; nothing was written | the log; nothing, if only an index or a snapshot is meant |
+//! | a segment or a log's directory is missing | somebody deleted it | nothing: its records count as damaged (`segment::missing`) |
+//! | a name may not be used, while opening | somebody changed the files; nothing was written | the log; nothing, if only an index or a snapshot is meant |
 //! | there is no directory where there was one | the data directory is another | the store |
 //! | any other, of a write or a sync above all | nothing is known of the disk any more | the store |
 //!

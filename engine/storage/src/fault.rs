@@ -24,6 +24,8 @@ pub enum FaultKind {
     Failed,
     /// A part of the log is damaged.
     Damaged,
+    /// Segment files of the log were deleted.
+    Missing,
     /// The log could not be read.
     Unreadable,
 }
@@ -33,6 +35,14 @@ pub enum FaultKind {
 pub(crate) struct Fault {
     pub(crate) told: LogFault,
     pub(crate) holds: Holds,
+}
+
+/// Records that are missing from the start of a segment on.
+#[derive(Clone, Debug)]
+pub(crate) struct Missing {
+    /// The offset behind them.
+    pub(crate) next: Offset,
+    pub(crate) told: LogFault,
 }
 
 /// How long something is wrong.

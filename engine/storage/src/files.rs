@@ -155,6 +155,19 @@ impl OpenFiles {
         self.insert((incarnation, segment), Rc::clone(file));
     }
 
+    /// Returns whether a segment's file is open, and has been deleted or is shorter than `length`.
+    pub(crate) fn is_shortened(
+        &self,
+        incarnation: Incarnation,
+        segment: Offset,
+        length: u64,
+    ) -> bool {
+        let state = self.state.borrow();
+        let open = state.files.get(&(incarnation, segment));
+        let size = open.and_then(|(open, _)| open.file.linked_size().ok());
+        size.is_some_and(|size| size.is_none_or(|size| size < length))
+    }
+
     /// Forgets the files of one segment, or of one log.
     pub(crate) fn forget(&self, incarnation: Incarnation, segment: Option<Offset>) {
         self.changes.set(self.changes.get() + 1);

@@ -4,12 +4,13 @@
 //! the journal would take what its segments never could. Other faults cost only what they hit; each is
 //! kept as long as it holds.
 
+use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 
 use types::Offset;
 
 use crate::error::{Offline, ReadError};
-use crate::fault::{Fault, FaultKind, Holds, LogFault};
+use crate::fault::{Fault, FaultKind, Holds, LogFault, Missing};
 use crate::layout::segment_name;
 use crate::log_core::LogCore;
 use crate::shared::Shared;
@@ -43,6 +44,8 @@ pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
     let directory = shared.layout.log(&core.id);
     match error {
         ReadError::OutOfRange { .. } | ReadError::Offline(_) => {}
+        ReadError::Corrupt { segment, .. } if core.state.borrow().missing.contains_key(segment) => {
+        }
         ReadError::Corrupt { segment, position } => {
             let file = directory.join(segment_name(*segment));
             let text = format!("{} is damaged at byte {position}", file.display());
@@ -72,22 +75,60 @@ pub(crate) fn note_emptied(core: &LogCore) {
     fault.take_if(|fault| fault.holds != Holds::ForEver);
 }
 
+/// Notes that a segment is a placeholder for the records up to `next`.
+pub(crate) fn note_missing(shared: &Shared, core: &LogCore, segment: Offset, next: Offset) {
+    let file = shared.layout.log(&core.id).join(segment_name(segment));
+    let (file, last) = (file.display(), next.get() - 1);
+    let told = LogFault {
+        kind: FaultKind::Missing,
+        text: format!("{file} is missing: offsets {segment} to {last} cannot be read").into(),
+    };
+    {
+        let state = &mut *core.state.borrow_mut();
+        state.missing.insert(segment, Missing { next, told });
+        state.active.is_damaged |= state.active.place.segment == segment;
+    }
+    note_success(core);
+    shared.faults.update(|count| *count += 1);
+}
+
+/// Logs and counts a gap when it is first found.
+pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next: Offset) {
+    tracing::error!(log = %core.id, %first, %next, "segment files are missing: reads of their records return an error");
+    shared
+        .counters
+        .count(|counters| counters.missing_segments += 1);
+}
+
 /// Returns what is wrong with a log, if something is.
 pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
-    let fault = core.fault.borrow().clone()?;
-    match fault.holds {
-        Holds::WithSegment(segment) if segment < core.state.borrow().first_segment => None,
-        _ => Some(fault.told),
+    let state = core.state.borrow();
+    let fault = core.fault.borrow().clone();
+    let fault = fault.filter(|fault| match fault.holds {
+        Holds::WithSegment(segment) => segment >= state.first_segment,
+        Holds::ForEver | Holds::UntilRead => true,
+    });
+    let missing = state.missing_from(state.start).next();
+    match (fault, missing) {
+        (Some(fault), Some(_)) if fault.holds == Holds::ForEver => Some(fault.told),
+        (_, Some((_, missing))) => Some(missing.told.clone()),
+        (fault, None) => fault.map(|fault| fault.told),
     }
 }
 
-/// Returns the segment in which damage was met last, if it is still there; else the first one with a hole.
-pub(crate) fn damaged_segment(core: &LogCore) -> Option<Offset> {
+/// Lists the segments that are known to need a repair: the one in which damage was met last, then those that are
+/// missing, then those with holes.
+pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
-    match core.fault.borrow().as_ref().map(|fault| fault.holds) {
+    let last = match core.fault.borrow().as_ref().map(|fault| fault.holds) {
         Some(Holds::WithSegment(segment)) if segment >= state.first_segment => Some(segment),
-        _ => state.open_holes().next().map(|hole| hole.segment),
-    }
+        _ => None,
+    };
+    let missing = state.missing_from(state.start).map(|(base, _)| base);
+    let holes = state.open_holes().map(|hole| hole.segment);
+    let mut seen = BTreeSet::new();
+    let all = last.into_iter().chain(missing).chain(holes);
+    all.filter(|&segment| seen.insert(segment)).collect()
 }
 
 /// Notes that segments were repaired or cut. If damage is left, the next read of it says so.
@@ -116,7 +157,8 @@ fn set(shared: &Shared, core: &LogCore, kind: FaultKind, text: String, holds: Ho
         kind,
         text: text.into(),
     };
-    if told(core).as_ref() == Some(&fault) {
+    let known = core.fault.borrow().as_ref().map(|known| known.told.clone());
+    if known.as_ref() == Some(&fault) {
         return;
     }
     *core.fault.borrow_mut() = Some(Fault { told: fault, holds });

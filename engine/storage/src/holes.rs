@@ -63,6 +63,22 @@ impl Holes {
         self.0.len() < count
     }
 
+    /// Notes that a missing segment was divided at an offset.
+    pub(crate) fn split(&mut self, segment: Offset, at: Offset) {
+        let is_divided = |hole: &Hole| hole.segment == segment && at < hole.next;
+        let Some(index) = self.0.iter().position(is_divided) else {
+            return;
+        };
+        let hole = self.0.remove(index);
+        let rest = Hole {
+            segment: at,
+            first: at,
+            ..hole
+        };
+        self.0
+            .splice(index..index, [Hole { next: at, ..hole }, rest]);
+    }
+
     /// Forgets what lies behind a cut.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.0.retain(|hole| hole.first < end);

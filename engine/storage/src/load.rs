@@ -10,15 +10,17 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::epochs::Epochs;
 use crate::error::ReadError;
-use crate::health::{check_access, note_holes};
+use crate::health::{check_access, note_holes, note_missing};
 use crate::holes::Hole;
 use crate::index::{Entry, IndexKey, IndexTail};
-use crate::layout::{any_segment_of, index_name, is_compacted_name, segment_of};
+use crate::layout::index_name;
 use crate::log_core::{LogCore, Past, Place};
 use crate::log_end::LogEnd;
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
 use crate::ranges::Ranges;
-use crate::segment::{Found, ScanError, Scanner, Succession};
+use crate::segment::{
+    Found, Marker, ScanError, Scanner, Succession, list_closed, open_written, restore_closed,
+};
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
 
@@ -50,9 +52,9 @@ struct Findings {
 
 /// Reads the past of a log unless it is known.
 ///
-/// Damaged batches are passed, and leave [`Hole`]s.
+/// Damaged batches and missing segments are passed, and leave [`Hole`]s.
 ///
-/// *Errors*: [`ReadError`] if files are missing or cannot be read; what depends on the past is refused then.
+/// *Errors*: [`ReadError`] if files cannot be read; what depends on the past is refused then.
 pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), ReadError> {
     core.check_online()?;
     if core.state.borrow().past == Past::Loaded {
@@ -71,8 +73,16 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     };
     core.check_online()?;
     if past != Past::Loaded {
-        let _buffers = shared.reads.reserve_for_load(end.position).await;
-        let findings = find(shared, core, &end).await?;
+        let findings = loop {
+            check_last(shared, core, &end).await?;
+            let _buffers = shared.reads.reserve_for_load(end.position).await;
+            let edition = core.state.borrow().edition;
+            let findings = find(shared, core, &end).await;
+            // Otherwise a placeholder has taken the place of a file that was read.
+            if core.state.borrow().edition == edition {
+                break findings?;
+            }
+        };
         take_over(shared, core, &end, findings);
         shared.recount_producers(core);
         note_holes(shared, core);
@@ -84,8 +94,37 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     Ok(())
 }
 
+/// Restores the file of the segment that was the last one at the start, if it is missing, and notes if it is a
+/// placeholder.
+async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(), ReadError> {
+    if end.position == 0 {
+        return Ok(());
+    }
+    let open = async || {
+        shared
+            .files
+            .open(&shared.layout, &core.id, end.segment)
+            .await
+    };
+    let size = match open().await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        opened => opened?.file.linked_size()?,
+    };
+    let is_missing = core.state.borrow().missing.contains_key(&end.segment);
+    if size.is_none_or(|size| size < end.position && !is_missing) {
+        let _io = core.io.acquire(1).await;
+        core.check_online()?;
+        open_written(shared, core).await?;
+        restore_closed(shared, core, &[end.segment]).await?;
+    }
+    if let Some(marker) = Marker::read(&open().await?.file).await? {
+        note_missing(shared, core, end.segment, marker.next);
+    }
+    Ok(())
+}
+
 async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings, ReadError> {
-    let closed = closed_segments(shared, core, end).await?;
+    let closed = list_closed(shared, core, end).await?;
     let snapshot = newest_snapshot(shared, core, end).await?;
     let key = IndexKey {
         segment: end.segment,
@@ -113,7 +152,8 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
     if let Some(mut snapshot) = snapshot {
         // The journal knows better whether there is an epoch without a record.
         snapshot.epochs.forget_empty(snapshot.next);
-        from = behind(&snapshot, &findings.closed, end);
+        let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
+        from = behind(&snapshot, &findings.closed, end, is_missing);
         findings.known = snapshot.next;
         findings.epochs = snapshot.epochs;
         findings.producers = snapshot.producers;
@@ -133,8 +173,16 @@ fn behind(
     snapshot: &Snapshot,
     closed: &[(Offset, u64)],
     end: &LogEnd,
+    is_missing: bool,
 ) -> (Place, Offset, LeaderEpoch) {
-    if end.has_gaps && snapshot.segment != end.segment {
+    if snapshot.segment == end.segment && is_missing {
+        let place = Place {
+            segment: end.segment,
+            position: 0,
+        };
+        return (place, end.segment, LeaderEpoch::ZERO);
+    }
+    if snapshot.segment != end.segment {
         // Another file may have its place by now: only the offset still says where it ended.
         let holding = closed.partition_point(|&(segment, _)| segment <= snapshot.next);
         let holding = holding.checked_sub(1).and_then(|index| closed.get(index));
@@ -150,46 +198,6 @@ fn behind(
         position: snapshot.position,
     };
     (place, snapshot.next, snapshot.epochs.latest().0)
-}
-
-/// Lists the segments before the last one, with their lengths; removes what was never finished.
-async fn closed_segments(
-    shared: &Shared,
-    core: &LogCore,
-    end: &LogEnd,
-) -> Result<Vec<(Offset, u64)>, ReadError> {
-    if end.segment == Offset::ZERO && !end.has_gaps {
-        return Ok(Vec::new());
-    }
-    let directory = shared.layout.log(&core.id);
-    let listed = match runtime::list_dir(&directory).await {
-        Ok(listed) => listed,
-        // Nothing was ever written out.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
-    let mut closed = Vec::new();
-    for entry in listed {
-        if is_compacted_name(&entry.name) {
-            // The journal would have put it in its place.
-            runtime::remove_file(&directory.join(&entry.name)).await?;
-        }
-        if any_segment_of(&entry.name).is_some_and(|segment| segment < end.first_segment) {
-            // Its deletion was cut short.
-            runtime::remove_file(&directory.join(&entry.name)).await?;
-        } else if let Some(segment) = segment_of(&entry.name).filter(|&it| it < end.segment) {
-            let file = shared.files.open(&shared.layout, &core.id, segment).await?;
-            closed.push((segment, file.file.size().await?));
-        }
-    }
-    let first = closed.first().map_or(end.segment, |&(segment, _)| segment);
-    if first != end.first_segment {
-        return Err(ReadError::Corrupt {
-            segment: end.first_segment,
-            position: 0,
-        });
-    }
-    Ok(closed)
 }
 
 /// Reads both snapshot files and returns the newer that describes this log up to its end or less.

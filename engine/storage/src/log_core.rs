@@ -14,7 +14,7 @@ use crate::config::LogConfig;
 use crate::displaced::Displaced;
 use crate::epochs::Epochs;
 use crate::error::Offline;
-use crate::fault::Fault;
+use crate::fault::{Fault, Missing};
 use crate::holes::{Hole, Holes};
 use crate::index::IndexTail;
 use crate::journal::Entry;
@@ -268,6 +268,10 @@ pub(crate) struct LogState {
     pub(crate) past: Past,
     /// What of it is damaged.
     pub(crate) holes: Holes,
+    /// The segments whose files are placeholders.
+    pub(crate) missing: BTreeMap<Offset, Missing>,
+    /// Damaged segments that an operator has given up ([`crate::Log::accept_loss`]).
+    pub(crate) given_up: BTreeSet<Offset>,
     /// Closed segments and their lengths in bytes.
     pub(crate) closed: BTreeMap<Offset, u64>,
     /// How often compaction has put another file in the place of some of them, in this run.
@@ -441,6 +445,8 @@ impl LogState {
             opened: end,
             past,
             holes: Holes::default(),
+            missing: BTreeMap::new(),
+            given_up: BTreeSet::new(),
             closed: BTreeMap::new(),
             edition: 0,
             repairs: 0,
@@ -511,6 +517,12 @@ impl LogState {
     pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
         let is_open = |hole: &&Hole| self.told_watermark.is_some() && hole.next > self.start;
         self.holes.iter().filter(is_open)
+    }
+
+    /// Walks the segments of which records from `offset` on are missing, oldest first.
+    pub(crate) fn missing_from(&self, offset: Offset) -> impl Iterator<Item = (Offset, &Missing)> {
+        let all = self.missing.iter().map(|(&base, missing)| (base, missing));
+        all.filter(move |(_, missing)| missing.next > offset)
     }
 
     /// Returns the hole in which an epoch may end that seems to end at `end`.

@@ -34,6 +34,8 @@ pub struct StoreMetrics {
     pub segment_written_bytes: u64,
     /// Damaged segments that were repaired with batches of other replicas.
     pub repaired_segments: u64,
+    /// Gaps that were found where segment files should be.
+    pub missing_segments: u64,
     /// What compaction did.
     pub compaction: CompactionMetrics,
     /// Bytes of batches in memory.

@@ -41,5 +41,7 @@ types::mutants! {
         EmptiedSegmentKept,
         /// A truncation does not restore the producer state that the removed batches displaced.
         TruncationForgetsProducers,
+        /// A segment that is missing between two others goes unnoticed.
+        MissingSegmentSkipped,
     }
 }

@@ -94,7 +94,8 @@ pub enum TopicAction {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Elect leaders for partitions that have none, from replicas that may lack committed records
+    /// Elect leaders for partitions that have none, from replicas that may lack committed records, and give up
+    /// damaged or missing records that no replica has
     Recover {
         /// Its name
         name: String,

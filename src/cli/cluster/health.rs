@@ -29,6 +29,8 @@ pub(in crate::cli) struct Health {
     topics: usize,
     partitions: usize,
     log_directories: usize,
+    /// The brokers that have responded.
+    responding: Vec<NodeId>,
     /// What is wrong; nothing, if it is healthy.
     pub(super) problems: Vec<Problem>,
 }
@@ -72,6 +74,7 @@ impl Health {
                 self.problems.push(Problem::Fenced { node });
             } else if self.look_at_directories(cluster, node) {
                 answering = Some(node);
+                self.responding.push(node);
             }
         }
         Ok(answering)
@@ -110,7 +113,7 @@ impl Health {
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
             .collect();
         let places: Vec<Place> = names.iter().flat_map(|it| places_of(cluster, it)).collect();
-        let mut faults = Admin::new(cluster).partition_faults(&places);
+        let mut faults = self.faults(cluster, &places);
         for (topic, known) in &cluster.metadata().topics {
             self.topics += 1;
             self.partitions += known.partitions.len();
@@ -134,6 +137,24 @@ impl Health {
             }
         }
         Ok(())
+    }
+
+    /// Returns the fault of each partition: that of its leader, or else that of another replica.
+    fn faults(&self, cluster: &mut Cluster, places: &[Place]) -> BTreeMap<Place, String> {
+        let mut faults = BTreeMap::new();
+        for &node in &self.responding {
+            let found = Admin::new(cluster).replica_faults(node, places);
+            for (place, reason) in found.unwrap_or_default() {
+                let leader = cluster.metadata().leader(&place.0, place.1);
+                if leader.is_none_or(|leader| leader == node) {
+                    faults.insert(place, reason);
+                } else {
+                    let reason = format!("the replica on broker {node}: {reason}");
+                    faults.entry(place).or_insert(reason);
+                }
+            }
+        }
+        faults
     }
 
     /// Finds out whether the committed offsets of groups have as many replicas as they should.

@@ -64,7 +64,7 @@ pub(super) enum Problem {
 pub(super) enum Flaw {
     /// It has no leader: nobody can write or read it.
     Leaderless,
-    /// Its leader cannot read all of it.
+    /// One of its replicas cannot read all of it.
     Faulty,
     /// Too few replicas are in sync: writes that want all of them are refused.
     UnderMinInSync {

@@ -1,21 +1,27 @@
-//! `riverrun topic recover`: leaders for partitions whose in-sync replicas are gone.
+//! `riverrun topic recover`: leaders for partitions whose in-sync replicas are gone, and a way past records that
+//! no replica can read.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use client::admin::{Election, Place};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
-use types::ErrorCode;
+use types::{ErrorCode, NodeId};
 
 use crate::cli::answer::Answer;
-use crate::cli::connect::find_topic;
+use crate::cli::connect::{find_topic, places_of};
 use crate::cli::failure::Failure;
 
 /// The brokers say by themselves how far their logs reach. One that starts needs a moment for it.
 const LOG_ENDS_WAIT: Duration = Duration::from_secs(10);
 
-/// Has the longest log of each partition without a leader lead, though committed records may be lost.
+/// How long the command waits for the replicas to rewrite their segments. They go on without it.
+const REWRITE_WAIT: Duration = Duration::from_mins(1);
+
+/// Has the longest log of each partition without a leader lead, though committed records may be lost. Then gives up
+/// the damaged and missing records that no replica has.
 pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     find_topic(cluster, name)?;
     let known = cluster.metadata().topics.get(name);
@@ -49,7 +55,67 @@ pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failu
     for (_, partition) in &places {
         writeln!(text, "{name} partition {partition} has a leader again")?;
     }
+    let readable = accept_loss(cluster, name)?;
+    for partition in &readable {
+        writeln!(text, "{name} partition {partition} can be read again")?;
+    }
     let recovered = places.iter().map(|(_, partition)| Value::from(*partition));
-    let json = json!({ "name": name, "recovered": recovered.collect::<Vec<_>>() });
+    let json =
+        json!({ "name": name, "recovered": recovered.collect::<Vec<_>>(), "readable": readable });
     Ok(Answer { text, json })
+}
+
+/// Has each faulty replica of a topic give up what the others lack too, and waits for that. Returns the partitions.
+fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failure> {
+    let places = places_of(cluster, name);
+    let (faults, responding) = faults(cluster, &places);
+    for (_, place) in faults.keys() {
+        let partition = cluster.metadata().partition(name, place.1);
+        let mut replicas = partition.into_iter().flat_map(|it| &it.replicas);
+        if let Some(node) = replicas.find(|node| !responding.contains(node)) {
+            return Err(format!(
+                "{name} partition {} has records that cannot be read, and broker {node} may have them: start it, or \
+                 remove its replica with `riverrun topic reassign`",
+                place.1
+            )
+            .into());
+        }
+    }
+    for (node, place) in faults.keys() {
+        Admin::new(cluster).accept_loss(*node, place)?;
+    }
+    let faulty: BTreeSet<Place> = faults.into_keys().map(|(_, place)| place).collect();
+    let faulty = Vec::from_iter(faulty);
+    let give_up = cluster.now().after(REWRITE_WAIT);
+    while let Some(((node, place), reason)) = self::faults(cluster, &faulty).0.pop_first() {
+        if cluster.now() >= give_up {
+            let partition = place.1;
+            let text = format!(
+                "{name} partition {partition} is not readable yet on broker {node}: {reason}"
+            );
+            return Err(text.into());
+        }
+        cluster.pause();
+    }
+    Ok(faulty.into_iter().map(|(_, partition)| partition).collect())
+}
+
+/// Returns the fault of each replica that has one, and the brokers that have responded.
+fn faults(
+    cluster: &mut Cluster,
+    places: &[Place],
+) -> (BTreeMap<(NodeId, Place), String>, Vec<NodeId>) {
+    let (mut faults, mut responding) = (BTreeMap::new(), Vec::new());
+    let brokers: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
+    for node in brokers {
+        if let Ok(found) = Admin::new(cluster).replica_faults(node, places) {
+            faults.extend(
+                found
+                    .into_iter()
+                    .map(|(place, reason)| ((node, place), reason)),
+            );
+            responding.push(node);
+        }
+    }
+    (faults, responding)
 }

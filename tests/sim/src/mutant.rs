@@ -97,6 +97,10 @@ const OF_NODES: &[(&str, Chosen)] = &[
     ("first-commit-stays", Chosen::Group(Group::FirstCommitStays)),
     ("generation-stays", Chosen::Group(Group::GenerationStays)),
     (
+        "missing-segment-skipped",
+        Chosen::Storage(Storage::MissingSegmentSkipped),
+    ),
+    (
         "truncation-forgets-producers",
         Chosen::Storage(Storage::TruncationForgetsProducers),
     ),

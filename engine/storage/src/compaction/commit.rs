@@ -114,8 +114,12 @@ impl Compacted {
             core.state.borrow_mut().repairs += 1;
         }
         let path = directory.join(compacted_name(self.first(), self.number));
-        let opened = shared.files.open_new(&path).await;
-        let file = opened.map_err(|error| shared.fail_log(core, "compaction", &error))?;
+        let file = match shared.files.open_new(&path).await {
+            Ok(file) => file,
+            // Somebody has deleted the log's files.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+            Err(error) => return Err(shared.fail_log(core, "compaction", &error)),
+        };
         core.check_online()?;
         if shared.is_closing() {
             // No round may come any more.
@@ -157,6 +161,8 @@ impl Compacted {
         for segment in &self.group {
             state.closed.remove(&segment.base);
             state.verified.remove(&segment.base);
+            state.missing.remove(&segment.base);
+            state.given_up.remove(&segment.base);
             shared.files.forget(incarnation, Some(segment.base));
             shared.indexes.remove(incarnation, segment.base);
         }

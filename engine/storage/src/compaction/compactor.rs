@@ -329,7 +329,10 @@ impl Compactor {
             horizon,
             anchors: anchors(core),
         };
-        let Outcome { clean, damaged } = pass.run(&outlook.segments, outlook.clean, rules).await?;
+        let outcome = pass.run(&outlook.segments, outlook.clean, rules).await;
+        self.store
+            .count_compaction(|counters| counters.keys_bytes = 0);
+        let Outcome { clean, damaged } = outcome?;
         let took = runtime::now().since(began);
         self.store.count_compaction(|counters| {
             counters.passes += 1;
@@ -362,12 +365,18 @@ impl Compactor {
 /// Lists the closed segments that the journal has gone on from, up to the high watermark: a record that may
 /// be cut off again must take no other's place.
 pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
+    let high_watermark = core.state.borrow().high_watermark();
+    closed_below(core, high_watermark)
+}
+
+/// Lists the closed segments that the journal has gone on from, up to an offset.
+pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
     let state = core.state.borrow();
     let bases = state.closed.keys().copied().skip(1);
     let behind = bases.chain([state.written_at.segment]);
     let segments = state.closed.iter().zip(behind);
     let segments = segments.map(|((&base, &length), next)| Segment { base, next, length });
-    let end = state.placed_end.segment.min(state.high_watermark());
+    let end = state.placed_end.segment.min(end);
     segments.take_while(|segment| segment.next <= end).collect()
 }
 

@@ -89,6 +89,11 @@ impl KeyMap {
         Offset::new(place.checked_sub(1)?.cast_signed())
     }
 
+    /// Returns the memory that it takes now.
+    pub(crate) fn size(&self) -> ByteCount {
+        ByteCount::from(size_of_val(&self.slots[..]))
+    }
+
     /// Returns how many keys there are.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {

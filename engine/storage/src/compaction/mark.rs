@@ -11,7 +11,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::names::remove_if_there;
+use crate::names::{remove_if_there, sync_if_there};
 
 const FILE_NAME: &str = "compacted";
 const MAGIC: [u8; 8] = *b"rrcomp\n\0";
@@ -74,7 +74,7 @@ impl Mark {
     /// Removes the mark of a log, durably.
     pub(super) async fn remove(directory: &Path) -> io::Result<()> {
         remove_if_there(&directory.join(FILE_NAME)).await?;
-        runtime::sync_dir(directory).await
+        sync_if_there(directory).await
     }
 
     /// Reads the mark of a log; `None` if there is none that holds.

@@ -165,7 +165,7 @@ impl Pass<'_> {
                 return Err(if is_deleted {
                     Stopped::Changed
                 } else {
-                    ReadError::Io(error).into()
+                    self.unreadable(error)
                 });
             }
         };
@@ -247,6 +247,9 @@ impl Pass<'_> {
             };
             let step;
             (mapping, step) = self.shared.long_work.run(work).await;
+            let size = mapping.keys.size().0;
+            let counters = &self.shared.counters;
+            counters.count(|counters| counters.compaction.keys_bytes = size);
             is_damaged = self.step(segment, &mut pieces, step);
         }
         Ok(Mapped {
@@ -406,9 +409,18 @@ impl Pass<'_> {
         self.check()
     }
 
+    fn unreadable(&self, error: io::Error) -> Stopped {
+        let error = ReadError::Io(error);
+        health::note_read(self.shared, self.core, &error);
+        error.into()
+    }
+
     fn write_failed(&self, error: &io::Error) -> Stopped {
         if runtime::is_disk_full(error) {
             return Stopped::NoRoom;
+        }
+        if error.kind() == io::ErrorKind::NotFound && self.core.check_online().is_ok() {
+            return self.unreadable(error.kind().into());
         }
         match self.core.check_online() {
             Err(why) => why.into(),

@@ -5,35 +5,23 @@
 
 use std::io;
 
-use bytes::Bytes;
-use record::{BATCH_HEADER_SIZE, BatchHeader, Batches, Producer, check_stored};
-use runtime::File;
 use thiserror::Error;
-use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+use types::Offset;
 
 use super::commit::{Cause, Compacted};
-use super::compactor::closed_segments;
+use super::compactor::closed_below;
 use super::output::Output;
 use super::plan::Segment;
+use super::rewriting::{FoundBatches, Rewriting, Stop};
 use crate::error::{Error, Offline, ReadError};
 use crate::health;
-use crate::index::{Entry, IndexTail, Indexed};
+use crate::index::Entry;
 use crate::layout::compacted_name;
 use crate::log::Log;
+use crate::log_core::RESHAPING_MAX;
 use crate::names::remove_if_there;
-use crate::producers::{ProducerBatch, Producers};
-use crate::segment::{ScanError, Scanner, Succession};
-
-/// What another replica has from some offset on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundBatches {
-    /// Whole batches in offset order, as they are stored.
-    pub batches: Bytes,
-    /// Batches that begin below it are all there, unless compaction has removed them.
-    pub next: Offset,
-    /// Below it compaction may have removed tombstones.
-    pub tombstones_removed: Offset,
-}
+use crate::producers::Producers;
+use crate::segment::{Marker, put_placeholder};
 
 /// Why a segment is as it was.
 #[derive(Debug, Error)]
@@ -68,31 +56,35 @@ impl From<Error> for RepairError {
     }
 }
 
-impl From<ScanError> for Stop {
-    fn from(error: ScanError) -> Self {
-        match error {
-            ScanError::Io(error) => Self::Read(error),
-            ScanError::Damaged { .. } => Self::Read(io::ErrorKind::InvalidData.into()),
-        }
-    }
-}
-
-/// Why a new file was not finished.
-enum Stop {
-    Write(io::Error),
-    Read(io::Error),
-    NotFound(Offset),
-    Compacted(Offset),
-}
-
 impl Log {
-    /// Returns the segment in which damage was met last, if it is still there, or another damaged one.
+    /// Returns the first of [`Log::damaged_segments`].
     pub fn damaged_segment(&self) -> Option<Offset> {
-        health::damaged_segment(&self.core)
+        self.damaged_segments().first().copied()
+    }
+
+    /// Lists the segments that are known to be damaged or missing.
+    pub fn damaged_segments(&self) -> Vec<Offset> {
+        health::damaged_segments(&self.core)
+    }
+
+    /// Gives up the records that are known to be damaged or missing now: [`Log::repair`] replaces those that it
+    /// cannot find with empty batches. Returns the number of segments concerned. A restart forgets this.
+    pub fn accept_loss(&self) -> usize {
+        let damaged = self.damaged_segments();
+        self.core.state.borrow_mut().given_up.extend(&damaged);
+        self.shared.faults.update(|count| *count += 1);
+        damaged.len()
+    }
+
+    /// Returns whether [`Log::accept_loss`] has given up what cannot be found of a segment.
+    pub fn is_loss_accepted(&self, segment: Offset) -> bool {
+        self.core.state.borrow().given_up.contains(&segment)
     }
 
     /// Writes a damaged segment anew. `find` returns what another replica has from the first offset on, of what
     /// lies below the second; `None` if none has it.
+    ///
+    /// A placeholder may stand for many segments. Then one is repaired, and the rest gets a placeholder of its own.
     ///
     /// *Errors*: [`RepairError`]; nothing has changed then.
     pub async fn repair<F>(&self, base: Offset, find: F) -> Result<(), RepairError>
@@ -101,250 +93,187 @@ impl Log {
     {
         let (shared, core) = (&self.shared, &self.core);
         self.close_segment(base).await?;
-        let (truncations, edition) = {
+        let (truncations, mut edition, until) = {
             let state = core.state.borrow();
-            (state.truncations, state.edition)
+            // The high watermark may be stuck before records that no follower can fetch.
+            let until = if state.given_up.contains(&base) {
+                state.durable
+            } else {
+                state.high_watermark()
+            };
+            (state.truncations, state.edition, until)
         };
-        let segments = closed_segments(core).into_iter();
-        let segment = segments.into_iter().find(|segment| segment.base == base);
-        let segment = segment.ok_or(RepairError::InUse)?;
-        let opened = shared.files.open(&shared.layout, &core.id, base).await;
-        let file = opened.map_err(ReadError::Io)?;
-
+        let mut segments = closed_below(core, until).into_iter();
+        let segment = segments.find(|segment| segment.base == base);
+        let mut segment = segment.ok_or(RepairError::InUse)?;
         let number = shared.next_file_number();
-        let directory = shared.layout.log(&core.id);
-        let path = directory.join(compacted_name(base, number));
-        let created = Output::create(shared, path.clone()).await;
-        let write_failed = |error: io::Error| {
-            if runtime::is_disk_full(&error) {
-                return RepairError::NoRoom;
-            }
-            let offline = core.check_online().err();
-            offline
-                .unwrap_or_else(|| shared.fail_log(core, "repair", &error))
-                .into()
-        };
-        let mut rewriting = Rewriting::new(self, segment, created.map_err(write_failed)?);
-        if let Err(stop) = rewriting.run(&file.file, find).await {
-            rewriting.output.discard().await.map_err(write_failed)?;
-            return Err(match stop {
-                Stop::Write(error) => write_failed(error),
-                Stop::Read(error) => ReadError::Io(error).into(),
-                Stop::NotFound(from) => RepairError::NotFound { from },
-                Stop::Compacted(from) => RepairError::Compacted { from },
-            });
-        }
+        let rewritten = self.rewrite(segment, number, find).await?;
         let Rewriting {
             output,
             mut index,
             length,
             producers,
-            offset_count,
+            leaves_gaps,
+            tombstones,
+            lost,
+            end,
             ..
-        } = rewriting;
-        output.finish().await.map_err(write_failed)?;
-        let synced = runtime::sync_dir(&directory).await;
-        synced.map_err(write_failed)?;
+        } = rewritten;
+        let directory = shared.layout.log(&core.id);
+        let path = directory.join(compacted_name(base, number));
+        let finished = async {
+            output.finish().await?;
+            runtime::sync_dir(&directory).await?;
+            if end < segment.next {
+                edition = self.split(segment, end, (truncations, edition)).await?;
+                segment.next = end;
+            }
+            Ok(())
+        };
+        if let Err(error) = finished.await {
+            let removed = remove_if_there(&path).await;
+            return Err(self.write_failed(removed.err().unwrap_or(error)));
+        }
         index.close(segment.next, length);
         let repaired = Compacted {
             group: vec![segment],
             number,
             length,
             index: index.pending,
-            tombstones: Offset::ZERO,
-            // Only if it has any: a log that accepts gaps notices fewer damaged base offsets.
-            has_gaps: offset_count < segment.next.get() - base.get(),
+            tombstones,
+            // Only if necessary: a log that accepts gaps notices fewer damaged base offsets.
+            has_gaps: leaves_gaps,
             truncations,
             cause: Cause::Repair { edition },
         };
         if !repaired.commit(shared, core).await? {
             let removed = remove_if_there(&path).await;
-            removed.map_err(write_failed)?;
+            removed.map_err(|error| self.write_failed(error))?;
             return Err(RepairError::Changed);
         }
-        self.fill_holes(segment, &repaired.index, producers);
-        health::note_rewritten(shared, core, base..=base);
-        shared
-            .counters
-            .count(|counters| counters.repaired_segments += 1);
+        self.note_repaired(segment, &repaired.index, producers, lost);
         Ok(())
+    }
+
+    /// Writes the new file, but for its last block; nothing is left of it after an error.
+    async fn rewrite<F>(
+        &self,
+        segment: Segment,
+        number: u64,
+        find: F,
+    ) -> Result<Rewriting, RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let (shared, core, base) = (&self.shared, &self.core, segment.base);
+        let opened = shared.files.open(&shared.layout, &core.id, base).await;
+        let file = opened.map_err(|error| self.noted(error.into()))?;
+        let is_missing = core.state.borrow().missing.contains_key(&base);
+        if is_missing
+            && Marker::read(&file.file)
+                .await
+                .map_err(ReadError::Io)?
+                .is_none()
+        {
+            // Somebody has put the file back, which the next start finds.
+            return Err(RepairError::Changed);
+        }
+        let path = shared
+            .layout
+            .log(&core.id)
+            .join(compacted_name(base, number));
+        let created = Output::create(shared, path).await;
+        let output = created.map_err(|error| self.write_failed(error))?;
+        let mut rewriting = Rewriting::new(&core.state.borrow(), segment, output);
+        let rewritten = match rewriting.run(&file.file, find).await {
+            Ok(()) if rewriting.lost > 0 && !is_missing => self.keep_damaged(&rewriting).await,
+            Ok(()) => Ok(()),
+            Err(Stop::Write(error)) => Err(self.write_failed(error)),
+            Err(Stop::Read(error)) => Err(ReadError::Io(error).into()),
+            Err(Stop::NotFound(from)) => Err(RepairError::NotFound { from }),
+            Err(Stop::Compacted(from)) => Err(RepairError::Compacted { from }),
+        };
+        if let Err(error) = rewritten {
+            let discarded = rewriting.output.discard().await;
+            discarded.map_err(|error| self.write_failed(error))?;
+            return Err(error);
+        }
+        Ok(rewriting)
+    }
+
+    /// Copies a segment to `removed/` from its first damage on, because its bytes may still be of use to people.
+    async fn keep_damaged(&self, rewriting: &Rewriting) -> Result<(), RepairError> {
+        let directory = self.create_aside().await?;
+        let from = rewriting.first_damage.unwrap_or(0);
+        self.copy_damaged(rewriting.segment.base, from, &directory)
+            .await?;
+        Ok(())
+    }
+
+    /// Gives the records of a missing segment from `at` on a placeholder of their own. Returns the new edition of
+    /// the log; the given one if the log has changed since, so that the repair is not committed.
+    async fn split(
+        &self,
+        segment: Segment,
+        at: Offset,
+        (truncations, edition): (u32, u64),
+    ) -> io::Result<u64> {
+        let (shared, core) = (&self.shared, &self.core);
+        let _reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        {
+            let state = core.state.borrow();
+            let is_same = (state.truncations, state.edition) == (truncations, edition);
+            if !is_same || segment.base < state.first_segment {
+                return Ok(edition);
+            }
+        }
+        let marker = Marker::alone(segment.next);
+        put_placeholder(shared, core, at, marker).await?;
+        shared.indexes.remove(core.id.incarnation, segment.base);
+        health::note_missing(shared, core, segment.base, at);
+        health::note_missing(shared, core, at, segment.next);
+        let state = &mut *core.state.borrow_mut();
+        state.closed.insert(at, marker.length);
+        state.holes.split(segment.base, at);
+        if state.given_up.contains(&segment.base) {
+            state.given_up.insert(at);
+        }
+        state.edition += 1;
+        // One step, so that any other change meanwhile still shows.
+        Ok(edition + 1)
+    }
+
+    fn write_failed(&self, error: io::Error) -> RepairError {
+        match self.core.check_online() {
+            Err(why) => why.into(),
+            Ok(()) if runtime::is_disk_full(&error) => RepairError::NoRoom,
+            Ok(()) if error.kind() == io::ErrorKind::NotFound => self.noted(error.into()).into(),
+            Ok(()) => self.shared.fail_log(&self.core, "repair", &error).into(),
+        }
     }
 
     /// Takes in the epochs and the producers of a repaired segment, if some were missed when the past was loaded.
-    fn fill_holes(&self, segment: Segment, index: &[Entry], producers: Producers) {
+    fn note_repaired(&self, segment: Segment, index: &[Entry], producers: Producers, lost: u64) {
+        let (shared, core) = (&self.shared, &self.core);
         {
-            let state = &mut *self.core.state.borrow_mut();
-            if !state.holes.fill(segment.base) {
-                return;
-            }
-            let batches = index.iter().filter(|entry| entry.offset < segment.next);
-            state
-                .epochs
-                .merge(batches.map(|entry| (entry.epoch, entry.offset)));
-            state.producers.merge(producers);
-            state.snapshots.expire();
-        }
-        self.shared.recount_producers(&self.core);
-    }
-}
-
-/// The new file of a segment while it is written.
-struct Rewriting {
-    segment: Segment,
-    has_gaps: bool,
-    /// Whether batches of others may be missing.
-    may_have_gaps: bool,
-    tombstones_removed: Offset,
-    interval: u64,
-    output: Output,
-    index: IndexTail,
-    length: u64,
-    /// How many offsets its batches cover.
-    offset_count: i64,
-    next: Offset,
-    epoch: LeaderEpoch,
-    epoch_max: LeaderEpoch,
-    producers: Producers,
-}
-
-impl Rewriting {
-    fn new(log: &Log, segment: Segment, output: Output) -> Self {
-        let state = log.core.state.borrow();
-        let has_gaps = state.placed_end.has_gaps;
-        Self {
-            segment,
-            has_gaps,
-            may_have_gaps: has_gaps || state.config.compaction.is_some(),
-            tombstones_removed: state.placed_end.tombstones_removed,
-            interval: state.config.index_interval.0.max(1),
-            output,
-            index: IndexTail::default(),
-            length: 0,
-            offset_count: 0,
-            next: segment.base,
-            epoch: LeaderEpoch::ZERO,
-            epoch_max: state.epochs.latest().0,
-            producers: Producers::default(),
-        }
-    }
-
-    async fn run<F>(&mut self, file: &File, find: F) -> Result<(), Stop>
-    where
-        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
-    {
-        let Segment { base, next, length } = self.segment;
-        let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
-        let mut scanner = scanner
-            .with_succession(Succession::below(next, self.has_gaps))
-            .with_epoch_max(self.epoch_max);
-        loop {
-            let copy = |batch: &record::CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
-            match scanner.next_with(copy).await {
-                Ok(Some((found, bytes))) => {
-                    let bytes = match bytes {
-                        Some(bytes) => bytes,
-                        None => scanner.read_again(&found).await?,
-                    };
-                    self.put(&bytes, found.indexed(), found.next).await?;
-                }
-                Ok(None) => break,
-                Err(ScanError::Io(error)) => return Err(Stop::Read(error)),
-                Err(ScanError::Damaged { position }) => {
-                    let from = scanner.next_offset();
-                    let former = checksum_at(file, position).await?;
-                    let size = scanner.pass_damage((next, length)).await?;
-                    let until = size.map_or(next, |_| scanner.next_offset());
-                    let former = former.filter(|_| size.is_some());
-                    self.replace(from, until, former, &find).await?;
-                    if size.is_none() {
-                        // Where the next sound batch starts cannot be told.
-                        break;
-                    }
-                }
+            let state = &mut *core.state.borrow_mut();
+            if state.holes.fill(segment.base) {
+                let batches = index.iter().filter(|entry| entry.offset < segment.next);
+                state
+                    .epochs
+                    .merge(batches.map(|entry| (entry.epoch, entry.offset)));
+                state.producers.merge(producers);
+                state.snapshots.expire();
             }
         }
-        let is_whole = Succession::below(next, self.may_have_gaps).reaches(self.next, next);
-        if is_whole {
-            Ok(())
+        shared.recount_producers(core);
+        health::note_rewritten(shared, core, segment.base..=segment.base);
+        if lost > 0 {
+            tracing::warn!(log = %core.id, segment = %segment.base, offsets = lost, "gave up records that no replica has");
         } else {
-            Err(Stop::NotFound(self.next))
+            shared
+                .counters
+                .count(|counters| counters.repaired_segments += 1);
         }
     }
-
-    /// Writes what is found of the offsets from `from` to `until`. `former` is the checksum of the batch that was
-    /// there, if it is one batch.
-    async fn replace<F>(
-        &mut self,
-        from: Offset,
-        until: Offset,
-        former: Option<u32>,
-        find: &F,
-    ) -> Result<(), Stop>
-    where
-        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
-    {
-        let succession = Succession::below(until, self.may_have_gaps);
-        let mut asked = from;
-        while asked < until {
-            let found = find(asked, until).await;
-            let found = found.filter(|found| found.next > asked);
-            let found = found.ok_or(Stop::NotFound(asked))?;
-            for batch in Batches::new(&found.batches) {
-                let checked = batch.ok().and_then(|batch| check_stored(batch).ok());
-                let checked = checked.ok_or(Stop::NotFound(asked))?;
-                let header = checked.header();
-                let (first, next) = (checked.base_offset(), checked.end_offset());
-                let epoch = header.leader_epoch().filter(|&epoch| epoch >= self.epoch);
-                let epoch = epoch.filter(|_| succession.allows(self.next, first, next));
-                let epoch = epoch.ok_or(Stop::NotFound(asked))?;
-                // Of two logs that lack tombstones, each may have records that the other has deleted.
-                let removed = found.tombstones_removed.max(self.tombstones_removed);
-                if removed > from && former != Some(header.crc()) {
-                    return Err(Stop::Compacted(from));
-                }
-                let is_empty = header.record_count() == 0;
-                let indexed = Indexed {
-                    offset: first,
-                    position: self.length,
-                    max_timestamp: if is_empty {
-                        TimestampMs::NONE
-                    } else {
-                        header.max_timestamp()
-                    },
-                    epoch,
-                };
-                self.put(checked.bytes(), indexed, next).await?;
-            }
-            if !succession.reaches(self.next, found.next.min(until)) {
-                return Err(Stop::NotFound(self.next));
-            }
-            asked = found.next;
-        }
-        Ok(())
-    }
-
-    async fn put(&mut self, bytes: &[u8], batch: Indexed, next: Offset) -> Result<(), Stop> {
-        let position = self.length;
-        self.index
-            .note(&Indexed { position, ..batch }, self.interval);
-        self.output.write(bytes).await.map_err(Stop::Write)?;
-        self.length += ByteCount::of(bytes).0;
-        self.offset_count += next.get() - batch.offset.get();
-        (self.next, self.epoch) = (next, batch.epoch);
-        if let Ok(header) = BatchHeader::read(bytes)
-            && let Some(producer) = Producer::of(header)
-        {
-            let newest = header.max_timestamp();
-            let batch = ProducerBatch::of(&producer, batch.offset, next, newest);
-            self.producers.note(&producer, batch, newest);
-        }
-        Ok(())
-    }
-}
-
-/// Returns the checksum that the batch at a position should have, by its header.
-async fn checksum_at(file: &File, position: u64) -> Result<Option<u32>, Stop> {
-    let read = file.read_at(position, BATCH_HEADER_SIZE).await;
-    let read = read.map_err(Stop::Read)?;
-    Ok(BatchHeader::read(&read).ok().map(BatchHeader::crc))
 }

@@ -22,14 +22,11 @@ impl Log {
     ///
     /// *Errors*: [`Error::Read`], [`Error::Io`].
     pub async fn set_aside(&self, from: Offset) -> Result<PathBuf, Error> {
-        let (start, end, truncations) = {
+        let (start, end) = {
             let state = self.core.state.borrow();
-            (state.start, state.end, state.truncations)
+            (state.start, state.end)
         };
-        let name = format!("{}.{truncations}", self.core.id.directory_name());
-        let directory = self.shared.layout.removed().join(name);
-        let created = runtime::create_dir_all(&directory).await;
-        created.map_err(Error::io("creation", &directory))?;
+        let directory = self.create_aside().await?;
         let mut next = from.max(start);
         while next < end {
             let limits = ReadLimits {
@@ -39,7 +36,17 @@ impl Log {
             };
             let read = match self.read(next, limits).await {
                 Err(ReadError::Corrupt { segment, position }) => {
-                    next = self.copy_damaged(segment, position, &directory).await?;
+                    let missing = self
+                        .core
+                        .state
+                        .borrow()
+                        .missing
+                        .get(&segment)
+                        .map(|it| it.next);
+                    next = match missing.filter(|&behind| behind > next) {
+                        Some(behind) => behind,
+                        None => self.copy_damaged(segment, position, &directory).await?,
+                    };
                     continue;
                 }
                 read => read?,
@@ -54,6 +61,16 @@ impl Log {
             written.map_err(Error::io("write", path))?;
             next = read.end.unwrap_or(end);
         }
+        Ok(directory)
+    }
+
+    /// Creates the directory for the copies, durably.
+    pub(crate) async fn create_aside(&self) -> Result<PathBuf, Error> {
+        let truncations = self.core.state.borrow().truncations;
+        let name = format!("{}.{truncations}", self.core.id.directory_name());
+        let directory = self.shared.layout.removed().join(name);
+        let created = runtime::create_dir_all(&directory).await;
+        created.map_err(Error::io("creation", &directory))?;
         for made in directory.ancestors().skip(1).take(2) {
             let synced = runtime::sync_dir(made).await;
             synced.map_err(Error::io("sync", made))?;
@@ -62,7 +79,7 @@ impl Log {
     }
 
     /// Copies a segment from a position on as it is; returns the offset behind it.
-    async fn copy_damaged(
+    pub(crate) async fn copy_damaged(
         &self,
         segment: Offset,
         from: u64,

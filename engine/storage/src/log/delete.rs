@@ -187,6 +187,8 @@ impl Log {
             let kept = state.closed.split_off(&segment);
             let gone = std::mem::replace(&mut state.closed, kept);
             state.verified = state.verified.split_off(&segment);
+            state.missing = state.missing.split_off(&segment);
+            state.given_up = state.given_up.split_off(&segment);
             state
                 .cursors
                 .retain(|cursor| cursor.place.segment >= segment);

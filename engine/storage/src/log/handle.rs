@@ -90,7 +90,7 @@ impl Log {
     }
 
     /// Notes why a read failed.
-    pub(super) fn noted(&self, error: ReadError) -> ReadError {
+    pub(crate) fn noted(&self, error: ReadError) -> ReadError {
         health::note_read(&self.shared, &self.core, &error);
         error
     }

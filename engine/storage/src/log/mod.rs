@@ -16,6 +16,7 @@ mod delete;
 mod extend;
 mod handle;
 mod hold;
+mod inspect;
 mod pause;
 mod read;
 mod retention;

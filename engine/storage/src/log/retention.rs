@@ -135,9 +135,15 @@ impl Log {
         if let Some(timestamp) = open {
             return Ok(timestamp);
         }
-        let index = index_at(&self.shared, &self.core, segment).await?;
-        // Without a whole index nothing is known, and nothing is deleted.
-        Ok(index.max_timestamp().unwrap_or(TimestampMs(i64::MAX)))
+        let index = index_at(&self.shared, &self.core, segment).await;
+        let index = index.map_err(|error| self.noted(error))?;
+        let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
+            TimestampMs::NONE
+        } else {
+            // Without a whole index nothing is known, and nothing is deleted.
+            TimestampMs(i64::MAX)
+        };
+        Ok(index.max_timestamp().unwrap_or(unknown))
     }
 
     /// Returns the base of the first segment that has a record young enough. One without any timestamps

@@ -125,6 +125,17 @@ impl Log {
         let mut from = wanted.first();
         let mut found = Vec::new();
         while found.is_empty() && from < until {
+            let missing = {
+                let state = self.core.state.borrow();
+                let from = from.max(state.start);
+                let first = state.missing_from(from).next().map(|(segment, _)| segment);
+                first.filter(|&segment| segment <= from)
+            };
+            if let Some(segment) = missing {
+                // Any of its records may be the one.
+                let position = 0;
+                return Err(ReadError::Corrupt { segment, position });
+            }
             if is_on_disk(&self.core.state.borrow(), from) {
                 let before = version(&self.core);
                 let looked = Box::pin(self.find_on_disk(from, wanted)).await;

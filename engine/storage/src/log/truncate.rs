@@ -21,7 +21,7 @@ use crate::journal::Entry;
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{LogState, Place};
-use crate::names::remove_if_there;
+use crate::names::{remove_if_there, unless_missing};
 use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, place_of};
 use crate::tail::{TailBatch, TailSize};
@@ -205,7 +205,7 @@ impl Log {
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
-        let cut_files = async || self.cut_files(place).await;
+        let cut_files = async || unless_missing(self.cut_files(place).await);
         let (shared, core) = (&self.shared, &self.core);
         // An index of what is gone that is being written is written to its end, and no other is begun.
         drop(core.indexing.acquire(1).await);
@@ -324,6 +324,10 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     }
     state.displaced.truncate(end);
     state.holes.truncate(end);
+    let stays = |base: Offset| (base, 0) < (place.segment, place.position);
+    state.missing.retain(|&base, _| stays(base));
+    state.given_up.retain(|&base| stays(base));
+    state.active.is_damaged |= state.missing.contains_key(&place.segment);
     state.snapshots.expire();
     for (_, file_end) in &mut state.journal_files {
         *file_end = (*file_end).min(end);

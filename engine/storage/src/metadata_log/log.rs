@@ -241,7 +241,12 @@ impl MetadataLog {
             let mut length = least.max(ALLOCATION_STEP);
             let mut taken = file.allocate(allocated, length).await;
             if taken.as_ref().is_err_and(is_disk_full) {
+                // Most of the reserve moves into the file, or the stores would take what this entry leaves of it.
                 self.give_reserve_back().await?;
+                length = least.max(ALLOCATION_STEP / 4 * 3);
+                taken = file.allocate(allocated, length).await;
+            }
+            if taken.as_ref().is_err_and(is_disk_full) {
                 length = least;
                 taken = file.allocate(allocated, length).await;
             }

@@ -18,7 +18,8 @@ use crate::journal::{Entry, Extent};
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
-use crate::segment::{put_in_place, remove_segments};
+use crate::names::sync_if_there;
+use crate::segment::{Marker, put_in_place, remove_segments};
 
 /// How much of a large batch is read at a time.
 const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
@@ -26,6 +27,8 @@ const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
 /// Bytes that stand one behind the other in one segment.
 #[derive(Debug)]
 struct Run {
+    /// The offset of its first batch.
+    first: Offset,
     position: u64,
     payload: Vec<Bytes>,
     size: u64,
@@ -83,8 +86,8 @@ pub(crate) struct Redo {
     runs: BTreeMap<Offset, Vec<Run>>,
     /// Batches that their segment has.
     direct: Vec<Direct>,
-    /// Where each segment ends that frames say something of.
-    lengths: BTreeMap<Offset, u64>,
+    /// The length and the end offset of each segment that frames say something of.
+    lengths: BTreeMap<Offset, (u64, Offset)>,
     /// Segments behind the last one may be there.
     is_cut: bool,
     /// The last compaction, unless the log was cut or deleted from since: it was in the files then.
@@ -119,7 +122,10 @@ impl Redo {
                 self.direct.push(Direct { extent, crc, check });
             }
             Entry::Truncate {
-                segment, position, ..
+                segment,
+                position,
+                next,
+                ..
             } => {
                 // Earlier frames behind the cut are clipped.
                 self.is_cut = true;
@@ -129,7 +135,7 @@ impl Redo {
                     .retain(|direct| (direct.extent.segment, direct.extent.end()) <= cut);
                 self.runs.retain(|&base, _| base <= segment);
                 self.lengths.retain(|&base, _| base < segment);
-                self.lengths.insert(segment, position);
+                self.lengths.insert(segment, (position, next));
                 if let Some(runs) = self.runs.get_mut(&segment) {
                     runs.retain_mut(|run| {
                         run.clip(position);
@@ -175,13 +181,15 @@ impl Redo {
     /// Notes how long the segment is with these batches.
     fn note_extent(&mut self, extent: &Extent, before: &LogEnd) {
         self.note_roll(extent.segment, before);
-        self.lengths.insert(extent.segment, extent.end());
+        self.lengths
+            .insert(extent.segment, (extent.end(), extent.next));
     }
 
     /// Notes that the log goes on in a segment: the one before it has exactly its batches.
     fn note_roll(&mut self, segment: Offset, before: &LogEnd) {
         if segment > before.segment && before.position > 0 {
-            self.lengths.insert(before.segment, before.position);
+            self.lengths
+                .insert(before.segment, (before.position, segment));
         }
     }
 
@@ -194,6 +202,7 @@ impl Redo {
                 last.size += size;
             }
             _ => runs.push(Run {
+                first: extent.first,
                 position: extent.position,
                 payload: vec![payload.clone()],
                 size,
@@ -206,26 +215,24 @@ impl Redo {
         self.lengths.is_empty() && self.compacted.is_none() && !self.is_emptied
     }
 
-    /// Returns whether the frames alone make up the log, from its first batch on.
-    fn is_whole(&self, end: &LogEnd) -> bool {
+    /// Returns whether the log had a directory and has lost it, with records that the frames do not have.
+    pub(crate) async fn is_lost(&self, directory: &Path, end: &LogEnd) -> Result<bool, Error> {
         let first = self.runs.first_key_value();
         let has_first = first.is_some_and(|(&segment, runs)| {
             segment <= end.first_segment && runs.first().is_some_and(|run| run.position == 0)
         });
-        has_first && self.direct.is_empty()
+        if !end.has_files() || (has_first && self.direct.is_empty()) {
+            return Ok(false);
+        }
+        let exists = runtime::exists(directory).await;
+        Ok(!exists.map_err(Error::io("lookup", directory))?)
     }
 
-    /// Writes everything back, so that the files hold the log up to its end, and nothing more.
+    /// Writes everything back, so that the files hold the log up to its end, and nothing more. A segment that
+    /// somebody has deleted becomes a placeholder with the batches that the journal still has.
     ///
     /// *Errors*: [`Error`]; a second attempt finds the same and does the same.
     pub(crate) async fn carry_out(self, directory: &Path, end: &LogEnd) -> Result<(), Error> {
-        if end.has_files() && !self.is_whole(end) {
-            let exists = runtime::exists(directory).await;
-            if !exists.map_err(Error::io("lookup", directory))? {
-                // Whatever became of it, its end alone would not be the log: it is lost.
-                return Ok(());
-            }
-        }
         if self.is_emptied {
             let removed = remove_segments(directory).await;
             return removed.map_err(Error::io("removal", directory));
@@ -247,7 +254,7 @@ impl Redo {
         }
         self.write(directory, end, &mut names).await?;
         if names == Names::Changed && !mutants::is_on(Mutant::DirectoryNotSynced) {
-            runtime::sync_dir(directory)
+            sync_if_there(directory)
                 .await
                 .map_err(Error::io("sync", directory))?;
         }
@@ -255,28 +262,50 @@ impl Redo {
     }
 
     async fn write(self, directory: &Path, end: &LogEnd, names: &mut Names) -> Result<(), Error> {
-        for (&segment, &length) in &self.lengths {
+        for (&segment, &(length, next)) in &self.lengths {
             let is_empty = segment == end.segment && length == 0;
             if segment < end.first_segment || is_empty {
                 continue;
             }
             let path = directory.join(segment_name(segment));
-            let runs = self.runs.get(&segment).map_or(&[][..], Vec::as_slice);
+            let mut runs = self.runs.get(&segment).map_or(&[][..], Vec::as_slice);
             let (file, size) = open_segment(&path, names).await?;
-            let first = runs.first().map_or(0, |run| run.position);
-            if first == 0 {
+            let first = runs.first().map_or(length, |run| run.position);
+            if first == 0 || runs.is_empty() {
                 // Its name may not be durable: the run that made it may not have come that far.
                 *names = Names::Changed;
             }
             let direct = self.direct.iter();
             let direct = direct.filter(|direct| direct.extent.segment == segment);
-            let needed = direct.clone().map(|direct| direct.extent.end()).max();
-            if first.max(needed.unwrap_or(0)) > size {
-                return Err(Error::SegmentMissing {
-                    incarnation: end.incarnation,
-                    segment,
-                });
+            let needed = direct.clone().map(|direct| direct.extent.end());
+            let is_short = size < needed.fold(first, u64::max);
+            let known = Marker::read(&file)
+                .await
+                .map_err(Error::io("read", &path))?;
+            let lost = match known {
+                Some(known) if !is_short && known.length <= length => Some(known),
+                // A file that was only shortened keeps its batches, and gets zeros for the others.
+                None if !is_short || size > 0 => None,
+                Some(_) | None => Some(Marker { next, length }),
+            };
+            if is_short {
+                tracing::error!(path = %path.display(), "a segment file is missing or too short");
             }
+            if let Some(lost) = lost {
+                let lost = without_runs(lost, runs);
+                runs = runs
+                    .split_at(runs.partition_point(|run| run.position < lost.length))
+                    .1;
+                if lost.length > 0 {
+                    let put = lost.put(directory, segment).await;
+                    put.map_err(Error::io("creation", &path))?;
+                }
+            }
+            if is_short && lost.is_none() {
+                let extended = file.set_len(length).await;
+                extended.map_err(Error::io("extension", &path))?;
+            }
+            let direct = direct.filter(|_| lost.is_none());
             for direct in direct.filter(|direct| direct.check == Check::Now) {
                 let checked = check_direct(&file, &path, direct).await;
                 checked.map_err(Error::io("read", &path))?;
@@ -285,7 +314,10 @@ impl Redo {
                 .await
                 .map_err(Error::io("redo", &path))?;
             if segment == end.segment {
-                settle(&file, &path, end).await?;
+                // The journal alone says where a log ends. Behind that may be part of a large batch that a crash
+                // interrupted, and a client decides what that looks like.
+                let cut = cut_file(&file, end.position).await;
+                cut.map_err(Error::io("cutting", &path))?;
             } else {
                 close(&file, length)
                     .await
@@ -295,6 +327,15 @@ impl Redo {
         }
         Ok(())
     }
+}
+
+/// Returns what stays missing when the run is written that reaches to the end of a missing part.
+fn without_runs(lost: Marker, runs: &[Run]) -> Marker {
+    let reaches = |run: &&Run| run.position < lost.length && lost.length <= run.end();
+    runs.iter().find(reaches).map_or(lost, |run| Marker {
+        next: run.first,
+        length: run.position,
+    })
 }
 
 /// Opens a segment, made with its directory when missing; returns its size too.
@@ -352,21 +393,6 @@ async fn redo_segment(file: &File, runs: &[Run]) -> io::Result<()> {
 async fn close(file: &File, length: u64) -> io::Result<()> {
     file.set_len(length).await?;
     file.sync_data().await
-}
-
-/// Cuts off what stands behind the end: the journal alone says where a log ends. It may be part of a
-/// large batch that a crash interrupted, and a client decides what that looks like.
-async fn settle(file: &File, path: &Path, end: &LogEnd) -> Result<(), Error> {
-    let size = file.size().await.map_err(Error::io("lookup", path))?;
-    if size < end.position {
-        return Err(Error::SegmentMissing {
-            incarnation: end.incarnation,
-            segment: end.segment,
-        });
-    }
-    cut_file(file, end.position)
-        .await
-        .map_err(Error::io("cutting", path))
 }
 
 /// Removes segments from `last` on, but for the one that is kept: they were cut off.

@@ -48,6 +48,7 @@ impl Replayed {
     /// Takes in what another shard found.
     pub fn merge(&mut self, other: Self) {
         self.redone += other.redone;
+        self.lost.extend(other.lost);
         for (incarnation, found) in other.ends {
             self.note(incarnation, found);
         }
@@ -69,7 +70,7 @@ impl Replayed {
         self.ends.get(&incarnation).map(|&(_, end)| end)
     }
 
-    /// Returns whether a log has an end and no files: it is not empty, and cannot be served.
+    /// Returns whether a log has lost its directory. It keeps its end, and its records count as damaged.
     pub fn is_lost(&self, incarnation: Incarnation) -> bool {
         self.lost.contains(&incarnation)
     }
@@ -79,7 +80,7 @@ impl Replayed {
         let ends = self.ends.values().map(|(_, end)| end);
         let with_files = ends.filter(|end| end.has_files());
         let lost = with_files.map(|end| end.incarnation);
-        self.lost = lost.filter(|log| !found.contains(log)).collect();
+        self.lost.extend(lost.filter(|log| !found.contains(log)));
     }
 
     /// Returns the newest log that any journal knows, deleted ones aside.
@@ -149,7 +150,8 @@ async fn replay(
             });
         };
         replayed.redone += redos.len();
-        redo_all(layout, known, &ends, redos).await?;
+        let lost = redo_all(layout, known, &ends, redos).await?;
+        replayed.lost.extend(lost.into_iter().flatten());
         for (incarnation, end) in ends {
             replayed.note(incarnation, (Witness::Journal, end));
         }
@@ -234,13 +236,13 @@ fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> 
     wanted.map(|end| (end.incarnation, *end)).collect()
 }
 
-/// Redoes logs, several at a time.
+/// Redoes logs, several at a time; names those that had lost their directory.
 async fn redo_all(
     layout: &Layout,
     known: &KnownLogs,
     ends: &Ends,
     redos: Redos,
-) -> Result<(), Error> {
+) -> Result<Vec<Option<Incarnation>>, Error> {
     let slots = Semaphore::new(CONCURRENCY);
     let tasks = TaskGroup::new();
     let results = Rc::new(RefCell::new(Vec::with_capacity(redos.len())));
@@ -252,7 +254,12 @@ async fn redo_all(
         let directory = layout.log(&id);
         let results = Rc::clone(&results);
         tasks.spawn(Queue::Throughput, async move {
-            let result = redo.carry_out(&directory, &end).await;
+            let redone = async {
+                let is_lost = redo.is_lost(&directory, &end).await?;
+                redo.carry_out(&directory, &end).await?;
+                Ok(is_lost.then_some(incarnation))
+            };
+            let result = redone.await;
             results.borrow_mut().push(result);
             drop(permit);
         });

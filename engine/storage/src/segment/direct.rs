@@ -16,8 +16,7 @@ use runtime::{AlignedBuffer, Queue, Semaphore, TaskGroup};
 use types::size::{block_ceil, block_floor};
 use types::{ByteCount, Offset};
 
-use super::flush;
-use super::write::{PIECE_SIZE_MAX, Stop, prepare, while_full, write_out};
+use super::write::{PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_out};
 use crate::error::Offline;
 use crate::journal::{Entry, journalled_size_max};
 use crate::log_core::{DirectRun, LogCore, Place};
@@ -82,7 +81,7 @@ async fn begin_segment(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
     segment: Offset,
-) -> Result<(), Offline> {
+) -> Result<(), Stop> {
     let is_begun = {
         let state = core.state.borrow();
         state.placed_end.segment == segment && state.written_at.segment == segment
@@ -96,14 +95,14 @@ async fn begin_segment(
         return Ok(());
     }
     if core.state.borrow().written_at.segment != segment {
-        flush::close_segment(shared, core, segment).await?;
+        close_written(shared, core, segment).await?;
     }
     // Rounds may wait for a checkpoint, which needs it.
     drop(permit);
     let synced = shared.enlist_entry(core, Entry::Segment { first: segment });
     match synced.await {
         Ok(()) => Ok(()),
-        Err(_) => Err(core.check_online().err().unwrap_or(Offline::Closed)),
+        Err(_) => Err(core.check_online().err().unwrap_or(Offline::Closed).into()),
     }
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use crate::layout::{any_segment_of, is_compacted_name};
-use crate::names::remove_if_there;
+use crate::names::{remove_if_there, sync_if_there};
 
 /// Removes the segments in a log's directory, their indexes and what compaction left; synced.
 ///
@@ -20,5 +20,5 @@ pub(crate) async fn remove_segments(directory: &Path) -> io::Result<()> {
             remove_if_there(&directory.join(&entry.name)).await?;
         }
     }
-    runtime::sync_dir(directory).await
+    sync_if_there(directory).await
 }

@@ -14,7 +14,7 @@ use std::path::Path;
 use types::Offset;
 
 use crate::layout::{any_segment_of, compacted_name, index_name, segment_name};
-use crate::names::remove_if_there;
+use crate::names::{list_if_there, remove_if_there, sync_if_there, unless_missing};
 
 /// Gives the file of a number the name of a segment, and removes those behind it up to `next`; synced.
 ///
@@ -29,13 +29,13 @@ pub(crate) async fn put_in_place(
     if runtime::exists(&new).await? {
         // It says where the batches of the old file stand, and must not come back beside the new one.
         remove_if_there(&directory.join(index_name(segment))).await?;
-        runtime::sync_dir(directory).await?;
-        runtime::rename(&new, &directory.join(segment_name(segment))).await?;
+        sync_if_there(directory).await?;
+        unless_missing(runtime::rename(&new, &directory.join(segment_name(segment))).await)?;
     }
-    for entry in runtime::list_dir(directory).await? {
+    for entry in list_if_there(directory).await? {
         if any_segment_of(&entry.name).is_some_and(|base| segment < base && base < next) {
             remove_if_there(&directory.join(&entry.name)).await?;
         }
     }
-    runtime::sync_dir(directory).await
+    sync_if_there(directory).await
 }

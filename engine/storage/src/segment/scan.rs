@@ -12,6 +12,7 @@ use thiserror::Error;
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
+use super::placeholder::Marker;
 use super::succession::{Leap, Succession};
 use crate::error::ReadError;
 use crate::index::Indexed;
@@ -327,7 +328,11 @@ impl<'a> Scanner<'a> {
 
     /// Returns where the batch at the walk's place ends, by its header; `None` if that cannot be.
     async fn announced_end(&mut self) -> Result<Option<(Offset, u64)>, ScanError> {
-        let Some(size) = self.batch_size().await? else {
+        let size = self.batch_size().await?;
+        if let Some(marker) = Marker::parse(self.bytes()).filter(|_| self.position == 0) {
+            return Ok(Some((marker.next, marker.length)));
+        }
+        let Some(size) = size else {
             return Ok(None);
         };
         let Ok(header) = BatchHeader::read(self.bytes()) else {

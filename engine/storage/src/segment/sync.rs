@@ -1,5 +1,6 @@
 //! Syncing a log's segments, for the checkpoint.
 
+use std::io;
 use std::rc::Rc;
 
 use types::Offset;
@@ -27,6 +28,8 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             Ok(file) => file,
             // Retention and truncation sync what they leave.
             Err(_) if is_gone(core, segment, truncations) => continue,
+            // Somebody has deleted it, with all that was to be synced. The next write or inspection reports that.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(shared.fail_log(core, "opening a segment", &error)),
         };
         file.file

@@ -10,6 +10,7 @@ use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::flush;
+use super::missing::open_written;
 use super::take_over::take_over;
 use crate::error::Offline;
 use crate::files::SegmentFile;
@@ -22,6 +23,9 @@ pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
 /// The first reservation of a segment; each further one doubles it, up to the largest step.
 const ALLOCATION_MIN: u64 = 16 * 1024;
 const ALLOCATION_STEP_MAX: u64 = 8 * 1024 * 1024;
+
+/// How often a segment is opened again if somebody deletes it, or its directory, at that very moment.
+const REOPENINGS_MAX: usize = 8;
 
 /// Batches that stand one behind the other in one segment.
 struct Piece {
@@ -89,16 +93,61 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
         };
         let written_in = core.state.borrow().written_at.segment;
         if piece.place.segment != written_in {
-            flush::close_segment(shared, core, piece.place.segment).await?;
+            close_written(shared, core, piece.place.segment).await?;
         }
         write_piece(shared, core, piece).await?;
     }
     if let Some(next_segment) = segment_behind(core) {
-        flush::close_segment(shared, core, next_segment).await?;
+        close_written(shared, core, next_segment).await?;
     }
     flush::flush_due(shared, core).await?;
     drop(permit);
     Ok(())
+}
+
+/// Closes the segment being written, because batches of `next_segment` come next.
+///
+/// The caller holds the log's `io` permit.
+pub(super) async fn close_written(
+    shared: &Rc<Shared>,
+    core: &Rc<LogCore>,
+    next_segment: Offset,
+) -> Result<(), Stop> {
+    // It is kept open, so that it does not matter if somebody deletes it now.
+    let _file = open_segment(shared, core).await?;
+    Ok(flush::close_segment(shared, core, next_segment).await?)
+}
+
+/// Opens the segment being written, or creates it.
+async fn open_segment(shared: &Shared, core: &LogCore) -> Result<Rc<SegmentFile>, Stop> {
+    let open = async || {
+        if let Some(file) = open_written(shared, core).await? {
+            return Ok(file);
+        }
+        let segment = core.state.borrow().written_at.segment;
+        let created = shared.files.create(&shared.layout, &core.id, segment).await;
+        if created.is_err() {
+            // Its name may not be durable.
+            shared.files.forget(core.id.incarnation, Some(segment));
+        }
+        created
+    };
+    let mut opened = open().await;
+    for _ in 0..REOPENINGS_MAX {
+        match &opened {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => opened = open().await,
+            _ => break,
+        }
+    }
+    opened.map_err(|error| stop(shared, core, "opening a segment", error))
+}
+
+fn stop(shared: &Shared, core: &LogCore, what: &str, error: io::Error) -> Stop {
+    match core.check_online() {
+        Err(why) => Stop::Offline(why),
+        Ok(()) if runtime::is_disk_full(&error) => Stop::Full(error),
+        Ok(()) => shared.fail_log(core, what, &error).into(),
+    }
 }
 
 fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
@@ -147,26 +196,9 @@ pub(super) async fn prepare(
     size: u64,
 ) -> Result<(Rc<SegmentFile>, Vec<u8>), Stop> {
     assert_eq!(core.state.borrow().written_at, Place { segment, position });
-    let open = async || {
-        if position > 0 {
-            return shared.files.open(&shared.layout, &core.id, segment).await;
-        }
-        let created = shared.files.create(&shared.layout, &core.id, segment).await;
-        if created.is_err() {
-            // Its name may not be durable.
-            shared.files.forget(core.id.incarnation, Some(segment));
-        }
-        created
-    };
-    let stop = |what: &str, error: io::Error| match core.check_online() {
-        Err(why) => Stop::Offline(why),
-        Ok(()) if runtime::is_disk_full(&error) => Stop::Full(error),
-        Ok(()) => shared.fail_log(core, what, &error).into(),
-    };
-    let file = open().await;
-    let file = file.map_err(|error| stop("opening a segment", error))?;
+    let file = open_segment(shared, core).await?;
     let allocated = allocate(shared, core, &file, position + size).await;
-    allocated.map_err(|error| stop("segment allocation", error))?;
+    allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
     let partial = take_partial(core, &file, position)
         .await
         .map_err(|error| shared.fail("reading a segment's last block", &error))?;
@@ -245,7 +277,9 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
     } else {
         (from + step).min(largest).max(needed)
     };
-    file.file.allocate(from, to - from).await?;
+    if to > from {
+        file.file.allocate(from, to - from).await?;
+    }
     file.allocated.set(to);
     Ok(())
 }

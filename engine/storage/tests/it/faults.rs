@@ -392,7 +392,7 @@ fn without_descriptors_a_store_closes_files_and_loses_nothing() {
 }
 
 both_arms!(
-    a_log_whose_files_are_taken_away_goes_out_of_service_alone,
+    a_log_whose_segment_cannot_be_opened_goes_out_of_service_alone,
     |dir| async move {
         const LOGS: u64 = 30;
         let options = StoreOptions {
@@ -408,7 +408,7 @@ both_arms!(
             .await
             .unwrap();
         let taken = node.log(0);
-        let files = dir.join("data/logs").join(log_id(0).directory_name());
+        let segment = crate::damage::only_segment(&dir, 0);
         let elsewhere = dir.join("elsewhere");
         let mut rounds = 0;
         // More logs than files may be open: none stays so.
@@ -419,12 +419,13 @@ both_arms!(
             }
             rounds += 1;
         };
-        // Not while a segment is being created, which would make the directory again.
+        // Not while the segment is being created.
         append_durably(&taken, &batch(1, 3_000, 0)).await;
         while taken.positions().written < taken.positions().end {
             write_to_others().await;
         }
-        runtime::rename(&files, &elsewhere).await.unwrap();
+        runtime::rename(&segment, &elsewhere).await.unwrap();
+        runtime::create_dir_all(&segment).await.unwrap();
         let mut acknowledged = 1;
         let refused = loop {
             write_to_others().await;
@@ -442,7 +443,8 @@ both_arms!(
         node.store.close().await.unwrap_err();
         node.kill();
 
-        runtime::rename(&elsewhere, &files).await.unwrap();
+        runtime::remove_dir_all(&segment).await.unwrap();
+        runtime::rename(&elsewhere, &segment).await.unwrap();
         let node = Node::open_with(&dir, options, LOGS, config())
             .await
             .unwrap();

@@ -47,6 +47,8 @@ mod metadata;
 #[cfg(feature = "sim")]
 mod metadata_crash;
 #[cfg(test)]
+mod missing;
+#[cfg(test)]
 #[cfg(feature = "sim")]
 mod power;
 #[cfg(test)]

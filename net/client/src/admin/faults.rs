@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use types::ErrorCode;
+use wire::messages::delete_records;
 use wire::messages::describe_producers::{Request, Response, Topic};
 
 use super::results::{Place, by_topic};
+use crate::error::BrokerError;
 
 /// Asks a broker what is wrong with partitions that it keeps.
 pub fn describe_faults(places: &[Place]) -> Request {
@@ -37,6 +39,25 @@ pub fn faults_described(response: Response) -> BTreeMap<Place, String> {
         }
     }
     faults
+}
+
+/// Asks a broker to give up the unreadable records of its replica that no other replica has.
+pub fn accept_loss((name, partition_index): &Place) -> delete_records::Request {
+    let partitions = vec![delete_records::Partition {
+        partition_index: *partition_index,
+        offset: delete_records::ONLY_LOST_RECORDS,
+    }];
+    let name = name.clone();
+    delete_records::Request {
+        topics: vec![delete_records::Topic { name, partitions }],
+        timeout_ms: 0,
+    }
+}
+
+/// Reads whether the broker has begun to do so.
+pub fn loss_accepted(response: &delete_records::Response) -> Result<(), BrokerError> {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.try_for_each(|partition| BrokerError::check(partition.error_code, None))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub use configs::{
     Config, ConfigChange, ConfigResource, ConfigSource, alter_configs, configs, configs_altered,
     describe_configs,
 };
-pub use faults::{describe_faults, faults_described};
+pub use faults::{accept_loss, describe_faults, faults_described, loss_accepted};
 pub use groups::{
     DescribedGroup, GroupMember, LeavingMember, ListedGroup, MemberResults, coordinator_found,
     delete_group, describe_group, find_coordinator, group_deleted, group_described, groups_listed,

@@ -63,6 +63,36 @@ impl Admin<'_> {
         faults
     }
 
+    /// Tells what is wrong with the replicas that one broker has of these partitions, whether it leads them or not.
+    pub fn replica_faults(
+        &mut self,
+        node: NodeId,
+        places: &[Place],
+    ) -> Result<BTreeMap<Place, String>, Error> {
+        let metadata = self.cluster.metadata();
+        let is_there = |place: &&Place| {
+            let partition = metadata.partition(&place.0, place.1);
+            partition.is_some_and(|it| it.replicas.contains(&node))
+        };
+        let places: Vec<Place> = places.iter().filter(is_there).cloned().collect();
+        if places.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let request = admin::describe_faults(&places);
+        let response = self.cluster.call(Peer::Node(node), &request)?;
+        Ok(admin::faults_described(response))
+    }
+
+    /// Has a broker give up the unreadable records of its replica that no other replica has. It does so in the
+    /// background, and is done when the replica has no fault any more.
+    pub fn accept_loss(&mut self, node: NodeId, place: &Place) -> Result<(), Error> {
+        let response = self
+            .cluster
+            .call(Peer::Node(node), &admin::accept_loss(place))?;
+        let accepted = admin::loss_accepted(&response);
+        accepted.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
+    }
+
     /// Tells the directories in which a broker keeps logs.
     pub fn log_directories(&mut self, node: NodeId) -> Result<Vec<LogDirectory>, Error> {
         let request = admin::describe_log_directories();

@@ -7,6 +7,10 @@ call!(DeleteRecords);
 /// Asks to delete everything below the high watermark.
 pub const UP_TO_HIGH_WATERMARK: i64 = -1;
 
+/// Asks the replica on the receiving broker, leader or not, to give up its damaged and missing records that no other
+/// replica has. This is an extension: Kafka responds with `OFFSET_OUT_OF_RANGE`.
+pub const ONLY_LOST_RECORDS: i64 = -1000;
+
 message! {
     /// Orders records to be deleted.
     pub struct Request {
@@ -29,7 +33,7 @@ message! {
     pub struct Partition {
         /// Its number.
         pub partition_index: i32 [0+],
-        /// The first offset to be kept, or [`UP_TO_HIGH_WATERMARK`].
+        /// The first offset to be kept, [`UP_TO_HIGH_WATERMARK`] or [`ONLY_LOST_RECORDS`].
         pub offset: i64 [0+],
     }
 }

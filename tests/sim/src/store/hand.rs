@@ -1,6 +1,7 @@
 //! What those who work on the logs share, and how they append.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(super) struct Ledger {
     /// How many processes there were: what runs are numbered by.
     starts: Cell<u32>,
     pub(super) vandal: Vandal,
+    /// The batches that were appended, by their checksums, if repairs need them.
+    pub(super) sent: RefCell<BTreeMap<u32, Bytes>>,
 }
 
 impl Ledger {
@@ -60,6 +63,7 @@ impl Ledger {
             batches_made: Cell::new(0),
             starts: Cell::new(0),
             vandal: Vandal::default(),
+            sent: RefCell::default(),
         }
     }
 
@@ -157,9 +161,13 @@ pub(super) async fn append(
                     records: keyed::sent(&batch, appended.first),
                 };
                 ledger.with(number, |model| model.append(sent.clone()));
+                if ledger.usage.has_upkeep {
+                    ledger.sent.borrow_mut().insert(sent.crc, bytes.clone());
+                }
                 return Some(sent);
             }
             Err(AppendError::Busy) => log.room().await.ok()?,
+            Err(AppendError::Full) if ledger.usage.has_upkeep => runtime::sleep(SYNC_MAX).await,
             Err(AppendError::Offline(_) | AppendError::Full) => return None,
             Err(error) => {
                 ledger.violation(format!("log {number} refuses a sound batch: {error}"));

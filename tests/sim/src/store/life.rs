@@ -12,7 +12,7 @@ use super::hand::Ledger;
 use super::model::Usage;
 use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
-use super::workload;
+use super::{upkeep, workload};
 use crate::chance::Chance;
 use crate::checkers::Violation;
 use crate::life::Telling;
@@ -44,6 +44,7 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let usage = Usage {
         compaction: setting.log.compaction,
         is_replicated: setting.is_replicated,
+        has_upkeep: setting.has_upkeep,
     };
     let ledger = Rc::new(Ledger::new(setting.logs, usage));
     let mut life = Life {
@@ -238,6 +239,14 @@ impl Process {
             Stores::lose_and_find(lost, logs).await?;
         }
         stores::put_back().await;
+        let mut chance = self.chance.clone();
+        if self.setting.has_upkeep && chance.percent(50) {
+            let number = chance.between(0, logs - 1);
+            if !self.ledger.with(number, |model| model.is_cutting()) {
+                let robbed = upkeep::rob(&self.ledger, number, &mut chance).await;
+                robbed.map_err(failed)?;
+            }
+        }
         self.ledger.note_start();
         let stores = Stores::open(epoch.stores, epoch.options, logs, log).await?;
         if !workload::compare(&self.ledger, &stores, logs).await {
@@ -251,7 +260,8 @@ impl Process {
         let stores = Rc::new(stores);
         let (ledger, shared) = (Rc::clone(&self.ledger), Rc::clone(&stores));
         let is_over = Rc::clone(&self.signals.close);
-        workload::work(ledger, shared, self.setting, self.chance.clone(), is_over).await;
+        let disk = epoch.disk.clone();
+        workload::work(ledger, shared, self.setting, disk, chance, is_over).await;
         let stores = Rc::into_inner(stores).expect("all who worked with it have ended");
         stores.close().await
     }

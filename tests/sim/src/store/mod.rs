@@ -5,7 +5,7 @@
 //! own structures ([`forgery`]), and heads of journals are damaged ([`vandal`]).
 //!
 //! In some lives each log is one of several replicas ([`replicas`]): it leads and follows in turn, is cut,
-//! and begins anew.
+//! and begins anew. In some others, files are deleted and the disk fills up ([`upkeep`]).
 //!
 //! ```text
 //!   life ── starts, crashes, closes ──► stores (DataDir, replay, ShardStore, Log)
@@ -15,6 +15,7 @@
 
 mod forgery;
 mod hand;
+mod idempotent;
 mod keyed;
 mod life;
 mod model;
@@ -22,6 +23,7 @@ mod replicas;
 mod replicate;
 mod script;
 mod stores;
+mod upkeep;
 mod vandal;
 mod workload;
 

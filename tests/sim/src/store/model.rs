@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use record::CheckedBatch;
 use storage::Compaction;
 use types::{LeaderEpoch, Offset, TimestampMs};
@@ -58,6 +59,7 @@ pub(super) struct Usage {
     pub(super) compaction: Option<Compaction>,
     /// Whether it is one of several replicas.
     pub(super) is_replicated: bool,
+    pub(super) has_upkeep: bool,
 }
 
 impl Usage {
@@ -91,6 +93,12 @@ pub(super) struct Model {
     told_durably: Offset,
     /// Whether somebody cuts or deletes: one at a time.
     pub(super) is_busy: bool,
+    /// Whether files of the log may be missing.
+    pub(super) is_robbed: bool,
+    /// Whether retention is under way, which chooses by itself how much it deletes.
+    pub(super) is_retaining: bool,
+    /// The batches of the idempotent producer that may still be in the log, one for each sequence.
+    idempotent: Vec<(Stored, Bytes)>,
     /// Records whose successors were cut off: they may have gone before.
     replaced: BTreeSet<Offset>,
 }
@@ -112,6 +120,9 @@ impl Model {
             deleted: Offset::ZERO,
             deletion_asked: Offset::ZERO,
             is_busy: false,
+            idempotent: Vec::new(),
+            is_robbed: false,
+            is_retaining: false,
         }
     }
 
@@ -127,6 +138,13 @@ impl Model {
     pub(super) fn append(&mut self, batch: Stored) {
         self.told_before.push((batch.end, self.told));
         self.batches.push(batch);
+    }
+
+    /// Returns the batches of the idempotent producer, without those that were cut off or lost in a crash.
+    pub(super) fn idempotent(&mut self) -> &mut Vec<(Stored, Bytes)> {
+        let is_gone = |(batch, _): &mut (Stored, Bytes)| !self.batches.contains(batch);
+        while self.idempotent.pop_if(is_gone).is_some() {}
+        &mut self.idempotent
     }
 
     /// Notes that a batch was acknowledged; one that was cut off meanwhile binds nobody.
@@ -160,6 +178,11 @@ impl Model {
     pub(super) fn begin_cut(&mut self, to: Offset) {
         self.cutting = Some(to);
         self.cuts += 1;
+    }
+
+    /// Returns whether a truncation was begun, of which the model does not know yet whether it holds.
+    pub(super) fn is_cutting(&self) -> bool {
+        self.cutting.is_some()
     }
 
     /// Notes that a truncation has returned.
@@ -229,6 +252,28 @@ impl Model {
         self.deleted = self.deleted.max(start);
     }
 
+    /// Returns whether a deletion was under way that a log with this start does not know of.
+    pub(super) fn is_deleting(&self, start: Offset) -> bool {
+        self.is_retaining || start < self.deletion_asked
+    }
+
+    /// Notes where the log starts after retention.
+    pub(super) fn end_retention(&mut self, start: Offset) {
+        if std::mem::take(&mut self.is_retaining) {
+            self.begin_deletion(start);
+            self.end_deletion(start);
+        }
+    }
+
+    /// Returns the first batches that have offsets in a range.
+    pub(super) fn between(&self, from: Offset, until: Offset, count_max: usize) -> Vec<Stored> {
+        let within = self
+            .batches
+            .iter()
+            .filter(|it| it.end > from && it.first < until);
+        within.take(count_max).cloned().collect()
+    }
+
     /// Judges what was read from an offset up to the durable end, while no truncation came between.
     pub(super) fn judge_read(&self, from: Offset, found: &[Stored]) -> Result<(), String> {
         let Some(first) = found.first() else {
@@ -262,6 +307,7 @@ impl Model {
     pub(super) fn judge_restart(&mut self, log: Found, found: &[Stored]) -> Result<(), String> {
         self.is_busy = false;
         let start = log.start;
+        self.end_retention(start);
         let end = if self.usage.has_gaps() {
             // A cut may have gone into a gap.
             log.end
@@ -395,6 +441,7 @@ mod tests {
     /// Batches at 0, 3, 4 and 9, the first two acknowledged.
     fn model() -> Model {
         let mut model = Model::new(Usage {
+            has_upkeep: false,
             compaction: None,
             is_replicated: false,
         });

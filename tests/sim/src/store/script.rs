@@ -41,6 +41,10 @@ pub(super) struct Setting {
     pub(super) cut_every: Option<Duration>,
     /// Whether the logs have other replicas.
     pub(super) is_replicated: bool,
+    /// Whether files are deleted, the disk fills up, and retention runs.
+    pub(super) has_upkeep: bool,
+    /// Whether an idempotent producer writes too.
+    pub(super) has_producers: bool,
 }
 
 /// One run of the process.
@@ -80,6 +84,8 @@ pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
         compaction,
         ..LogConfig::default()
     };
+    // These are chosen by the seed, so that the lives that failed once go on as they were.
+    let is_replicated = matches!(seed % 7, 1 | 2);
     Setting {
         logs: chance.pick(&[1, 3, 8, 24]),
         log,
@@ -87,8 +93,9 @@ pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
         cut_every: chance
             .pick(&[None, Some(1), Some(5), Some(5), Some(20)])
             .map(Duration::from_millis),
-        // Those that failed once go on as they were.
-        is_replicated: matches!(seed % 7, 1 | 2),
+        is_replicated,
+        has_upkeep: !is_replicated && matches!(seed % 11, 0 | 3 | 4 | 6),
+        has_producers: !is_replicated && compaction.is_none() && matches!(seed % 11, 7 | 9 | 10),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The stores of one process, opened in the order in which a broker opens them.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use runtime::{Chunk, LocalQueue, LongWork, Queue, TaskGroup};
@@ -10,7 +10,8 @@ use storage::{
     LogId, OpenLog, ReadError, ReadLimits, Replayed, ShardStore, StoreOptions, replay_journals,
 };
 use types::{
-    ByteCount, Incarnation, NodeId, Offset, PartitionIndex, ShardId, TopicId, TopicPartition,
+    ByteCount, Incarnation, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicId,
+    TopicPartition,
 };
 
 use super::model::Stored;
@@ -30,6 +31,11 @@ fn log_id(number: u64) -> LogId {
         },
         incarnation: Incarnation(number + 1),
     }
+}
+
+pub(super) fn directory_of(number: u64) -> PathBuf {
+    let logs = Path::new(DIRECTORY).join("logs");
+    logs.join(log_id(number).directory_name())
 }
 
 /// Open stores and their data directory.
@@ -140,6 +146,10 @@ impl Stores {
         self.stores.iter().any(|store| store.offline().is_some())
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.stores.iter().any(ShardStore::is_full)
+    }
+
     /// Closes everything in order.
     pub(super) async fn close(self) -> Result<(), Error> {
         for store in &self.stores {
@@ -197,12 +207,15 @@ async fn replay(directory: &DataDir, known: &KnownLogs, count: u16) -> Result<Re
 
 /// Reads what a log holds from an offset up to `until`, checked batch by batch.
 ///
+/// A log that `may_fail` is read up to its first error.
+///
 /// *Errors*: what is wrong, in words; offline is `Ok(None)`.
 pub(super) async fn read(
     log: &Log,
     from: Offset,
     until: Offset,
     has_gaps: bool,
+    may_fail: bool,
 ) -> Result<Option<Vec<Stored>>, String> {
     let mut found: Vec<Stored> = Vec::new();
     let mut next = from;
@@ -214,6 +227,7 @@ pub(super) async fn read(
         };
         let portion = match log.read(next, limits).await {
             Ok(portion) => portion,
+            Err(ReadError::Corrupt { .. } | ReadError::Io(_)) if may_fail => break,
             Err(ReadError::Offline(_) | ReadError::Io(_)) => return Ok(None),
             Err(error) => return Err(format!("cannot be read from {next}: {error}")),
         };
@@ -256,6 +270,10 @@ fn take_batches(bytes: &[u8], has_gaps: bool, found: &mut Vec<Stored>) -> Result
     for batch in &mut batches {
         let batch = batch.map_err(|error| error.to_string())?;
         let batch = record::check_stored(batch).map_err(|error| error.to_string())?;
+        if batch.header().record_count() == 0 && batch.max_timestamp() == TimestampMs::NONE {
+            // A repair has filled a gap with it.
+            continue;
+        }
         let stored = Stored::read(&batch);
         let has_gap = |last: &Stored| last.end != stored.first;
         if !has_gaps && found.last().is_some_and(has_gap) {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use runtime::sim::DiskPlan;
 use runtime::{Queue, TaskGroup};
 use storage::{Error, Watermark};
 use types::Offset;
@@ -13,15 +14,26 @@ use super::model::{Found, Model};
 use super::replicate::replicate;
 use super::script::Setting;
 use super::stores::{self, Stores};
+use super::{idempotent, upkeep};
 use crate::chance::Chance;
 
 /// Compares every log with its model after a restart; returns whether all could be read.
 pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool {
     for number in 0..logs {
         let log = stores.log(number);
+        // A deletion on a full disk may have removed files before the journal knew of it.
+        let is_robbed = ledger.with(number, |model| model.is_robbed);
+        let needs_repair = async || log.inspect_files().await.is_ok() && log.fault().is_some();
+        let is_deleting = ledger.with(number, |model| model.is_deleting(log.positions().start));
+        let is_harmed =
+            is_robbed || (ledger.usage.has_upkeep && is_deleting && needs_repair().await);
+        if is_harmed && !upkeep::mend(ledger, number, &log).await {
+            return false;
+        }
+        ledger.with(number, |model| model.is_robbed = false);
         let positions = log.positions();
         let has_gaps = ledger.usage.has_gaps();
-        match stores::read(&log, positions.start, positions.durable, has_gaps).await {
+        match stores::read(&log, positions.start, positions.durable, has_gaps, false).await {
             Ok(Some(found)) => {
                 Ledger::count(&ledger.read, found.len());
                 let opened = Found {
@@ -60,6 +72,7 @@ pub(super) async fn work(
     ledger: Rc<Ledger>,
     stores: Rc<Stores>,
     setting: Setting,
+    disk: DiskPlan,
     mut chance: Chance,
     is_over: Rc<Cell<bool>>,
 ) {
@@ -89,6 +102,8 @@ pub(super) async fn work(
     }
     if let Some(every) = setting.cut_every
         && !ledger.usage.is_replicated
+        // After a truncation, a missing segment without indexes cannot be told from the work of compaction.
+        && !(setting.has_upkeep && ledger.usage.has_gaps())
     {
         tasks.spawn(Queue::Latency, cut(hand(), every));
     }
@@ -96,6 +111,17 @@ pub(super) async fn work(
     tasks.spawn(Queue::Latency, read(hand()));
     if setting.log.compaction.is_some() {
         tasks.spawn(Queue::Background, compact(hand()));
+    }
+    if setting.has_producers {
+        tasks.spawn(Queue::Latency, idempotent::produce(hand()));
+    }
+    if setting.has_upkeep {
+        tasks.spawn(Queue::Background, upkeep::rob_and_mend(hand()));
+        tasks.spawn(Queue::Background, upkeep::retain(hand()));
+        let mut hand = hand();
+        if hand.chance.percent(40) {
+            tasks.spawn(Queue::Background, upkeep::fill_disk(hand, disk));
+        }
     }
     tasks.join_all().await;
 }
@@ -128,6 +154,11 @@ async fn cut(mut hand: Hand, every: Duration) {
         let Some((number, log)) = hand.take() else {
             continue;
         };
+        if hand.ledger.with(number, |model| model.is_robbed) {
+            // It cannot be cut within what is missing.
+            hand.give_back(number);
+            continue;
+        }
         let positions = log.positions();
         let length = positions.end.since(positions.start).unwrap_or(0);
         let back = i64::try_from(hand.chance.between(0, length.min(20))).unwrap_or(0);
@@ -155,6 +186,8 @@ async fn delete(mut hand: Hand) {
         let most = positions.durable.min(positions.high_watermark);
         let length = most.since(positions.start).unwrap_or(0);
         let forth = i64::try_from(hand.chance.between(0, length / 2)).unwrap_or(0);
+        let is_all = hand.ledger.usage.has_upkeep && hand.chance.percent(10);
+        let forth = if is_all { length.cast_signed() } else { forth };
         let below = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
         hand.ledger
             .with(number, |model| model.begin_deletion(below));
@@ -170,6 +203,15 @@ async fn delete(mut hand: Hand) {
         let done = runtime::join_all(vec![delete(), delete()]).await;
         if done.contains(&None) {
             return;
+        }
+        let is_emptied = below == positions.end && log.positions().end == below;
+        if is_emptied
+            && log.size().await.is_ok_and(|size| size.0 > 0)
+            && log.positions().end == below
+        {
+            hand.ledger.violation(format!(
+                "log {number} keeps bytes, although all records are deleted"
+            ));
         }
         hand.give_back(number);
     }
@@ -204,7 +246,8 @@ async fn read(mut hand: Hand) {
         let length = until.since(positions.start).unwrap_or(0);
         let forth = i64::try_from(hand.chance.between(0, length)).unwrap_or(0);
         let from = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
-        match stores::read(&log, from, until, usage.has_gaps()).await {
+        let is_robbed = hand.ledger.with(number, |model| model.is_robbed);
+        match stores::read(&log, from, until, usage.has_gaps(), is_robbed).await {
             Ok(Some(found)) => {
                 Ledger::count(&hand.ledger.read, found.len());
                 let judged = hand

@@ -1,0 +1,346 @@
+//! The new file of a segment under repair: its sound batches, and replacements for the others.
+
+use std::io;
+
+use bytes::Bytes;
+use record::{
+    BATCH_HEADER_SIZE, BatchHeader, Batches, CheckedBatch, Producer, check_stored, empty_batch,
+};
+use runtime::File;
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
+
+use super::output::Output;
+use super::plan::Segment;
+use crate::epochs::Epochs;
+use crate::index::{IndexTail, Indexed};
+use crate::log_core::LogState;
+use crate::producers::{ProducerBatch, Producers};
+use crate::segment::{ScanError, Scanner, Succession};
+
+/// Missing segments of a compacted log come back in files of this size. Whether another replica's version of them
+/// may be used is decided for each file, and more often allowed for the first.
+const COMPACTED_SIZE_MAX: ByteCount = ByteCount::mib(1024);
+
+/// What another replica has from some offset on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundBatches {
+    /// Whole batches in offset order, as they are stored.
+    pub batches: Bytes,
+    /// Batches that begin below it are all there, unless compaction has removed them.
+    pub next: Offset,
+    /// Below it compaction may have removed tombstones.
+    pub tombstones_removed: Offset,
+}
+
+/// Why a new file was not finished.
+pub(super) enum Stop {
+    Write(io::Error),
+    Read(io::Error),
+    NotFound(Offset),
+    Compacted(Offset),
+}
+
+impl From<ScanError> for Stop {
+    fn from(error: ScanError) -> Self {
+        match error {
+            ScanError::Io(error) => Self::Read(error),
+            ScanError::Damaged { .. } => Self::Read(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}
+
+/// What the log was like when the repair began.
+struct Origin {
+    start: Offset,
+    has_gaps: bool,
+    tombstones_removed: Offset,
+    epochs: Epochs,
+    interval: u64,
+    /// Where the file is ended if the whole segment is missing.
+    size_max: Option<u64>,
+    is_loss_accepted: bool,
+}
+
+/// The new file of a segment while it is written.
+pub(super) struct Rewriting {
+    pub(super) segment: Segment,
+    origin: Origin,
+    /// Whether batches of others may be missing.
+    may_have_gaps: bool,
+    pub(super) output: Output,
+    pub(super) index: IndexTail,
+    pub(super) length: u64,
+    /// Whether offsets are left out.
+    pub(super) leaves_gaps: bool,
+    /// Tombstones below it may be missing from the file.
+    pub(super) tombstones: Offset,
+    /// How many offsets were given up.
+    pub(super) lost: u64,
+    pub(super) first_damage: Option<u64>,
+    /// The offset at which the file ends: that of the segment, or an earlier one if the rest stays missing.
+    pub(super) end: Offset,
+    next: Offset,
+    epoch: LeaderEpoch,
+    pub(super) producers: Producers,
+}
+
+impl Rewriting {
+    pub(super) fn new(state: &LogState, segment: Segment, output: Output) -> Self {
+        let has_gaps = state.placed_end.has_gaps;
+        let size_max = match state.config.compaction {
+            Some(_) => COMPACTED_SIZE_MAX,
+            None => state.config.segment_size_max,
+        };
+        let missing = state.missing.get(&segment.base);
+        let origin = Origin {
+            start: state.start,
+            has_gaps,
+            tombstones_removed: state.placed_end.tombstones_removed,
+            epochs: state.epochs.clone(),
+            interval: state.config.index_interval.0.max(1),
+            size_max: missing
+                .filter(|it| it.next >= segment.next)
+                .map(|_| size_max.0),
+            is_loss_accepted: state.given_up.contains(&segment.base),
+        };
+        Self {
+            segment,
+            origin,
+            may_have_gaps: has_gaps || state.config.compaction.is_some(),
+            output,
+            index: IndexTail::default(),
+            length: 0,
+            leaves_gaps: false,
+            tombstones: Offset::ZERO,
+            lost: 0,
+            first_damage: None,
+            end: segment.next,
+            next: segment.base,
+            epoch: LeaderEpoch::ZERO,
+            producers: Producers::default(),
+        }
+    }
+
+    pub(super) async fn run<F>(&mut self, file: &File, find: F) -> Result<(), Stop>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let Segment { base, next, length } = self.segment;
+        let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
+        let mut scanner = scanner
+            .with_succession(Succession::below(next, self.origin.has_gaps))
+            .with_epoch_max(self.origin.epochs.latest().0);
+        loop {
+            let copy = |batch: &CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
+            match scanner.next_with(copy).await {
+                Ok(Some((found, bytes))) => {
+                    let bytes = match bytes {
+                        Some(bytes) => bytes,
+                        None => scanner.read_again(&found).await?,
+                    };
+                    self.put(&bytes, found.indexed(), found.next).await?;
+                }
+                Ok(None) => break,
+                Err(ScanError::Io(error)) => return Err(Stop::Read(error)),
+                Err(ScanError::Damaged { position }) => {
+                    self.first_damage.get_or_insert(position);
+                    let from = scanner.next_offset();
+                    let former = checksum_at(file, position).await?;
+                    let size = scanner.pass_damage((next, length)).await?;
+                    let until = size.map_or(next, |_| scanner.next_offset());
+                    let former = former.filter(|_| size.is_some());
+                    self.replace(from, until, former, &find).await?;
+                    if size.is_none() {
+                        // Where the next sound batch starts cannot be told.
+                        break;
+                    }
+                }
+            }
+        }
+        if !Succession::below(self.end, self.may_have_gaps).reaches(self.next, self.end) {
+            // The file was shortened behind a batch.
+            self.replace(self.next, self.end, None, &find).await?;
+        }
+        // As after compaction, a reader of the file can go on at its end.
+        self.fill(self.end).await
+    }
+
+    /// Writes what is found of the offsets from `from` to `until`. `former` is the checksum of the batch that was
+    /// there, if it is one batch.
+    async fn replace<F>(
+        &mut self,
+        from: Offset,
+        until: Offset,
+        former: Option<u32>,
+        find: &F,
+    ) -> Result<(), Stop>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        // The other replicas do not have what was deleted.
+        let mut wanted = from.max(self.origin.start);
+        let mut is_behind_gap = wanted > from;
+        while wanted < until {
+            let may_end = self
+                .origin
+                .size_max
+                .filter(|_| self.length > 0 && self.next == wanted);
+            let found = match may_end {
+                Some(size_max) if self.length >= size_max => None,
+                _ => find(wanted, until)
+                    .await
+                    .filter(|found| found.next > wanted),
+            };
+            if let Some(found) = found {
+                self.take(&found, (from, wanted, until), former, is_behind_gap)
+                    .await?;
+                (wanted, is_behind_gap) = (found.next, false);
+            } else if may_end.is_some() {
+                self.end = wanted;
+                return Ok(());
+            } else if self.origin.is_loss_accepted {
+                let available = first_available(wanted, until, find).await;
+                self.lost += available.since(wanted).unwrap_or(0);
+                (wanted, is_behind_gap) = (available, true);
+            } else {
+                return Err(Stop::NotFound(wanted));
+            }
+        }
+        if is_behind_gap {
+            self.fill(until).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the batches that another replica has from `wanted` on, for damage from `from` to `until`.
+    async fn take(
+        &mut self,
+        found: &FoundBatches,
+        (from, wanted, until): (Offset, Offset, Offset),
+        former: Option<u32>,
+        is_behind_gap: bool,
+    ) -> Result<(), Stop> {
+        let succession = Succession::below(until, self.may_have_gaps);
+        let is_usable = self.may_use(found.tombstones_removed, from, until);
+        // An earlier response may have had the batch.
+        let mut is_same = former.is_some() && self.next > from;
+        let mut is_behind_gap = is_behind_gap;
+        for batch in Batches::new(&found.batches) {
+            let checked = batch.ok().and_then(|batch| check_stored(batch).ok());
+            let checked = checked.ok_or(Stop::NotFound(wanted))?;
+            let header = checked.header();
+            let (first, next) = (checked.base_offset(), checked.end_offset());
+            if std::mem::take(&mut is_behind_gap) && first <= until {
+                self.fill(first).await?;
+            }
+            let epoch = header.leader_epoch().filter(|&epoch| epoch >= self.epoch);
+            let follows = succession.allows(self.next, first, next) && next <= until;
+            let epoch = epoch.filter(|_| follows).ok_or(Stop::NotFound(wanted))?;
+            is_same = former == Some(header.crc());
+            if !is_usable && !is_same {
+                return Err(Stop::Compacted(from));
+            }
+            let indexed = Indexed {
+                offset: first,
+                position: self.length,
+                max_timestamp: match header.record_count() {
+                    0 => TimestampMs::NONE,
+                    _ => header.max_timestamp(),
+                },
+                epoch,
+            };
+            self.put(checked.bytes(), indexed, next).await?;
+        }
+        if !is_usable && !is_same {
+            // All of it was compacted away there, perhaps with a tombstone that is needed here.
+            return Err(Stop::Compacted(from));
+        }
+        if !is_same && found.tombstones_removed > from {
+            self.tombstones = self.tombstones.max(found.tombstones_removed.min(until));
+        }
+        if succession.reaches(self.next, found.next.min(until)) {
+            Ok(())
+        } else {
+            Err(Stop::NotFound(self.next))
+        }
+    }
+
+    /// Returns whether no deleted key comes back with the batches of a replica that has removed the tombstones below
+    /// `theirs`. A log that has removed a tombstone has removed all records that it deleted.
+    fn may_use(&self, theirs: Offset, from: Offset, until: Offset) -> bool {
+        let ours = self.origin.tombstones_removed;
+        let has_no_deleted_values = ours <= from || ours <= theirs;
+        let lacks_no_needed_tombstones =
+            theirs <= from || from <= self.origin.start || ours >= theirs.min(until);
+        (has_no_deleted_values && lacks_no_needed_tombstones) || self.origin.is_loss_accepted
+    }
+
+    /// Fills the offsets up to `until` with empty batches, which consumers and followers pass as they do those that
+    /// compaction leaves.
+    async fn fill(&mut self, until: Offset) -> Result<(), Stop> {
+        while self.next < until {
+            let first = self.next;
+            let epochs = || self.origin.epochs.iter();
+            let current = epochs().take_while(|&(_, start)| start <= first).last();
+            let epoch = current.map_or(self.epoch, |(epoch, _)| epoch.max(self.epoch));
+            let later = epochs()
+                .map(|(_, start)| start)
+                .find(|&start| start > first);
+            let count = later.map_or(until, |start| start.min(until)).get() - first.get();
+            let count = i32::try_from(count).unwrap_or(i32::MAX).cast_unsigned();
+            let indexed = Indexed {
+                offset: first,
+                position: self.length,
+                max_timestamp: TimestampMs::NONE,
+                epoch,
+            };
+            let bytes = empty_batch(first, count, epoch);
+            self.put(&bytes, indexed, first.advance(count)).await?;
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, bytes: &[u8], batch: Indexed, next: Offset) -> Result<(), Stop> {
+        let position = self.length;
+        self.index
+            .note(&Indexed { position, ..batch }, self.origin.interval);
+        self.output.write(bytes).await.map_err(Stop::Write)?;
+        self.length += ByteCount::of(bytes).0;
+        self.leaves_gaps |= batch.offset > self.next;
+        (self.next, self.epoch) = (next, batch.epoch);
+        if let Ok(header) = BatchHeader::read(bytes)
+            && let Some(producer) = Producer::of(header)
+        {
+            let newest = header.max_timestamp();
+            let batch = ProducerBatch::of(&producer, batch.offset, next, newest);
+            self.producers.note(&producer, batch, newest);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the lowest offset behind `missing` from which on another replica has the records up to `until`.
+async fn first_available<F>(mut missing: Offset, until: Offset, find: &F) -> Offset
+where
+    F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+{
+    let mut available = until;
+    // The last offset first: most often no replica has anything.
+    let mut probe = Offset::new(until.get() - 1);
+    while let Some(offset) = probe.filter(|&offset| offset > missing) {
+        if find(offset, until).await.is_some() {
+            available = offset;
+        } else {
+            missing = offset;
+        }
+        probe = Offset::new(missing.get().midpoint(available.get()));
+    }
+    available
+}
+
+/// Returns the checksum that the batch at a position should have, by its header.
+async fn checksum_at(file: &File, position: u64) -> Result<Option<u32>, Stop> {
+    let read = file.read_at(position, BATCH_HEADER_SIZE).await;
+    let read = read.map_err(Stop::Read)?;
+    Ok(BatchHeader::read(&read).ok().map(BatchHeader::crc))
+}

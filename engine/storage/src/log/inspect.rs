@@ -1,0 +1,74 @@
+//! Checking that a log still has its files.
+
+use std::collections::BTreeSet;
+
+use types::Offset;
+
+use super::handle::Log;
+use crate::error::ReadError;
+use crate::fault::Holds;
+use crate::health;
+use crate::layout::segment_of;
+use crate::log_core::RESHAPING_MAX;
+use crate::names::list_if_there;
+use crate::segment::{restore_closed, restore_written};
+
+impl Log {
+    /// Finds segment files that were deleted or shortened by somebody else. Their records count as damaged from
+    /// then on ([`Log::fault`]), and their descriptors are closed, which frees their space.
+    ///
+    /// Returns how many segments the log has on disk.
+    ///
+    /// *Errors*: [`ReadError`].
+    /// *Cost*: the log is loaded, and its directory is listed. Nothing, if the log has no files.
+    pub async fn inspect_files(&self) -> Result<usize, ReadError> {
+        self.load().await?;
+        let inspected = self.inspect().await;
+        inspected.map_err(|error| self.noted(error))
+    }
+
+    /// Returns whether the last read of the log's files failed, as it does when one was deleted.
+    pub fn is_unreadable(&self) -> bool {
+        let fault = self.core.fault.borrow();
+        fault
+            .as_ref()
+            .is_some_and(|it| it.holds == Holds::UntilRead)
+    }
+
+    async fn inspect(&self) -> Result<usize, ReadError> {
+        let (shared, core) = (&self.shared, &self.core);
+        let known: Vec<(Offset, u64)> = {
+            let state = core.state.borrow();
+            let written = Some(state.written_at).filter(|place| place.position > 0);
+            let closed = state.closed.iter().map(|(&base, &length)| (base, length));
+            let written = written.map(|place| (place.segment, place.position));
+            closed.chain(written).collect()
+        };
+        if known.is_empty() {
+            return Ok(0);
+        }
+        let listed = list_if_there(&shared.layout.log(&core.id)).await?;
+        let listed = listed.iter().filter_map(|entry| segment_of(&entry.name));
+        let listed: BTreeSet<Offset> = listed.collect();
+        let is_suspect = |&&(base, length): &&(Offset, u64)| {
+            !listed.contains(&base) || shared.files.is_shortened(core.id.incarnation, base, length)
+        };
+        let suspects: Vec<Offset> = known.iter().filter(is_suspect).map(|it| it.0).collect();
+        if suspects.is_empty() {
+            return Ok(known.len());
+        }
+        // The log itself may have deleted or replaced them meanwhile, so each is checked again.
+        let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        core.check_online()?;
+        let restored = restore_closed(shared, core, &suspects).await;
+        drop(reshaping);
+        if suspects.contains(&core.state.borrow().written_at.segment) {
+            let _io = core.io.acquire(1).await;
+            core.check_online()?;
+            restore_written(shared, core).await?;
+        }
+        restored?;
+        health::note_success(core);
+        Ok(known.len())
+    }
+}

@@ -1,0 +1,128 @@
+//! Listing the closed segments of earlier runs, and finding those that are missing among them.
+//!
+//! The journal knows only the first and the last segment of a log. But each segment starts where the one before
+//! ends, and that end is the last entry of its index, or else the end of its last batch.
+
+use std::io;
+use std::path::Path;
+
+use runtime::{File, OpenMode};
+use types::size::block_floor;
+use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset};
+
+use super::missing::put_placeholder;
+use super::placeholder::Marker;
+use super::scan::{ScanError, Scanner};
+use super::succession::Succession;
+use crate::health;
+use crate::index::{ENTRY_SIZE, Entry, IndexKey};
+use crate::layout::{any_segment_of, index_name, is_compacted_name, segment_of};
+use crate::log_core::LogCore;
+use crate::log_end::LogEnd;
+use crate::mutants::{self, Mutant};
+use crate::names::{list_if_there, remove_if_there};
+use crate::shared::Shared;
+
+/// Lists the segments before the last one with their lengths, after putting a placeholder into each gap. Removes
+/// the files of work that a crash interrupted.
+pub(crate) async fn list_closed(
+    shared: &Shared,
+    core: &LogCore,
+    end: &LogEnd,
+) -> io::Result<Vec<(Offset, u64)>> {
+    if end.segment == Offset::ZERO && !end.has_gaps {
+        return Ok(Vec::new());
+    }
+    let directory = shared.layout.log(&core.id);
+    let (mut bases, mut indexed) = (Vec::new(), Vec::new());
+    for entry in list_if_there(&directory).await? {
+        let base = any_segment_of(&entry.name);
+        // The journal would have put a compacted file in its place.
+        if is_compacted_name(&entry.name) || base.is_some_and(|base| base < end.first_segment) {
+            remove_if_there(&directory.join(&entry.name)).await?;
+        } else if let Some(base) = base.filter(|&base| base < end.segment) {
+            match segment_of(&entry.name) {
+                Some(_) => bases.push(base),
+                None => indexed.push(base),
+            }
+        }
+    }
+    bases.push(end.segment);
+    let mut closed = Vec::with_capacity(bases.len());
+    let fill = async |closed: &mut Vec<(Offset, u64)>, first: Offset, next: Offset| {
+        if first < next {
+            let marker = Marker::alone(next);
+            put_placeholder(shared, core, first, marker).await?;
+            health::note_missing(shared, core, first, next);
+            health::count_missing(shared, core, first, next);
+            closed.retain(|&(base, _)| base != first);
+            closed.push((first, marker.length));
+            for &orphan in indexed.iter().filter(|base| (first..next).contains(base)) {
+                remove_if_there(&directory.join(index_name(orphan))).await?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    let first = bases.first().copied().unwrap_or(end.segment);
+    fill(&mut closed, end.first_segment, first).await?;
+    for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
+        let file = shared.files.open(&shared.layout, &core.id, base).await?;
+        let length = file.file.size().await?;
+        closed.push((base, length));
+        if let Some(marker) = Marker::read(&file.file).await? {
+            health::note_missing(shared, core, base, marker.next.min(next));
+        }
+        let last = last_entry(&directory, base).await;
+        let found = match last.filter(|last| last.position == length) {
+            Some(last) => Some(last.offset),
+            None => end_of_batches(&file.file, (base, next, length), end)
+                .await?
+                .filter(|found| {
+                    // In a log with gaps, a truncation or a repair can leave a segment that ends early.
+                    let is_exact =
+                        !end.has_gaps || (end.truncations == 0 && end.told_watermark.is_none());
+                    is_exact
+                        || indexed.contains(found)
+                        || last.is_some_and(|it| it.position > length)
+                }),
+        };
+        if let Some(found) = found.filter(|_| !mutants::is_on(Mutant::MissingSegmentSkipped)) {
+            fill(&mut closed, found, next).await?;
+        }
+    }
+    Ok(closed)
+}
+
+/// Reads the last entry of a segment's index; `None` if there is no valid one.
+async fn last_entry(directory: &Path, segment: Offset) -> Option<Entry> {
+    let path = directory.join(index_name(segment));
+    let file = File::open(&path, OpenMode::ReadOnly).await.ok()?;
+    let header = file.read_at(0, ENTRY_SIZE).await.ok()?;
+    let last_block = block_floor(file.size().await.ok()?.checked_sub(1)?);
+    let position = last_block.max(ByteCount::from(ENTRY_SIZE).0);
+    let entries = file.read_at(position, ByteCount(BLOCK_SIZE).as_usize());
+    let bytes = [&header[..], &entries.await.ok()?[..]].concat();
+    file.close().await.ok()?;
+    IndexKey::of_file(segment, &header)?.read(&bytes)?.pop()
+}
+
+/// Returns the offset behind the last batch of a segment; `None` if damage hides it.
+async fn end_of_batches(
+    file: &File,
+    (base, next, length): (Offset, Offset, u64),
+    end: &LogEnd,
+) -> io::Result<Option<Offset>> {
+    let mut scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO)
+        .with_succession(Succession::below(next, end.has_gaps));
+    if let Some(marker) = Marker::read(file).await? {
+        scanner.skip_to((marker.next, marker.length));
+    }
+    loop {
+        match scanner.next().await {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(Some(scanner.next_offset())),
+            Err(ScanError::Damaged { .. }) => return Ok(None),
+            Err(ScanError::Io(error)) => return Err(error),
+        }
+    }
+}

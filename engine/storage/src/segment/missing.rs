@@ -1,0 +1,225 @@
+//! Segments that were deleted or shortened behind the node's back: each gets a placeholder, or its length back.
+//!
+//! | segment | is checked |
+//! |---|---|
+//! | the one being written | before every write |
+//! | those of earlier runs | when the log is loaded: each must end where the next one starts (`gaps`) |
+//! | all | by [`crate::Log::inspect_files`] |
+
+use std::io;
+use std::rc::Rc;
+
+use runtime::{File, OpenMode};
+use types::Offset;
+use types::size::block_ceil;
+
+use super::placeholder::Marker;
+use crate::error::ReadError;
+use crate::files::SegmentFile;
+use crate::health;
+use crate::index::IndexTail;
+use crate::layout::{index_name, segment_name};
+use crate::log_core::{LogCore, LogState, Place};
+use crate::names::remove_if_there;
+use crate::shared::Shared;
+
+/// Opens a segment; `None` if its file is missing or shorter than `length`.
+async fn open_whole(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+    length: u64,
+) -> io::Result<Option<Rc<SegmentFile>>> {
+    match shared.files.open(&shared.layout, &core.id, segment).await {
+        Ok(file) => {
+            let size = file.file.linked_size()?;
+            Ok(size.is_some_and(|size| size >= length).then_some(file))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Opens the segment that is being written, after restoring its file if necessary; `None` if it has no batch yet.
+///
+/// The caller holds the log's `io` permit.
+/// *Cost*: an `fstat`.
+pub(crate) async fn open_written(
+    shared: &Shared,
+    core: &LogCore,
+) -> io::Result<Option<Rc<SegmentFile>>> {
+    let Place { segment, position } = core.state.borrow().written_at;
+    if position == 0 {
+        if shared.files.is_shortened(core.id.incarnation, segment, 0) {
+            core.state.borrow_mut().direct.written = None;
+            shared.files.forget(core.id.incarnation, Some(segment));
+        }
+        return Ok(None);
+    }
+    if let Some(file) = open_whole(shared, core, segment, position).await? {
+        return Ok(Some(file));
+    }
+    restore_written(shared, core).await?;
+    let file = shared.files.open(&shared.layout, &core.id, segment).await?;
+    Ok(Some(file))
+}
+
+/// Lets the name of the segment that is being written stand for a file to which the tail can be written.
+///
+/// The caller holds the log's `io` permit.
+pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Result<()> {
+    let (Place { segment, position }, next) = {
+        let state = &mut *core.state.borrow_mut();
+        // The tail still has these batches.
+        state.direct.written = None;
+        state.partial = None;
+        (state.written_at, state.written)
+    };
+    forget(shared, core, segment);
+    if position == 0 || open_whole(shared, core, segment, position).await?.is_some() {
+        return Ok(());
+    }
+    {
+        let state = &mut *core.state.borrow_mut();
+        state.active.is_damaged |= state.active.place.segment == segment;
+        restart_index(state, segment);
+    }
+    let marker = Marker {
+        next,
+        length: position,
+    };
+    restore(shared, core, segment, marker, block_ceil(position)).await
+}
+
+/// Replaces the index with one of the batches that are still in memory.
+fn restart_index(state: &mut LogState, segment: Offset) {
+    let mut index = IndexTail::default();
+    if let Some(old) = state.indexes.get(&segment) {
+        index.max_timestamp = old.max_timestamp;
+    }
+    let unwritten = state.tail.from(state.written);
+    for batch in unwritten.take_while(|batch| batch.segment == segment) {
+        index.note(&batch.indexed(), state.config.index_interval.0);
+    }
+    state.indexes.insert(segment, index);
+}
+
+/// Restores the files of closed segments, given in order, unless they turn out to be whole. Segments that are
+/// missing in a row get one placeholder.
+///
+/// The caller keeps deletion, truncation and compaction away.
+pub(crate) async fn restore_closed(
+    shared: &Shared,
+    core: &LogCore,
+    segments: &[Offset],
+) -> io::Result<()> {
+    let directory = shared.layout.log(&core.id);
+    let mut absent = Vec::new();
+    for &segment in segments {
+        // First of all, because an open descriptor keeps the space of a deleted file.
+        forget(shared, core, segment);
+        if !runtime::exists(&directory.join(segment_name(segment))).await? {
+            absent.push(segment);
+        }
+    }
+    for &segment in segments {
+        let Some(length) = core.state.borrow().closed.get(&segment).copied() else {
+            continue;
+        };
+        if open_whole(shared, core, segment, length).await?.is_some() {
+            continue;
+        }
+        let is_absent = |segment: &Offset| absent.binary_search(segment).is_ok();
+        let (merged, next) = {
+            let state = core.state.borrow();
+            let later = || state.closed.range(segment..).skip(1).map(|it| *it.0);
+            let merged = later().take_while(|it| is_absent(&segment) && is_absent(it));
+            let merged: Vec<Offset> = merged.collect();
+            let next = later().nth(merged.len());
+            (merged, next.unwrap_or(state.written_at.segment))
+        };
+        restore(shared, core, segment, Marker::alone(next), length).await?;
+        if merged.is_empty() {
+            continue;
+        }
+        for &segment in &merged {
+            let state = &mut *core.state.borrow_mut();
+            state.closed.remove(&segment);
+            state.missing.remove(&segment);
+            state.holes.fill(segment);
+        }
+        health::note_rewritten(shared, core, segment..next);
+        for segment in merged {
+            remove_if_there(&directory.join(index_name(segment))).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Puts a placeholder where there is no file or an empty one. A shortened file is filled up with zeros to `length`
+/// instead, which keeps the batches that it still has.
+async fn restore(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+    marker: Marker,
+    length: u64,
+) -> io::Result<()> {
+    let path = shared.layout.log(&core.id).join(segment_name(segment));
+    let size = match File::open(&path, OpenMode::Existing).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+        opened => {
+            let file = opened?;
+            let size = file.size().await?;
+            if size > 0 {
+                file.set_len(length.max(size)).await?;
+                file.sync_data().await?;
+            }
+            file.close().await?;
+            size
+        }
+    };
+    if size > 0 {
+        forget(shared, core, segment);
+        let position = size;
+        health::note_read(shared, core, &ReadError::Corrupt { segment, position });
+        return Ok(());
+    }
+    put_placeholder(shared, core, segment, marker).await?;
+    if let Some(length) = core.state.borrow_mut().closed.get_mut(&segment) {
+        *length = marker.length;
+    }
+    forget(shared, core, segment);
+    health::note_missing(shared, core, segment, marker.next);
+    health::count_missing(shared, core, segment, marker.next);
+    Ok(())
+}
+
+/// Creates a placeholder, unless the whole data directory is gone: it may have been unmounted.
+pub(crate) async fn put_placeholder(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+    marker: Marker,
+) -> io::Result<()> {
+    if !runtime::exists(&shared.layout.journal(shared.shard)).await? {
+        let text = format!("{} is gone", shared.layout.path().display());
+        return Err(io::Error::new(io::ErrorKind::NotADirectory, text));
+    }
+    core.check_online().map_err(io::Error::other)?;
+    let directory = shared.layout.log(&core.id);
+    let put = async || marker.put(&directory, segment).await;
+    let put = shared.space.try_with_reserve(put).await;
+    shared.files.forget(core.id.incarnation, Some(segment));
+    put
+}
+
+/// Forgets all that is known of a segment's file, because its name may stand for another one.
+fn forget(shared: &Shared, core: &LogCore, segment: Offset) {
+    let state = &mut *core.state.borrow_mut();
+    state.verified.remove(&segment);
+    state.cursors.clear();
+    state.edition += 1;
+    shared.files.forget(core.id.incarnation, Some(segment));
+    shared.indexes.remove(core.id.incarnation, segment);
+}

@@ -1,0 +1,137 @@
+//! The file that takes the place of a missing segment.
+//!
+//! ```text
+//!   | marker | a hole, without disk space | batches that were still in memory or in the journal |
+//!   0        40                           length
+//! ```
+//!
+//! To every reader the marker is a damaged batch that says where the damage ends. So a missing segment is read,
+//! repaired and deleted like a damaged one, and the positions that the journal has for it stay valid. A client cannot
+//! forge a marker, because it counts only at position 0, where the broker writes a batch's base offset.
+//!
+//! *Layout*: docs/formats/segment.md.
+
+use std::io;
+use std::path::Path;
+
+use runtime::{AlignedBuffer, File, OpenMode};
+use types::{BLOCK_SIZE, ByteCount, Offset};
+use zerocopy::little_endian::{I64, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::layout::{index_name, segment_name};
+use crate::names::remove_if_there;
+
+const MAGIC: [u8; 8] = *b"rrlost\n\0";
+const VERSION: u32 = 1;
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawMarker {
+    magic: [u8; 8],
+    version: U32,
+    size: U32,
+    /// Zero, where a batch has its format version.
+    reserved: U32,
+    next: I64,
+    length: U64,
+    crc: U32,
+}
+
+const MARKER_SIZE: u32 = 40;
+const _: () = assert!(size_of::<RawMarker>() == MARKER_SIZE as usize);
+const _: () = assert!(size_of::<RawMarker>() < record::BATCH_HEADER_SIZE);
+
+/// Says how much of a segment is missing, from its start on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Marker {
+    /// The offset behind the missing records.
+    pub(crate) next: Offset,
+    /// The position behind them.
+    pub(crate) length: u64,
+}
+
+impl Marker {
+    /// Returns the marker of a file that has nothing else.
+    pub(crate) fn alone(next: Offset) -> Self {
+        let length = MARKER_SIZE.into();
+        Self { next, length }
+    }
+
+    /// Parses the beginning of a segment; `None` if it is no placeholder.
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        let (raw, _) = RawMarker::read_from_prefix(bytes).ok()?;
+        let marker = Self {
+            next: Offset::new(raw.next.get())?,
+            length: raw.length.get(),
+        };
+        let is_valid = marker.to_raw().as_bytes() == raw.as_bytes();
+        (is_valid && marker.length >= MARKER_SIZE.into()).then_some(marker)
+    }
+
+    pub(crate) async fn read(file: &File) -> io::Result<Option<Self>> {
+        let beginning = file.read_at(0, size_of::<RawMarker>()).await?;
+        Ok(Self::parse(&beginning))
+    }
+
+    /// Makes a segment's file a placeholder, durably. The file and the log's directory are created if they are
+    /// missing. Bytes behind the marker's length stay.
+    pub(crate) async fn put(self, directory: &Path, segment: Offset) -> io::Result<()> {
+        runtime::create_dir_all(directory).await?;
+        remove_if_there(&directory.join(index_name(segment))).await?;
+        let file = File::open(&directory.join(segment_name(segment)), OpenMode::Create).await?;
+        let (size, block_size) = (file.size().await?, ByteCount(BLOCK_SIZE).as_usize());
+        let old = file.read_at(0, block_size).await?;
+        let mut block = AlignedBuffer::zeroed(block_size);
+        for bytes in [&old[..], self.to_raw().as_bytes()] {
+            block.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
+        }
+        // Before the length, or a crash could leave zeros that do not say where they end.
+        file.write_at_synced(block, 0).await?;
+        file.set_len(size.max(self.length)).await?;
+        file.sync_data().await?;
+        file.close().await?;
+        runtime::sync_dir(directory).await
+    }
+
+    fn to_raw(self) -> RawMarker {
+        let mut raw = RawMarker {
+            magic: MAGIC,
+            version: VERSION.into(),
+            size: MARKER_SIZE.into(),
+            reserved: 0.into(),
+            next: self.next.get().into(),
+            length: self.length.into(),
+            crc: 0.into(),
+        };
+        let (covered, _) = raw
+            .as_bytes()
+            .split_at(size_of::<RawMarker>() - size_of::<U32>());
+        raw.crc = crc32c::crc32c(covered).into();
+        raw
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_is_read_back_and_no_change_to_it_goes_unnoticed() {
+        let marker = Marker {
+            next: Offset::new(4711).unwrap(),
+            length: 1 << 20,
+        };
+        let bytes = marker.to_raw().as_bytes().to_vec();
+        let golden =
+            b"rrlost\n\0\x01\0\0\0\x28\0\0\0\0\0\0\0\x67\x12\0\0\0\0\0\0\0\0\x10\0\0\0\0\0";
+        assert!(bytes.starts_with(golden));
+        assert_eq!(Marker::parse(&bytes), Some(marker));
+        for (index, bit) in (0..bytes.len()).flat_map(|index| (0..8).map(move |bit| (index, bit))) {
+            assert_eq!(Marker::parse(bytes.split_at(index).0), None);
+            let mut changed = bytes.clone();
+            *changed.get_mut(index).unwrap() ^= 1 << bit;
+            assert_eq!(Marker::parse(&changed), None);
+        }
+    }
+}

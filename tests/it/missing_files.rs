@@ -1,0 +1,89 @@
+//! An operator deletes files of a partition: the steps of docs/operating.md.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use crate::support::librdkafka::PATIENCE;
+use crate::support::nodes::Nodes;
+
+/// Writes three segments of one batch each, and returns the lines of the batches.
+fn write(nodes: &Nodes) -> [String; 3] {
+    nodes.printed("topic create t -p 1 -r 2 -c segment.bytes=1048576", b"");
+    ["a", "b", "c"].map(|letter| {
+        let line = format!("{}\n", letter.repeat(700_000));
+        nodes.printed("produce t", line.as_bytes());
+        line
+    })
+}
+
+fn folder(data: &Path) -> PathBuf {
+    let mut logs = std::fs::read_dir(data.join("logs")).unwrap();
+    logs.next().unwrap().unwrap().path()
+}
+
+fn await_problem(nodes: &Nodes, want: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let health = nodes.run("cluster health", b"");
+        if String::from_utf8_lossy(&health.stdout).contains(want) {
+            return assert_eq!(health.status.code(), Some(1));
+        }
+        assert!(Instant::now() < deadline, "{health:?}");
+    }
+}
+
+fn start(name: &str) -> Nodes {
+    let mut nodes = Nodes::reserve(name, 2);
+    nodes.start_all();
+    nodes
+}
+
+#[test]
+fn a_deleted_folder_is_copied_from_the_other_replica() {
+    let mut nodes = start("missing-folder");
+    let lines = write(&nodes);
+    nodes.stop(2);
+    let folder = folder(&nodes.data(2));
+    std::fs::remove_dir_all(&folder).unwrap();
+    nodes.spawn(2, &[]);
+    nodes.await_log(2, "segment files are missing");
+    nodes.await_health();
+    let name = |base: usize| format!("{base:020}.log");
+    for (base, line) in lines.iter().enumerate() {
+        let segment = std::fs::read(folder.join(name(base))).unwrap();
+        assert!(segment.len() > line.len(), "segment {base}");
+    }
+    assert_eq!(
+        nodes.printed("consume t --offset beginning --exit", b""),
+        lines.concat()
+    );
+}
+
+#[test]
+fn a_segment_that_all_replicas_lack_is_an_error_until_its_loss_is_accepted() {
+    let nodes = start("missing-everywhere");
+    let [first, _, last] = write(&nodes);
+    nodes.await_health();
+    for id in 1..=2 {
+        nodes.signal(id, "-STOP");
+    }
+    for id in 1..=2 {
+        std::fs::remove_file(folder(&nodes.data(id)).join("00000000000000000001.log")).unwrap();
+    }
+    for id in 1..=2 {
+        nodes.signal(id, "-CONT");
+    }
+    for id in 1..=2 {
+        nodes.await_log(id, "segment files are missing");
+    }
+    await_problem(&nodes, "is missing: offsets 1 to 1 cannot be read");
+    nodes.printed("produce t", b"later\n");
+    let recovered = nodes.printed("topic recover t --accept-data-loss", b"");
+    assert!(
+        recovered.contains("t partition 0 can be read again"),
+        "{recovered}"
+    );
+    nodes.await_health();
+    let read = nodes.printed("consume t --offset beginning --exit", b"");
+    assert!(read == format!("{first}{last}later\n"));
+}

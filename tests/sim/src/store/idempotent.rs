@@ -1,0 +1,85 @@
+//! An idempotent producer among the writers: a log recognizes its last five batches, whatever was cut off since.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use record::{Batch, BatchBuilder, Compression, NewRecord, Producer};
+use storage::{AppendContext, AppendError, FirstSequence, Log, Repeated};
+use types::limits::PRODUCER_BATCHES_MAX;
+use types::{ProducerEpoch, ProducerId, Sequence};
+
+use super::hand::{Hand, append};
+use super::model::Stored;
+
+/// Sends its last batches again, and then some new ones.
+pub(super) async fn produce(mut hand: Hand) {
+    while !hand.is_over() {
+        hand.pause(Duration::from_millis(3)).await;
+        // Nothing is cut off meanwhile.
+        let Some((number, log)) = hand.take() else {
+            continue;
+        };
+        let last: Vec<(Stored, Bytes)> = hand.ledger.with(number, |model| {
+            let newest_first = model.idempotent().iter().rev();
+            newest_first.take(PRODUCER_BATCHES_MAX).cloned().collect()
+        });
+        let start = log.positions().start;
+        for (stored, bytes) in last.iter().filter(|(stored, _)| stored.first >= start) {
+            let Some(judged) = send_again(&log, stored, bytes).await else {
+                return;
+            };
+            hand.ledger.judge(number, judged);
+        }
+        for _ in 0..hand.chance.between(1, 8) {
+            let sequence = hand.ledger.with(number, |model| model.idempotent().len());
+            let bytes = batch(sequence, hand.chance.between(0, u64::from(u32::MAX)));
+            let Some(stored) = append(&hand.ledger, number, &log, &bytes).await else {
+                return;
+            };
+            hand.ledger
+                .with(number, |model| model.idempotent().push((stored, bytes)));
+        }
+        hand.give_back(number);
+    }
+}
+
+/// Judges the result of a retry; `None` if the log takes nothing any more.
+async fn send_again(log: &Log, stored: &Stored, bytes: &Bytes) -> Option<Result<(), String>> {
+    let batch = record::check_stored(Batch::parse(bytes).ok()?).ok()?;
+    loop {
+        let context = AppendContext {
+            now: runtime::wall_clock(),
+            leader_epoch: log.latest_epoch(),
+            first_sequence: FirstSequence::Any,
+        };
+        return match log.append(&batch, context) {
+            Err(AppendError::Busy) => {
+                log.room().await.ok()?;
+                continue;
+            }
+            Err(AppendError::Offline(_) | AppendError::Full) => None,
+            Ok(it) if it.repeated == Repeated::Yes && it.first == stored.first => Some(Ok(())),
+            other => Some(Err(format!(
+                "responds to a retry of {stored:?} with {other:?}"
+            ))),
+        };
+    }
+}
+
+fn batch(sequence: usize, value: u64) -> Bytes {
+    let sequence = i32::try_from(sequence).ok().and_then(Sequence::new);
+    let producer = Producer {
+        id: ProducerId(1),
+        epoch: ProducerEpoch(0),
+        base_sequence: sequence.expect("a life is short"),
+    };
+    let mut builder = BatchBuilder::new(Compression::None).with_producer(producer);
+    let record = NewRecord {
+        timestamp: runtime::wall_clock(),
+        key: None,
+        value: Some(&value.to_le_bytes()),
+        headers: &[],
+    };
+    builder.push(&record).expect("a record fits a batch");
+    builder.build().expect("a batch of one record can be built")
+}

@@ -1,0 +1,165 @@
+//! An operator who is short of space: deletes segment files by hand, fills the disk, and applies retention.
+//!
+//! A log whose files were deleted is *robbed*. Its reads may fail, but never return something wrong or skip a batch.
+//! It is repaired from the model, which stands for another replica. A write that was under way may still go to a
+//! deleted file, so the log has to be whole only after the repair at the next start.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use runtime::sim::{DiskPlan, this_node};
+use storage::{FoundBatches, Log, LogConfig};
+use types::{ByteCount, LeaderEpoch, Offset};
+
+use super::hand::{Hand, Ledger};
+use super::stores::{self, Stores};
+use crate::chance::Chance;
+
+/// How often a repair is tried, which deletions, compaction and appends can each get in the way of.
+const REPAIRS_MAX: usize = 200;
+
+/// How long stores may take to accept appends once the disk has room again.
+const RESUMPTION_MAX: Duration = Duration::from_secs(10);
+
+/// Deletes some or all files of a log, durably.
+pub(super) async fn rob(ledger: &Ledger, number: u64, chance: &mut Chance) -> io::Result<()> {
+    let directory = stores::directory_of(number);
+    let Ok(files) = runtime::list_dir(&directory).await else {
+        return Ok(());
+    };
+    ledger.with(number, |model| model.is_robbed = true);
+    if chance.percent(15) {
+        runtime::remove_dir_all(&directory).await?;
+        return runtime::sync_dir(&Path::new(stores::DIRECTORY).join("logs")).await;
+    }
+    let percent = chance.pick(&[20, 50, 100]);
+    for file in files {
+        if !file.name.contains(".compacted") && chance.percent(percent) {
+            // The log may have deleted it meanwhile.
+            let _gone = runtime::remove_file(&directory.join(file.name)).await;
+        }
+    }
+    runtime::sync_dir(&directory).await
+}
+
+/// Repairs a robbed log; returns whether it is whole.
+pub(super) async fn mend(ledger: &Ledger, number: u64, log: &Log) -> bool {
+    for _ in 0..REPAIRS_MAX {
+        if log.check_online().is_err() {
+            break;
+        }
+        let is_inspected = log.inspect_files().await.is_ok();
+        let Some(segment) = log.damaged_segment() else {
+            if is_inspected {
+                return true;
+            }
+            continue;
+        };
+        if ledger.usage.has_gaps() {
+            // The model is never compacted, so its records are not taken otherwise.
+            log.accept_loss();
+        }
+        let find = async |from, until| Some(find(ledger, number, from, until));
+        if log.repair(segment, find).await.is_err() {
+            runtime::sleep(Duration::from_millis(2)).await;
+        }
+    }
+    false
+}
+
+fn find(ledger: &Ledger, number: u64, from: Offset, until: Offset) -> FoundBatches {
+    let (mut batches, mut next) = (BytesMut::new(), until);
+    for stored in ledger.with(number, |model| model.between(from, until, 8)) {
+        let start = batches.len();
+        batches.extend_from_slice(&ledger.sent.borrow()[&stored.crc]);
+        let epoch = LeaderEpoch::new(stored.epoch).expect("it was appended in an epoch");
+        record::stamp(&mut batches[start..], stored.first, epoch);
+        next = stored.end;
+    }
+    FoundBatches {
+        batches: batches.freeze(),
+        next,
+        tombstones_removed: Offset::ZERO,
+    }
+}
+
+/// Robs logs while they are in use, and repairs them a little later.
+pub(super) async fn rob_and_mend(mut hand: Hand) {
+    while !hand.is_over() {
+        hand.pause(Duration::from_millis(60)).await;
+        // No truncation is under way.
+        let Some((number, log)) = hand.take() else {
+            continue;
+        };
+        let _disk_fails = rob(&hand.ledger, number, &mut hand.chance).await;
+        hand.give_back(number);
+        hand.pause(Duration::from_millis(20)).await;
+        // Otherwise the next process does it.
+        mend(&hand.ledger, number, &log).await;
+    }
+}
+
+/// Applies retention by size.
+pub(super) async fn retain(mut hand: Hand) {
+    while !hand.is_over() {
+        hand.pause(Duration::from_millis(30)).await;
+        let Some((number, log)) = hand.take() else {
+            continue;
+        };
+        log.set_config(LogConfig {
+            retention_size: Some(ByteCount::kib(hand.chance.pick(&[0, 64, 512]))),
+            ..log.config()
+        });
+        hand.ledger.with(number, |model| model.is_retaining = true);
+        if log.apply_retention(runtime::wall_clock()).await.is_err() && log.check_online().is_err()
+        {
+            return;
+        }
+        let start = log.positions().start;
+        hand.ledger.with(number, |model| model.end_retention(start));
+        hand.give_back(number);
+    }
+}
+
+/// Takes the free space away for a while, and deletes all records of a log meanwhile.
+pub(super) async fn fill_disk(mut hand: Hand, disk: DiskPlan) {
+    hand.pause(Duration::from_millis(60)).await;
+    let Ok(space) = runtime::disk_space(Path::new("/")).await else {
+        return;
+    };
+    let left = ByteCount::kib(hand.chance.pick(&[0, 16, 256]));
+    this_node().set_disk(DiskPlan {
+        capacity: ByteCount(space.total.0 - space.free.0 + left.0),
+        ..disk.clone()
+    });
+    hand.pause(Duration::from_millis(60)).await;
+    let time = Duration::from_millis(hand.chance.pick(&[5, 50, 700, 3_000]));
+    let freeing = runtime::spawn(runtime::Queue::Background, async move {
+        runtime::sleep(time).await;
+        this_node().set_disk(disk);
+    });
+    if let Some((number, log)) = hand.take() {
+        let end = log.positions().durable;
+        hand.ledger.with(number, |model| model.begin_deletion(end));
+        let deleted = log.delete_prefix(end).await;
+        if let Ok(start) = deleted {
+            hand.ledger.with(number, |model| model.end_deletion(start));
+            hand.give_back(number);
+        }
+    }
+    freeing.await;
+    check_resumption(&hand.ledger, &hand.stores).await;
+}
+
+async fn check_resumption(ledger: &Ledger, stores: &Stores) {
+    let resumed = async {
+        while stores.is_full() && !stores.is_offline() {
+            runtime::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    if runtime::timeout(RESUMPTION_MAX, resumed).await.is_err() {
+        ledger.violation("appends are refused although the disk has room again".to_owned());
+    }
+}
