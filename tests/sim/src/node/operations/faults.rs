@@ -224,6 +224,27 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Deletes a segment, or the folder of its log, while its node is down.
+    pub(super) fn delete_files(&mut self, node: NodeId) -> Checked {
+        if !self.can_lose_disk(node)? {
+            return Ok(());
+        }
+        self.crash(node);
+        self.repair_within(300, node, Repair::Start);
+        let segments = self.segments(node, "logs");
+        if let Some(segment) = segments.get(self.chance.index(segments.len().max(1))) {
+            let folder = segment.path.parent().filter(|_| self.chance.percent(40));
+            let path = folder.unwrap_or(&segment.path);
+            self.trace(&format!("node {node}: {} is deleted", path.display()));
+            self.state.context.has_damage.set(true);
+            let handle = self.fleet.handle(node);
+            let mut image = handle.copy_disk();
+            image.replace_directory(path, &DiskImage::default());
+            handle.restore_disk(&image);
+        }
+        Ok(())
+    }
+
     /// Lists the segments below a folder of a node's data directory, by log and offset.
     pub(super) fn segments(&self, node: NodeId, folder: &str) -> Vec<Segment> {
         let folder = Path::new(FIRST_DIRECTORY).join(folder);

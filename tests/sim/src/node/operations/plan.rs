@@ -66,6 +66,7 @@ pub(super) enum Step {
     RestoreDisk,
     RestoreMetadata,
     DamageSegment,
+    DeleteFiles,
 }
 
 const ACTIONS: &[Action] = &[
@@ -106,6 +107,7 @@ const DESTRUCTIVE_STEPS: &[(Step, u64)] = &[
     (Step::RestoreDisk, 60),
     (Step::RestoreMetadata, 25),
     (Step::DamageSegment, 35),
+    (Step::DeleteFiles, 25),
 ];
 
 #[derive(Clone, Debug)]

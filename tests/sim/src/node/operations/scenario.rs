@@ -128,6 +128,7 @@ impl Run<'_> {
             Step::ReplaceDisk | Step::RestoreDisk | Step::RestoreMetadata => {
                 self.lose_disk(node, step)?;
             }
+            Step::DeleteFiles => self.delete_files(node)?,
             Step::DamageSegment => self.damage_segment(node)?,
         }
         Ok(())
