@@ -74,10 +74,11 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     core.check_online()?;
     if past != Past::Loaded {
         let findings = loop {
-            check_last(shared, core, &end).await?;
+            // Boxed, because loads are rare and every append that may wait holds this future.
+            Box::pin(check_last(shared, core, &end)).await?;
             let _buffers = shared.reads.reserve_for_load(end.position).await;
             let edition = core.state.borrow().edition;
-            let findings = find(shared, core, &end).await;
+            let findings = Box::pin(find(shared, core, &end)).await;
             // Otherwise a placeholder has taken the place of a file that was read.
             if core.state.borrow().edition == edition {
                 break findings?;

@@ -12,7 +12,7 @@ use super::commit::{Cause, Compacted};
 use super::compactor::closed_below;
 use super::output::Output;
 use super::plan::Segment;
-use super::rewriting::{FoundBatches, Rewriting, Stop};
+use super::rewriting::{FoundBatches, Rewriting, Scope, Stop};
 use crate::error::{Error, Offline, ReadError};
 use crate::health;
 use crate::index::Entry;
@@ -86,8 +86,34 @@ impl Log {
     ///
     /// A placeholder may stand for many segments. Then one is repaired, and the rest gets a placeholder of its own.
     ///
-    /// *Errors*: [`RepairError`]; nothing has changed then.
+    /// If the other replica has removed a tombstone from the damaged range, the values that it deleted must go here
+    /// too. So all segments up to the damaged one are replaced with that replica's version, oldest first.
+    ///
+    /// *Errors*: [`RepairError`]; the segment is as it was then.
     pub async fn repair<F>(&self, base: Offset, find: F) -> Result<(), RepairError>
+    where
+        F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
+    {
+        let (mut next, mut scope) = (base, Scope::Damage);
+        while next <= base {
+            match self.repair_segment(next, &find, scope).await {
+                Err(RepairError::Compacted { .. }) if scope == Scope::Damage => {
+                    next = self.core.state.borrow().first_segment;
+                    scope = Scope::Whole { cleared: None };
+                }
+                repaired => (next, scope) = repaired?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes one segment anew. Returns the offset at which it ends, and the scope for the segment behind it.
+    async fn repair_segment<F>(
+        &self,
+        base: Offset,
+        find: &F,
+        scope: Scope,
+    ) -> Result<(Offset, Scope), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
@@ -107,7 +133,6 @@ impl Log {
         let segment = segments.find(|segment| segment.base == base);
         let mut segment = segment.ok_or(RepairError::InUse)?;
         let number = shared.next_file_number();
-        let rewritten = self.rewrite(segment, number, find).await?;
         let Rewriting {
             output,
             mut index,
@@ -117,8 +142,9 @@ impl Log {
             tombstones,
             lost,
             end,
+            scope,
             ..
-        } = rewritten;
+        } = self.rewrite(segment, number, find, scope).await?;
         let directory = shared.layout.log(&core.id);
         let path = directory.join(compacted_name(base, number));
         let finished = async {
@@ -152,7 +178,7 @@ impl Log {
             return Err(RepairError::Changed);
         }
         self.note_repaired(segment, &repaired.index, producers, lost);
-        Ok(())
+        Ok((segment.next, scope))
     }
 
     /// Writes the new file, but for its last block; nothing is left of it after an error.
@@ -160,7 +186,8 @@ impl Log {
         &self,
         segment: Segment,
         number: u64,
-        find: F,
+        find: &F,
+        scope: Scope,
     ) -> Result<Rewriting, RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
@@ -184,7 +211,7 @@ impl Log {
             .join(compacted_name(base, number));
         let created = Output::create(shared, path).await;
         let output = created.map_err(|error| self.write_failed(error))?;
-        let mut rewriting = Rewriting::new(&core.state.borrow(), segment, output);
+        let mut rewriting = Rewriting::new(&core.state.borrow(), segment, output, scope);
         let rewritten = match rewriting.run(&file.file, find).await {
             Ok(()) if rewriting.lost > 0 && !is_missing => self.keep_damaged(&rewriting).await,
             Ok(()) => Ok(()),

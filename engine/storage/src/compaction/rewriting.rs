@@ -32,6 +32,16 @@ pub struct FoundBatches {
     pub tombstones_removed: Offset,
 }
 
+/// What is taken from other replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The damaged batches.
+    Damage,
+    /// All batches, as for every segment before this one. What was taken so far has no record that a tombstone below
+    /// `cleared` deleted; `None` if nothing was taken yet.
+    Whole { cleared: Option<Offset> },
+}
+
 /// Why a new file was not finished.
 pub(super) enum Stop {
     Write(io::Error),
@@ -64,6 +74,7 @@ struct Origin {
 /// The new file of a segment while it is written.
 pub(super) struct Rewriting {
     pub(super) segment: Segment,
+    pub(super) scope: Scope,
     origin: Origin,
     /// Whether batches of others may be missing.
     may_have_gaps: bool,
@@ -85,7 +96,7 @@ pub(super) struct Rewriting {
 }
 
 impl Rewriting {
-    pub(super) fn new(state: &LogState, segment: Segment, output: Output) -> Self {
+    pub(super) fn new(state: &LogState, segment: Segment, output: Output, scope: Scope) -> Self {
         let has_gaps = state.placed_end.has_gaps;
         let size_max = match state.config.compaction {
             Some(_) => COMPACTED_SIZE_MAX,
@@ -105,6 +116,7 @@ impl Rewriting {
         };
         Self {
             segment,
+            scope,
             origin,
             may_have_gaps: has_gaps || state.config.compaction.is_some(),
             output,
@@ -121,11 +133,15 @@ impl Rewriting {
         }
     }
 
-    pub(super) async fn run<F>(&mut self, file: &File, find: F) -> Result<(), Stop>
+    pub(super) async fn run<F>(&mut self, file: &File, find: &F) -> Result<(), Stop>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
         let Segment { base, next, length } = self.segment;
+        if self.scope != Scope::Damage {
+            self.replace(base, next, None, find).await?;
+            return self.fill(self.end).await;
+        }
         let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
         let mut scanner = scanner
             .with_succession(Succession::below(next, self.origin.has_gaps))
@@ -149,7 +165,7 @@ impl Rewriting {
                     let size = scanner.pass_damage((next, length)).await?;
                     let until = size.map_or(next, |_| scanner.next_offset());
                     let former = former.filter(|_| size.is_some());
-                    self.replace(from, until, former, &find).await?;
+                    self.replace(from, until, former, find).await?;
                     if size.is_none() {
                         // Where the next sound batch starts cannot be told.
                         break;
@@ -159,7 +175,7 @@ impl Rewriting {
         }
         if !Succession::below(self.end, self.may_have_gaps).reaches(self.next, self.end) {
             // The file was shortened behind a batch.
-            self.replace(self.next, self.end, None, &find).await?;
+            self.replace(self.next, self.end, None, find).await?;
         }
         // As after compaction, a reader of the file can go on at its end.
         self.fill(self.end).await
@@ -222,6 +238,10 @@ impl Rewriting {
     ) -> Result<(), Stop> {
         let succession = Succession::below(until, self.may_have_gaps);
         let is_usable = self.may_use(found.tombstones_removed, from, until);
+        if let Scope::Whole { cleared } = &mut self.scope {
+            let theirs = found.tombstones_removed;
+            *cleared = Some(cleared.map_or(theirs, |it| it.min(theirs)));
+        }
         // An earlier response may have had the batch.
         let mut is_same = former.is_some() && self.next > from;
         let mut is_behind_gap = is_behind_gap;
@@ -270,8 +290,12 @@ impl Rewriting {
     fn may_use(&self, theirs: Offset, from: Offset, until: Offset) -> bool {
         let ours = self.origin.tombstones_removed;
         let has_no_deleted_values = ours <= from || ours <= theirs;
-        let lacks_no_needed_tombstones =
-            theirs <= from || from <= self.origin.start || ours >= theirs.min(until);
+        let removed = theirs.min(until);
+        let are_values_gone = match self.scope {
+            Scope::Damage => from <= self.origin.start,
+            Scope::Whole { cleared } => cleared.is_none_or(|it| it >= removed),
+        };
+        let lacks_no_needed_tombstones = theirs <= from || ours >= removed || are_values_gone;
         (has_no_deleted_values && lacks_no_needed_tombstones) || self.origin.is_loss_accepted
     }
 

@@ -265,9 +265,10 @@ fn nothing_acknowledged_is_lost_and_nothing_cut_comes_back() {
     // More of them for a longer look: RIVERRUN_CRASH_SEEDS=from..to.
     let asked = std::env::var("RIVERRUN_CRASH_SEEDS").ok();
     let range = asked.as_deref().and_then(|range| range.split_once(".."));
-    let (from, to) = range.map_or((0, runtime::testing::seeds(20)), |(from, to)| {
-        (from.parse().unwrap(), to.parse().unwrap())
-    });
+    let (from, to) = match range {
+        Some((from, to)) => (from.parse().unwrap(), to.parse().unwrap()),
+        None => (0, runtime::testing::seeds(20)),
+    };
     for seed in REGRESSIONS.into_iter().chain(from..to) {
         run(seed);
     }

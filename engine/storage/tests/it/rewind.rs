@@ -96,20 +96,20 @@ async fn live(dir: &Path, watermark: Watermark, deletes: bool) {
 #[test]
 fn producer_state_is_rebuilt_from_the_log() {
     runtime::testing::on_sim("own", |dir| async move {
-        live(&dir, Watermark::Own, false).await
+        live(&dir, Watermark::Own, false).await;
     });
 }
 
 #[test]
 fn producer_state_of_a_replica_is_restored_across_restarts() {
     runtime::testing::on_sim("told", |dir| async move {
-        live(&dir, Watermark::Told, false).await
+        live(&dir, Watermark::Told, false).await;
     });
 }
 
 #[test]
 fn producer_state_of_a_replica_is_restored_although_its_batches_were_deleted() {
     runtime::testing::on_sim("deleted", |dir| async move {
-        live(&dir, Watermark::Told, true).await
+        live(&dir, Watermark::Told, true).await;
     });
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use record::Compression;
-use runtime::both_arms;
+use runtime::{File, OpenMode, both_arms};
 use storage::{CompactionLimits, Compactor, Log};
 use types::{ByteCount, TimestampMs};
 
@@ -148,3 +148,43 @@ both_arms!(tombstones_are_kept_for_a_follower, |dir| async move {
     assert_eq!(values_of_gone(&log, 0).await, []);
     node.close().await;
 });
+
+both_arms!(
+    damage_is_repaired_from_a_replica_that_has_removed_a_tombstone_in_it,
+    |dir| async move {
+        let node = open_two(&dir).await;
+        let tombstone = write_and_delete(&node.log(0)).await;
+        write_and_delete(&node.log(1)).await;
+        node.close().await;
+        open_two(&dir).await.close().await;
+        let folder = only_segment(&dir, 0).parent().unwrap().to_owned();
+        let path = |base: i64| folder.join(format!("{base:020}.log"));
+        let mut base = tombstone;
+        while File::open(&path(base), OpenMode::Existing).await.is_err() {
+            base -= 1;
+        }
+        assert!(base > 0);
+        // The length of the first batch, so that the tombstone cannot be read.
+        flip(&path(base), 8).await;
+
+        let node = open_two(&dir).await;
+        let (log, other) = (node.log(0), node.log(1));
+        log.set_config(small_segments(ByteCount::kib(16)));
+        other.set_config(compacted(ByteCount::kib(16)));
+        for now in [NOW.0, LATER] {
+            write_and_compact(&other, &compactor(&node), now).await;
+        }
+        assert_eq!(values_of_gone(&other, 0).await, []);
+        log.set_config(compacted(ByteCount::kib(16)));
+        let find = async |from, until| found_in(&other, from, until).await;
+        log.repair(offset(base), find).await.unwrap();
+        assert_eq!(values_of_gone(&log, 0).await, []);
+        node.close().await;
+
+        let node = open_two(&dir).await;
+        assert_eq!(values_of_gone(&node.log(0), 0).await, []);
+        let records = consume(&node.log(0), 0, 10_000).await;
+        assert!(records.iter().any(|record| record.1 == "stays"));
+        node.close().await;
+    }
+);
