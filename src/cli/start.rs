@@ -152,8 +152,13 @@ fn run_node(
     Shares::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
     let shards = u16::try_from(launch.cpus.len())?;
     config.fit_memory(shards, runtime::memory_limit());
-    config.log_memory(shards);
+    let config = Arc::new(config);
+    let logged = Arc::clone(&config);
     let announce = move |milestone| {
+        // Not earlier, so that a start that fails prints nothing but its reason.
+        if matches!(milestone, Milestone::Listening { .. }) {
+            logged.log_memory(shards);
+        }
         announce(&console, milestone);
         if milestone == Milestone::StoppingAtOnce {
             console.flush();
@@ -164,7 +169,7 @@ fn run_node(
     // Before any thread that does not expect them: one would end the process without a clean shutdown.
     runtime::hold_signals()?;
     let plan = Arc::new(Plan {
-        config: Arc::new(config),
+        config,
         cluster,
         listen,
         admin,

@@ -48,10 +48,22 @@ fn a_deleted_folder_is_copied_from_the_other_replica() {
     nodes.spawn(2, &[]);
     nodes.await_log(2, "segment files are missing");
     nodes.await_health();
-    let name = |base: usize| format!("{base:020}.log");
-    for (base, line) in lines.iter().enumerate() {
-        let segment = std::fs::read(folder.join(name(base))).unwrap();
-        assert!(segment.len() > line.len(), "segment {base}");
+    // The repair may divide the records into other segments than the original ones.
+    let is_repaired = || {
+        let files = std::fs::read_dir(&folder)
+            .unwrap()
+            .map(|it| it.unwrap().path());
+        let segments = files.filter(|path| path.extension().is_some_and(|it| it == "log"));
+        let segments: Vec<Vec<u8>> = segments.filter_map(|it| std::fs::read(it).ok()).collect();
+        let has = |line: &String| {
+            let mut segments = segments.iter();
+            segments.any(|it| String::from_utf8_lossy(it).contains(line.trim_end()))
+        };
+        lines.iter().all(has)
+    };
+    let deadline = Instant::now() + PATIENCE;
+    while !is_repaired() {
+        assert!(Instant::now() < deadline, "the records are not copied back");
     }
     assert_eq!(
         nodes.printed("consume t --offset beginning --exit", b""),

@@ -45,12 +45,18 @@ pub(super) async fn rob(ledger: &Ledger, number: u64, chance: &mut Chance) -> io
 }
 
 /// Repairs a robbed log; returns whether it is whole.
-pub(super) async fn mend(ledger: &Ledger, number: u64, log: &Log) -> bool {
+pub(super) async fn repair(ledger: &Ledger, number: u64, log: &Log) -> bool {
     for _ in 0..REPAIRS_MAX {
         if log.check_online().is_err() {
             break;
         }
         let is_inspected = log.inspect_files().await.is_ok();
+        if log.damaged_segment().is_none() {
+            // Replay can leave zeros in a file that it has recreated. A log without replicas finds them by reading.
+            let (positions, has_gaps) = (log.positions(), ledger.usage.has_gaps());
+            let _judged_later =
+                stores::read(log, positions.start, positions.durable, has_gaps, true).await;
+        }
         let Some(segment) = log.damaged_segment() else {
             if is_inspected {
                 return true;
@@ -86,7 +92,7 @@ fn find(ledger: &Ledger, number: u64, from: Offset, until: Offset) -> FoundBatch
 }
 
 /// Robs logs while they are in use, and repairs them a little later.
-pub(super) async fn rob_and_mend(mut hand: Hand) {
+pub(super) async fn rob_and_repair(mut hand: Hand) {
     while !hand.is_over() {
         hand.pause(Duration::from_millis(60)).await;
         // No truncation is under way.
@@ -97,7 +103,7 @@ pub(super) async fn rob_and_mend(mut hand: Hand) {
         hand.give_back(number);
         hand.pause(Duration::from_millis(20)).await;
         // Otherwise the next process does it.
-        mend(&hand.ledger, number, &log).await;
+        repair(&hand.ledger, number, &log).await;
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool
         let is_deleting = ledger.with(number, |model| model.is_deleting(log.positions().start));
         let is_harmed =
             is_robbed || (ledger.usage.has_upkeep && is_deleting && needs_repair().await);
-        if is_harmed && !upkeep::mend(ledger, number, &log).await {
+        if is_harmed && !upkeep::repair(ledger, number, &log).await {
             return false;
         }
         ledger.with(number, |model| model.is_robbed = false);
@@ -116,7 +116,7 @@ pub(super) async fn work(
         tasks.spawn(Queue::Latency, idempotent::produce(hand()));
     }
     if setting.has_upkeep {
-        tasks.spawn(Queue::Background, upkeep::rob_and_mend(hand()));
+        tasks.spawn(Queue::Background, upkeep::rob_and_repair(hand()));
         tasks.spawn(Queue::Background, upkeep::retain(hand()));
         let mut hand = hand();
         if hand.chance.percent(40) {
