@@ -51,7 +51,7 @@ impl Run<'_> {
         }
         if let Some(leader) = leader(self, partition) {
             let controller = self.controller().filter(|_| action == Action::Options);
-            match controller.or(is_interrupted.then_some(leader)) {
+            match controller.or_else(|| is_interrupted.then_some(leader)) {
                 Some(node) if self.is_available(node) => self.pause(node, 600),
                 None if self.is_available(follower) => self.cut_from(follower, &[leader]),
                 _ => {}
