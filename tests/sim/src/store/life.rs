@@ -223,6 +223,8 @@ impl Process {
             path: directory.into(),
             source,
         };
+        // Before any replay, which would take a log that is not in its place for deleted.
+        stores::put_back().await;
         if vandal.is_at_work() {
             // A replay that was cut short is finished first: without the damage, what it began looks done.
             workload::inspect(&self.ledger, epoch.stores, logs).await?;
@@ -238,7 +240,6 @@ impl Process {
             self.ledger.note_start();
             Stores::lose_and_find(lost, logs).await?;
         }
-        stores::put_back().await;
         let mut chance = self.chance.clone();
         if self.setting.has_upkeep && chance.percent(50) {
             let number = chance.between(0, logs - 1);

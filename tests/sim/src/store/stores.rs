@@ -164,19 +164,29 @@ pub(super) async fn put_back() {
     let root = Path::new(DIRECTORY);
     let (logs, unknown) = (root.join("logs"), root.join(storage::UNKNOWN_LOGS));
     let put_back = async {
-        if !runtime::exists(&unknown).await? {
-            return Ok(());
+        // A crash may have left a log in `logs/` under the name that its replay gave it.
+        for folder in [&unknown, &logs] {
+            if !runtime::exists(folder).await? {
+                continue;
+            }
+            let mut has_moved = false;
+            for entry in runtime::list_dir(folder).await? {
+                // The journal knows logs by their incarnation alone, and names those without a directory so.
+                let incarnation = entry.name.rsplit('-').next();
+                let incarnation = incarnation.and_then(|digits| digits.parse::<u64>().ok());
+                let number = incarnation.expect("logs are named for their incarnation") - 1;
+                let (path, place) = (folder.join(&entry.name), directory_of(number));
+                if path != place && !runtime::exists(&place).await? {
+                    runtime::rename(&path, &place).await?;
+                    has_moved = true;
+                }
+            }
+            if has_moved || *folder == unknown {
+                runtime::sync_dir(&logs).await?;
+                runtime::sync_dir(folder).await?;
+            }
         }
-        for entry in runtime::list_dir(&unknown).await? {
-            // The journal knows logs by their incarnation alone, and names those without a directory so.
-            let incarnation = entry.name.rsplit('-').next();
-            let incarnation = incarnation.and_then(|digits| digits.parse::<u64>().ok());
-            let number = incarnation.expect("logs are named for their incarnation") - 1;
-            let place = logs.join(log_id(number).directory_name());
-            runtime::rename(&unknown.join(&entry.name), &place).await?;
-        }
-        runtime::sync_dir(&logs).await?;
-        runtime::sync_dir(&unknown).await
+        Ok(())
     };
     let done: std::io::Result<()> = put_back.await;
     done.expect("nothing fails before the workload begins");
