@@ -22,7 +22,9 @@ fn parse(text: &str) -> Option<Life> {
             seed: seed.trim().parse().ok()?,
         })
     });
-    Some(life.expect("a line of seeds.txt is `node SEED`, `storage SEED` or `cluster SEED`"))
+    Some(life.expect(
+        "a line of seeds.txt is `node SEED`, `storage SEED`, `cluster SEED` or `operations SEED`",
+    ))
 }
 
 #[cfg(test)]

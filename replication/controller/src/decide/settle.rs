@@ -141,6 +141,12 @@ impl<'a> Change<'a> {
             }
         }
         self.complete_reassignment();
+        // A replica that is left alone has no other log to be compared with.
+        if let [only] = &mut self.next.replicas[..]
+            && only.state == ReplicaState::LastKnownEligible
+        {
+            only.state = ReplicaState::Eligible;
+        }
         self.clear_eligible(min_isr);
         let leader = self.next.leader;
         if leader.is_none_or(|leader| self.next.isr().all(|node| node != leader)) {

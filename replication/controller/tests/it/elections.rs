@@ -1,7 +1,8 @@
 //! Elections that somebody asks for.
 
 use controller::request::{
-    ConfigOperation, ConfigResource, Election, PartitionName, Registration, Resignation,
+    ConfigOperation, ConfigResource, Election, PartitionName, Registration, ReplicaAssignment,
+    Resignation,
 };
 use controller::{DecideError, LogEnd, LogEnds, Reply, Request};
 use types::{LeaderEpoch, NodeId, Offset};
@@ -373,6 +374,25 @@ fn of_equal_logs_the_one_that_was_in_sync_is_elected() {
     machine.restart(1);
     restart_uncleanly(&mut machine, 2, &[]);
     assert_eq!(report(&mut machine, &[(1, 500), (2, 500)]), "2@3 1o 2i");
+}
+
+#[test]
+fn a_replica_that_waits_for_a_comparison_leads_when_the_other_is_taken_away() {
+    let mut machine = cluster(2, &[&[1]]);
+    let reassign = |replicas| Request::AlterPartitionReassignments {
+        assignments: vec![ReplicaAssignment {
+            partition: named(0),
+            replicas,
+        }],
+        allow_replication_factor_change: true,
+    };
+    machine
+        .commit(&reassign(Some(vec![NodeId(1), NodeId(2)])))
+        .unwrap();
+    restart_uncleanly(&mut machine, 1, &[]);
+    assert_eq!(machine.partition(P0).leader, None);
+    machine.commit(&reassign(None)).unwrap();
+    assert_eq!(machine.shown(0), "1@2 1i");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use replica::{Answer, Broker, EpochEnd, Fetch, Leader, Relation, Rivals};
+use replica::{Answer, Broker, EpochEnd, Fetch, Leader, LeaderMarks, Relation, Rivals};
 use runtime::{Chunk, Queue};
 use storage::{FirstBatch, ReadError, ReadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
@@ -164,7 +164,11 @@ impl ReplicaDriver {
             return Some((answer_message(self.id(), &fetch, None), Vec::new()));
         }
         let leader = match &*self.machine.borrow() {
-            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => leader.marks(),
+            // The machine learns of a compaction only when it is driven next, which may be after this read.
+            Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => LeaderMarks {
+                tombstones_removed_to: removed_to,
+                ..leader.marks()
+            },
             _ => return Some((answer_message(self.id(), &fetch, None), Vec::new())),
         };
         let Ok(read) = read.inspect_err(|error| self.cannot_serve(node, error)) else {

@@ -10,6 +10,7 @@ use runtime::sim::Crash;
 use storage::LogId;
 use types::NodeId;
 
+use super::plan::Cleanup;
 use super::run::{Checked, HEALING_MAX, Run};
 use super::workload::init_producer;
 
@@ -138,7 +139,10 @@ impl Run<'_> {
             let replica = image
                 .partition(log.partition)
                 .and_then(|it| it.replica(*node));
-            topics.iter().any(|it| it.id == log.partition.topic)
+            // Retention can empty a log while its node still runs.
+            topics
+                .iter()
+                .any(|it| it.id == log.partition.topic && it.plan.cleanup != Cleanup::Retention)
                 && replica.is_some_and(|it| {
                     it.incarnation == log.incarnation && it.reassignment.is_none()
                 })
