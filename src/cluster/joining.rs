@@ -11,6 +11,7 @@ use types::{NodeId, VoterId};
 use wire::cluster::calls::Welcome;
 
 use super::calls::{CallError, Calls};
+use super::dialer::registered_address;
 use super::service::{NodeService, voters_differ};
 use crate::causes::with_causes;
 use crate::drivers::controller::ControllerDriver;
@@ -97,10 +98,17 @@ pub async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> Beg
 pub async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
     let mut told = Told::default();
     let mut pause = ASK_AGAIN_AFTER;
+    let advertised = &calls.dialer().settings().advertised;
+    let registered = registered_address(&controller.image(), member.node());
+    let has_moved = registered
+        .is_some_and(|(host, port)| host != advertised.host() || port != advertised.port());
     loop {
-        let voters = controller.status().voters;
-        let voters: Vec<NodeId> = voters.iter().map(|it| it.id.node()).collect();
-        let heard = ask_voters(calls, member, &voters).await;
+        let status = controller.status();
+        // If a voter leads before its new address is in the metadata, observers can learn it only from the voter.
+        let is_voter = status.voters.iter().any(|it| it.id == member);
+        let observers = status.observers.iter().filter(|_| has_moved && is_voter);
+        let nodes = status.voters.iter().chain(observers).map(|it| it.id.node());
+        let heard = ask_voters(calls, member, &nodes.collect::<Vec<_>>()).await;
         let is_done = heard.is_known && heard.silent.is_empty();
         told.tell(heard.refused);
         told.tell(heard.differences);
@@ -116,7 +124,7 @@ pub async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDr
     }
 }
 
-/// Introduces this node to the configured voters, and to the `present` ones, which an operator may have changed.
+/// Introduces this node to the configured voters, and to the `present` members, which an operator may have changed.
 async fn ask_voters(calls: &Calls, member: VoterId, present: &[NodeId]) -> Heard {
     let settings = calls.dialer().settings();
     let introduction = settings.introduction(member);

@@ -296,6 +296,8 @@ pub(crate) struct LogState {
     pub(crate) is_accessible: bool,
     /// A truncation or compaction is in the journal and not yet in the files.
     pub(crate) change_due: bool,
+    /// The tombstone mark of the segments that reads still use, while the journal already has a compaction.
+    pub(crate) tombstones_before_commit: Option<Offset>,
     pub(crate) listed: Listed,
 }
 
@@ -461,6 +463,7 @@ impl LogState {
             appends: Appends::Open,
             is_accessible: past == Past::Loaded,
             change_due: false,
+            tombstones_before_commit: None,
             listed: Listed::default(),
         };
         state.check();

@@ -136,6 +136,10 @@ impl Compacted {
             number: self.number,
             has_gaps: self.has_gaps,
         };
+        {
+            let state = &mut *core.state.borrow_mut();
+            state.tombstones_before_commit = Some(state.placed_end.tombstones_removed);
+        }
         shared.enlist_entry(core, entry).await.map_err(|_| {
             let offline = core.check_online().err();
             offline.unwrap_or(Offline::Closed)
@@ -176,6 +180,7 @@ impl Compacted {
             .cursors
             .retain(|cursor| cursor.place.segment < first || next <= cursor.place.segment);
         state.edition += 1;
+        state.tombstones_before_commit = None;
         state.stale_index = Some(first);
         shared.files.put(incarnation, first, file);
         shared

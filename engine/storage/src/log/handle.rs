@@ -224,8 +224,13 @@ impl Log {
     ///
     /// A follower that ends below its leader's, and was not told of it ([`Log::note_tombstones_removed`]),
     /// lacks deletions that it will never see: it has to begin anew.
+    ///
+    /// It rises when reads begin to return the compacted records. A follower that got it earlier would take the
+    /// records from before the compaction for later ones.
     pub fn tombstones_removed(&self) -> Offset {
-        self.core.state.borrow().placed_end.tombstones_removed
+        let state = self.core.state.borrow();
+        let before = state.tombstones_before_commit;
+        before.unwrap_or(state.placed_end.tombstones_removed)
     }
 
     /// Returns the largest epoch at or below `epoch` and where it ends; `None` if there is none.
