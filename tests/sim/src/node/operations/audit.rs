@@ -24,7 +24,12 @@ impl Run<'_> {
             let caller = &mut operator.caller;
             for partition in caller.state.live_partitions() {
                 for node in caller.state.replicas(&partition) {
-                    let verdict = audit_replica(caller, node, &partition).await;
+                    let mut verdict = audit_replica(caller, node, &partition).await;
+                    if verdict.is_err() {
+                        // A compaction between two fetches can take a tombstone whose value the first one has
+                        // returned. A real fault shows again.
+                        verdict = audit_replica(caller, node, &partition).await;
+                    }
                     caller.state.judge(&partition, node, verdict);
                 }
             }
