@@ -15,7 +15,7 @@
 //! | `commit` | the new file takes the place of the old ones, whatever happens | yes |
 //! | `mark` | up to where a log was compacted | yes |
 //! | `compactor` | the log that needs it most | yes |
-//! | `repair`, `rewriting` | a damaged segment is written anew, with batches of another replica | yes |
+//! | `repair`, `rewriting` | a damaged segment is rewritten, with batches of another replica | yes |
 
 mod commit;
 mod compactor;

@@ -107,7 +107,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes one segment anew. Returns the offset at which it ends, and the scope for the segment behind it.
+    /// Rewrites one segment. Returns the offset at which it ends, and the scope for the segment behind it.
     async fn repair_segment<F>(
         &self,
         base: Offset,

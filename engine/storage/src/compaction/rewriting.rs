@@ -21,7 +21,7 @@ use crate::segment::{ScanError, Scanner, Succession};
 /// may be used is decided for each file, and more often allowed for the first.
 const COMPACTED_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
-/// What another replica has from some offset on.
+/// The batches that another replica has from some offset on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundBatches {
     /// Whole batches in offset order, as they are stored.
