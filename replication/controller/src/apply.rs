@@ -1,7 +1,7 @@
-//! The only writer of an image: one record, one change, all of it or nothing.
+//! Applies records to an image. Each record is applied completely or not at all.
 //!
-//! A record comes from this node's own log or from the decision just taken, so an error here means
-//! that the log is damaged, was written by newer code, or that `decide` is wrong. The caller stops.
+//! Records come from this node's own log or from the latest decision, so an error means that the
+//! log is corrupt, that a newer release wrote it, or that `decide` has a bug. The caller must stop.
 
 mod cluster;
 mod error;
@@ -25,9 +25,7 @@ use crate::record::{
 pub use error::ApplyError;
 
 impl Image {
-    /// Changes the image as the record says.
-    ///
-    /// *Errors*: as [`Image::check`]; the image has not changed then.
+    /// Applies a record. If [`Image::check`] rejects it, the image is left unchanged.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         self.check(record)?;
         match record {
@@ -55,10 +53,8 @@ impl Image {
         Ok(())
     }
 
-    /// Returns whether the record follows from this image.
-    ///
-    /// *Errors*: what does not fit; the caller refuses to go on.
-    /// *Cost*: no more than the size of the record.
+    /// Checks that the record can be applied to this image, in time proportional to the size of the
+    /// record.
     pub fn check(&self, record: &Record) -> Result<(), ApplyError> {
         if self.level == 0 && !matches!(record, Record::LevelRaised { .. }) {
             return Err(ApplyError::LevelMissing);
@@ -226,7 +222,7 @@ impl Image {
         self.topic_mut(record.topic).partitions.extend(added);
     }
 
-    /// Takes one incarnation for each replica.
+    /// Creates partitions, allocating one incarnation per replica.
     fn new_partitions(&mut self, assignments: &[Vec<NodeId>]) -> Vec<Partition> {
         let mut partitions = Vec::with_capacity(assignments.len());
         for nodes in assignments {
@@ -279,7 +275,7 @@ fn replicas(nodes: &[NodeId]) -> u64 {
     u64::try_from(nodes.len()).expect("a length fits 64 bits")
 }
 
-/// Returns whether brokers can hold a partition: some, not too many, none twice.
+/// Returns whether an assignment has between 1 and `BROKERS_MAX` brokers, all distinct.
 fn is_placed(nodes: &[NodeId]) -> bool {
     let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
     (1..=BROKERS_MAX).contains(&nodes.len()) && distinct.len() == nodes.len()
@@ -294,7 +290,7 @@ fn change(configs: &mut Configs, changes: &[(String, Option<String>)]) {
     }
 }
 
-/// Names rise strictly, so that equal changes have equal bytes.
+/// Requires strictly ascending names, so that equal changes have the same encoding.
 fn check_order<T>(configs: &[(String, T)]) -> Result<(), ApplyError> {
     if configs.is_sorted_by(|(left, _), (right, _)| left < right) {
         Ok(())

@@ -1,4 +1,5 @@
-//! Archives: writing and checked reading, and what records and snapshots have in common.
+//! Writes and validates rkyv archives, and defines the stored types that records and snapshots
+//! share.
 
 pub(crate) mod broker;
 pub(crate) mod partition;
@@ -14,15 +15,14 @@ use types::{NodeId, TopicName};
 use crate::image::Endpoint;
 use crate::quota::{EntityName, EntityParts, QuotaEntity, QuotaKind, QuotaValue};
 
-/// A stored field has a value that it cannot have: damage, or a fault of the writer.
+/// A stored field has an invalid value, because of corruption or a bug in the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("field {field} has an impossible value")]
 pub struct FieldError {
-    /// The field's name.
     pub field: &'static str,
 }
 
-/// Archives one value; the root stands at the end of the bytes.
+/// Serializes a value. The root object is at the end of the returned bytes.
 pub(crate) fn write<T>(value: &T) -> AlignedVec
 where
     T: for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, Error>>,
@@ -30,9 +30,7 @@ where
     rkyv::to_bytes::<Error>(value).expect("an archive in memory has no writer that fails")
 }
 
-/// Checks an archive, then reads it.
-///
-/// *Cost*: copies the bytes once, to align them.
+/// Validates and deserializes an archive. The bytes are copied once to align them.
 pub(crate) fn read<T>(archive: &[u8]) -> Result<T, Error>
 where
     T: Archive,
@@ -44,17 +42,15 @@ where
     rkyv::from_bytes::<T, Error>(&aligned)
 }
 
-/// Turns a stored text into a topic's name.
 pub(crate) fn topic_name(text: &str) -> Result<TopicName, FieldError> {
     text.parse().map_err(|_| FieldError { field: "name" })
 }
 
-/// Turns stored numbers into brokers; none is negative.
+/// Converts stored node IDs, rejecting negative ones.
 pub(crate) fn nodes(stored: &[i32], field: &'static str) -> Result<Vec<NodeId>, FieldError> {
     stored.iter().map(|&node| node_id(node, field)).collect()
 }
 
-/// Turns a stored number into a broker.
 pub(crate) fn node_id(stored: i32, field: &'static str) -> Result<NodeId, FieldError> {
     if stored >= 0 {
         Ok(NodeId(stored))
@@ -94,7 +90,7 @@ impl From<EndpointV1> for Endpoint {
     }
 }
 
-/// Kinds and names of an entity's parts, as in the protocol; no name is the default.
+/// The entity's types and names in protocol form. A missing name means the default entity.
 #[derive(Archive, Serialize, Deserialize)]
 pub(crate) struct QuotaEntityV1 {
     pub(crate) parts: Vec<(String, Option<String>)>,
@@ -125,12 +121,10 @@ impl TryFrom<QuotaEntityV1> for QuotaEntity {
     }
 }
 
-/// Turns a stored name into a kind of quota.
 pub(crate) fn quota_kind(name: &str) -> Result<QuotaKind, FieldError> {
     QuotaKind::named(name).ok_or(FieldError { field: "quotas" })
 }
 
-/// Turns a stored name and number into a quota.
 pub(crate) fn quota(name: &str, number: f64) -> Result<(QuotaKind, QuotaValue), FieldError> {
     let kind = quota_kind(name)?;
     let value = QuotaValue::new(kind, number).map_err(|_| FieldError { field: "quotas" })?;

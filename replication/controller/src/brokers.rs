@@ -1,20 +1,22 @@
-//! Which brokers are heard of: in-memory state beside the image, kept by the controller's leader.
+//! Broker leases and heartbeats, which the active controller tracks in memory alongside the image.
 //!
 //! ```text
-//! heartbeat ─► Brokers::hear ─► a request, if the broker is to change ─► decide, commit, apply
-//!                                                                          │
-//!                 answer ◄──────────────── Brokers::answer ◄───────────────┘
+//! heartbeat ─► on_heartbeat ─► request, if the broker's state changes ─► decide, commit, apply
+//!                                                                                 │
+//!                 response ◄───────────────────── respond ◄───────────────────────┘
 //!
-//! timer ─► Brokers::silent ─► requests that fence ─► decide, commit, apply
+//! timer ─► fence_expired ─► fencing requests ─► decide, commit, apply
 //! ```
 //!
-//! The lease of a broker counts from when its last heartbeat arrived. The broker counts from when it
-//! sent it, so it stops believing in its lease before others take over.
+//! The controller measures a lease from the arrival of the last heartbeat. The broker measures it
+//! from the time of sending, so its own view of the lease expires before other brokers take over.
 //!
-//! Each broker states the length of its own lease, so `broker.session.timeout.ms` may differ between nodes.
-//! The controller's value applies until the first heartbeat, and to releases that state none.
+//! Each heartbeat carries the length of the broker's lease, so `broker.session.timeout.ms` may
+//! differ between nodes. The controller's value applies until the first heartbeat, and to older
+//! releases that do not send one.
 //!
-//! A controller that stood still takes the heartbeats that wait for it before it asks who is silent.
+//! After a stall, the controller must process queued heartbeats before it checks for expired
+//! leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,61 +28,62 @@ use crate::image::{Broker, BrokerEpoch, Image, LEVEL_CLUSTER};
 use crate::mutants::{self, Mutant};
 use crate::request::{BrokerStep, Request};
 
-/// The most that a lease is extended beyond the end of a stall.
+/// The maximum extension of a lease beyond the end of a stall.
 const STALL_ALLOWANCE_MAX: Duration = Duration::from_secs(5);
 
-/// A broker says that it runs, and what it wants (Kafka's `BrokerHeartbeat`).
+/// A broker's heartbeat, equivalent to Kafka's `BrokerHeartbeat` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     pub node: NodeId,
-    /// Its registration.
     pub epoch: BrokerEpoch,
-    /// The revision of its image: how many records it has applied.
+    /// The revision of the broker's image, which is the number of records that it has applied.
     pub revision: u64,
-    /// Whether it wants to stay fenced, because it is not ready.
+    /// Whether the broker requests to be fenced because it is not ready.
     pub wants_fence: bool,
-    /// Whether it wants to stop.
+    /// Whether the broker requests a controlled shutdown.
     pub wants_shutdown: bool,
-    /// The length of its lease; `None`: the controller's default.
+    /// The length of the broker's lease, or `None` for the controller's default.
     pub session_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// Whether its image is recent enough for it to be unfenced.
+    /// Whether the broker's image is recent enough for it to be unfenced.
     pub is_caught_up: bool,
     pub is_fenced: bool,
-    /// Whether it may stop now.
+    /// Whether the controlled shutdown is complete, so that the broker may exit.
     pub should_shut_down: bool,
 }
 
-/// Whether the process of a registration still runs, as far as this controller knows.
+/// The state of a registered broker's process, as far as this controller knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Process {
-    /// It registered with an earlier controller, and has sent no heartbeat to this one.
+    /// The broker registered with an earlier controller and has not sent a heartbeat to this one.
     Unknown,
     Running,
-    /// It has ended, and the next one waits to register.
+    /// The process has exited, and its successor is waiting to register.
     Restarting,
 }
 
-/// What is known of a broker's registration.
+/// The heartbeat state of one broker registration.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     epoch: BrokerEpoch,
     process: Process,
-    /// When its lease began: at the last heartbeat, or later after a stall of the controller.
+    /// The start of the lease. This is the time of the last heartbeat, or later if the controller
+    /// stalled.
     at: Monotonic,
     lease: Duration,
-    /// The revision of its image then.
+    /// The highest image revision that the broker has reported.
     revision: u64,
-    /// It takes part once its image has this revision, which contains its registration.
+    /// A revision that contains the registration. The broker must reach it before it is unfenced.
     registered: u64,
-    /// It may stop once all others have this revision, by which they lead its partitions.
+    /// A revision in which other brokers lead this broker's partitions. A controlled shutdown
+    /// completes once all active brokers have reached it.
     replaced: Option<u64>,
 }
 
-/// The brokers' leases and what their heartbeats said.
+/// The leases of all registered brokers.
 #[derive(Clone, Debug)]
 pub struct Brokers {
     lease: Duration,
@@ -88,7 +91,7 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    /// Starts all leases anew, for a controller that has become the leader.
+    /// Starts a fresh lease for every broker. Called when a controller becomes active.
     pub fn new(lease: Duration, image: &Image, now: Monotonic) -> Self {
         let heard = BTreeMap::new();
         let mut brokers = Self { lease, heard };
@@ -104,7 +107,7 @@ impl Brokers {
         brokers
     }
 
-    /// Starts the leases of new registrations, and forgets brokers that are gone.
+    /// Starts leases for new registrations and drops those of unregistered brokers.
     fn know(&mut self, image: &Image, now: Monotonic) {
         self.heard.retain(|&node, _| image.broker(node).is_some());
         for (node, broker) in image.brokers() {
@@ -125,10 +128,10 @@ impl Brokers {
         }
     }
 
-    /// Takes a heartbeat. Returns the request that it leads to; after that is applied, or if there is
-    /// none, [`Self::answer`] answers.
+    /// Renews a broker's lease and returns the request that changes its state, if any. The caller
+    /// applies that request and then calls [`Self::respond`].
     ///
-    /// *Errors*: the broker has to register anew.
+    /// Fails if the broker has to register again.
     pub fn hear(
         &mut self,
         image: &Image,
@@ -156,11 +159,13 @@ impl Brokers {
         Ok(step.map(|step| Request::ChangeBroker { node, epoch, step }))
     }
 
-    /// Notes that an active broker wants to register after an unclean shutdown. Returns the other brokers that do;
-    /// `None` if it has to wait until each active broker has been heard of or fenced.
+    /// Records that an active broker wants to register after an unclean shutdown, and returns the
+    /// other brokers in the same state. Returns `None` if the broker must wait until every active
+    /// broker has contacted this controller or been fenced.
     ///
-    /// After a crash of all nodes, the image still has every replica in the ISR. Removed one by one, the first ones
-    /// would count as having missed records, and an election could not compare their logs.
+    /// After all nodes crash, the image still has every replica in the ISR. If they were removed
+    /// one at a time, the first ones would be assumed to have missed records, and an election could
+    /// not compare their logs.
     pub fn hear_restart(
         &mut self,
         image: &Image,
@@ -181,7 +186,7 @@ impl Brokers {
         }
         let own = self.heard.get_mut(&node);
         if let Some(own) = own.filter(|it| it.process != Process::Running) {
-            // Its lease must outlast those of the brokers that it waits for.
+            // This broker's lease must outlast the leases of the brokers that it is waiting for.
             (own.process, own.at) = (Process::Restarting, now);
         }
         None
@@ -215,7 +220,8 @@ impl Brokers {
         heard.is_some_and(|heard| heartbeat.revision >= heard.registered)
     }
 
-    /// Whether all other brokers know who leads instead of one that stops.
+    /// Returns whether all active brokers have seen the new leaders of a stopping broker's
+    /// partitions.
     fn is_replaced(&self, image: &Image, node: NodeId) -> bool {
         let Some(replaced) = self.heard.get(&node).and_then(|heard| heard.replaced) else {
             return false;
@@ -225,7 +231,8 @@ impl Brokers {
             || mutants::is_on(Mutant::StopsBeforeOthersKnow)
     }
 
-    /// Answers a heartbeat, after what it led to is applied.
+    /// Builds the response to a heartbeat. Call this after applying the request from
+    /// [`Self::on_heartbeat`].
     pub fn answer(&self, image: &Image, heartbeat: &Heartbeat) -> HeartbeatReply {
         let broker = image.broker(heartbeat.node);
         let is_fenced = broker.is_none_or(|broker| broker.is_fenced);
@@ -236,11 +243,11 @@ impl Brokers {
         }
     }
 
-    /// Extends all leases after the controller's own node has stalled for a time that ends `now`.
+    /// Extends all leases after a stall of the controller's own node that ended at `now`.
     ///
-    /// The usual cause is a change of many partitions, which every broker has to apply too, a little later and
-    /// perhaps more slowly. Fencing one of them would cause the next such change. So the stall does not count, and
-    /// brokers get as much time again.
+    /// The usual cause is a change to many partitions. Every broker has to apply it too, slightly
+    /// later and perhaps more slowly, and fencing one of them would trigger another such change.
+    /// Leases are therefore extended by twice the length of the stall.
     pub fn allow_for_stall(&mut self, stall: Duration, now: Monotonic) {
         let latest = now.after(stall.min(STALL_ALLOWANCE_MAX));
         for heard in self.heard.values_mut() {
@@ -248,8 +255,9 @@ impl Brokers {
         }
     }
 
-    /// Returns requests that fence the brokers whose leases have ended. Each is decided, committed and
-    /// applied before the next, so that partitions do not go to a broker that is about to be fenced.
+    /// Returns a fencing request for each broker whose lease has expired. The caller must decide,
+    /// commit and apply each one before the next, so that partitions do not move to a broker that
+    /// is about to be fenced.
     pub fn silent(&mut self, image: &Image, now: Monotonic) -> Vec<Request> {
         self.know(image, now);
         let is_over = |heard: &Heard| heard.at.after(heard.lease) <= now;
@@ -262,15 +270,15 @@ impl Brokers {
         fence.collect()
     }
 
-    /// Returns when the next lease ends; `None` if no broker has one.
+    /// Returns the time at which the next lease expires, or `None` if no broker holds one.
     pub fn deadline(&self, image: &Image) -> Option<Monotonic> {
         let heard = leased(image).filter_map(|(node, _)| self.heard.get(&node));
         heard.map(|heard| heard.at.after(heard.lease)).min()
     }
 }
 
-/// Returns the brokers that are fenced when they are silent. At level 1 there is one, which is the
-/// controller itself.
+/// Returns the brokers that hold a lease. There are none at metadata level 1, where the only broker
+/// is the controller itself.
 fn leased(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
     let has_leases = image.level() >= LEVEL_CLUSTER;
     let brokers = image.brokers();

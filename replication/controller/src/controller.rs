@@ -1,4 +1,4 @@
-//! The machine: what it was told at start, and the image it decides on.
+//! The controller's state machine, which dispatches requests to the rules in `decide`.
 
 use types::TimestampMs;
 
@@ -11,7 +11,7 @@ use crate::request::{Decision, Request};
 use crate::schema::ConfigSchema;
 use crate::settings::Settings;
 
-/// The controller: an image, and the rules of how it may change.
+/// An image of the cluster's metadata, together with the rules for changing it.
 pub struct Controller {
     settings: Settings,
     schema: Box<dyn ConfigSchema>,
@@ -19,7 +19,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Makes a controller on an image, which replay may still be changing.
+    /// Creates a controller. The caller may continue to replay records into it.
     pub fn new(settings: Settings, schema: Box<dyn ConfigSchema>, image: Image) -> Self {
         Self {
             settings,
@@ -28,21 +28,21 @@ impl Controller {
         }
     }
 
-    /// Returns the image as of the last record applied.
     pub fn image(&self) -> &Image {
         &self.image
     }
 
-    /// Goes on with another image, that of a snapshot.
+    /// Replaces the image with one loaded from a snapshot.
     pub fn restore(&mut self, image: Image) {
         self.image = image;
     }
 
-    /// Judges a request against the present image. Changes nothing.
+    /// Validates a request against the current image and returns the records to commit, without
+    /// changing any state.
     ///
-    /// The caller makes the records durable, applies them, answers, and only then decides again.
-    /// *Errors*: the request as a whole is refused, there is nothing to write. Refusals of single
-    /// items are in the reply.
+    /// The caller must commit and apply the records before it responds or decides the next request.
+    /// An error rejects the whole request and leaves nothing to write. Errors for individual items
+    /// are in the reply.
     pub fn decide(&self, now: TimestampMs, request: &Request) -> Result<Decision, DecideError> {
         self.check_level(request)?;
         let context = Context {
@@ -110,7 +110,7 @@ impl Controller {
         }
     }
 
-    /// Checks that the metadata can have what a request leads to.
+    /// Checks that the current metadata level supports the request.
     fn check_level(&self, request: &Request) -> Result<(), DecideError> {
         let level = self.image.level();
         if level == 0 && !matches!(request, Request::RegisterBroker(_)) {
@@ -123,17 +123,17 @@ impl Controller {
         Ok(())
     }
 
-    /// Changes the image as a durable record says.
+    /// Applies a committed record.
     ///
-    /// *Errors*: the record does not follow from the image; the image has not changed, and the node
-    /// cannot go on with this log.
+    /// Fails if the record is inconsistent with the image. The image is then unchanged, and the
+    /// node cannot continue with this log.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         self.image.apply(record)
     }
 }
 
-/// Returns the metadata level that a request needs. At level 1 the cluster is one broker, which holds
-/// and leads everything.
+/// Returns the metadata level that a request requires. Level 1 supports only a single broker, which
+/// hosts and leads every partition.
 fn level_of(request: &Request) -> u16 {
     match request {
         Request::ChangeBroker { .. }

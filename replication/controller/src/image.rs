@@ -1,16 +1,17 @@
-//! The cluster as it is: what the applied records add up to.
+//! The cluster's metadata after applying a prefix of the log.
 //!
-//! Cheap to clone (topics are shared until one of them changes), so that every shard has its own.
-//! Only `apply.rs` changes one, and `snapshot.rs` makes one anew from bytes that it checks.
+//! Every shard has its own image. Cloning is cheap, because topics are shared until they change.
+//! Images are modified by `apply.rs`, decoded and validated by `snapshot.rs`, and rewritten by
+//! `recovery.rs`.
 //!
-//! Invariants, asserted by `check` when a snapshot is read, and held by `apply`:
-//! 1. Names, ids and collision keys of topics are unique and point at each other.
-//! 2. A topic has 1 or more partitions, each as [`Partition`] says.
-//! 3. No incarnation is at or above `next_incarnation`, and none occurs twice.
-//! 4. No broker epoch is at or above `next_broker_epoch`.
-//! 5. An entity stands among the quotas only while it has one.
-//! 6. Skipped incarnations lie below `next_incarnation`, and no partition has one.
-//! 7. `first_leader_epoch` never falls, and is at most [`FIRST_LEADER_EPOCH_MAX`].
+//! These invariants are checked when a snapshot is read and maintained by `apply`:
+//! 1. Topic names, IDs and collision keys are unique and refer to each other consistently.
+//! 2. A topic has at least one partition, and each satisfies the invariants of [`Partition`].
+//! 3. Incarnations are unique and below `next_incarnation`.
+//! 4. Broker epochs are below `next_broker_epoch`.
+//! 5. Every entity in `quotas` has at least one quota.
+//! 6. Skipped incarnations are below `next_incarnation`, and no partition uses one.
+//! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
 
 mod broker;
 mod load;
@@ -34,53 +35,51 @@ pub use broker::{Broker, DirectoryId, Endpoint, Run};
 pub use partition::{Partition, Reassignment, Replica, ReplicaState};
 pub use types::{BrokerEpoch, PartitionEpoch};
 
-/// Names and values of configs that somebody set, in name order.
+/// Explicitly set configs, by name.
 pub type Configs = BTreeMap<String, String>;
 
-/// The newest level of the metadata format that this code reads and writes.
+/// The newest metadata level that this release reads and writes.
 pub const LEVEL_NEWEST: u16 = 3;
 
-/// The feature under which clients see and raise the level.
+/// The feature name under which clients see and raise the metadata level.
 pub const LEVEL_FEATURE: &str = "riverrun.version";
 
-/// The level that knows more than one broker.
+/// The first metadata level that supports more than one broker.
 pub const LEVEL_CLUSTER: u16 = 2;
 
-/// The level at which new partitions can start with a leader epoch above 0.
+/// The first metadata level at which new partitions can start with a leader epoch above 0.
 pub const LEVEL_EPOCHS: u16 = 3;
 
-/// The highest leader epoch of a new partition. It leaves every partition a billion elections.
+/// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
+/// for elections.
 pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch = LeaderEpoch::new(1 << 30).expect("it is positive");
 
 /// The config that [`Image::min_insync_replicas`] reads.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// The config of a broker that [`Image::is_drained`] reads.
+/// The broker config that [`Image::is_drained`] reads.
 pub const DRAINED: &str = "broker.drained";
 
-/// The config of a broker that [`Image::vote`] reads.
+/// The broker config that [`Image::vote`] reads.
 pub const VOTE: &str = "quorum.vote";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its identity, for ever.
     pub id: TopicId,
     pub name: TopicName,
-    /// When it was created.
     pub created_at: TimestampMs,
-    /// Its partitions, in index order, never empty.
+    /// The partitions in index order. There is always at least one.
     pub partitions: Vec<Partition>,
-    /// What differs from the defaults.
+    /// The configs that override the defaults.
     pub configs: Configs,
 }
 
 impl Topic {
-    /// Returns one partition; `None` beyond the last.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(index.index())
     }
 
-    /// Returns how many replicas its first partition has, once no reassignment is under way.
+    /// Returns the replica count of the first partition, excluding replicas that are being removed.
     pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |first| {
             first.replicas.len() - first.reassigned(Reassignment::Removing).count()
@@ -88,7 +87,8 @@ impl Topic {
     }
 }
 
-/// No cluster counts this far: a counter beyond is damage, and would overflow later.
+/// No real cluster reaches this value. A larger counter is treated as corruption, because it could
+/// overflow later.
 pub(crate) const COUNTER_MAX: u64 = 1 << 62;
 
 /// The state of the cluster after some number of records.
@@ -98,17 +98,18 @@ pub struct Image {
     pub(crate) revision: u64,
     pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,
     pub(crate) names: SharedMap<TopicName, TopicId>,
-    /// Only names with `.` or `_`, see [`collision_key`].
+    /// Has entries only for names that contain `.` or `_`. See [`collision_key`].
     pub(crate) collision_keys: SharedMap<String, TopicId>,
     pub(crate) partition_count: usize,
     pub(crate) loads: Loads,
     pub(crate) brokers: BTreeMap<NodeId, Arc<Broker>>,
     pub(crate) broker_configs: BTreeMap<NodeId, Configs>,
     pub(crate) all_brokers_configs: Configs,
-    /// No entity without a quota; seldom changed, so shared as a whole.
+    /// Quotas rarely change, so clones share the whole map.
     pub(crate) quotas: Arc<BTreeMap<QuotaEntity, Quotas>>,
     pub(crate) next_incarnation: u64,
-    /// Incarnations that brokers had logs of, and that were never given out; in order.
+    /// Ascending ranges of incarnations that this metadata never allocated, but that may exist on
+    /// brokers' disks.
     pub(crate) skipped_incarnations: Vec<Range<u64>>,
     pub(crate) next_broker_epoch: i64,
     pub(crate) next_producer_id: i64,
@@ -116,27 +117,25 @@ pub struct Image {
 }
 
 impl Image {
-    /// Makes the image of an empty log.
+    /// Returns the image of an empty log.
     pub fn empty() -> Self {
         Self::default()
     }
 
-    /// Returns the level of the metadata format in force; 0 before the first record.
+    /// Returns the current metadata level, which is 0 before the first record.
     pub fn level(&self) -> u16 {
         self.level
     }
 
-    /// Returns how many records made this image, counted from the empty log.
+    /// Returns the number of records applied since the log was empty.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Finds a topic by its id.
     pub fn topic(&self, id: TopicId) -> Option<&Topic> {
         self.topics.get(&id).map(Arc::as_ref)
     }
 
-    /// Finds a topic by its name.
     pub fn topic_named(&self, name: &str) -> Option<&Topic> {
         self.names.get(name).and_then(|&id| self.topic(id))
     }
@@ -146,7 +145,7 @@ impl Image {
         self.names.iter().filter_map(|&(_, id)| self.topic(id))
     }
 
-    /// Returns every topic in the order of the IDs, which takes no lookups.
+    /// Returns every topic in ID order, which avoids a lookup per topic.
     pub(crate) fn topics_by_id(&self) -> impl Iterator<Item = &Topic> {
         self.topics.iter().map(|(_, topic)| topic.as_ref())
     }
@@ -157,12 +156,11 @@ impl Image {
         names.filter_map(|&(_, id)| self.topic(id))
     }
 
-    /// Finds a partition.
     pub fn partition(&self, partition: TopicPartition) -> Option<&Partition> {
         self.topic(partition.topic)?.partition(partition.partition)
     }
 
-    /// Returns the partitions that are on their way to other brokers, in name order.
+    /// Returns the partitions that are being reassigned, in order of topic name.
     pub fn reassignments(&self) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
         self.topics().flat_map(|topic| {
             let partitions = topic.partitions.iter().zip(0..);
@@ -174,48 +172,47 @@ impl Image {
         })
     }
 
-    /// Returns how many topics there are.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// Returns how many partitions there are, over all topics.
+    /// Returns the number of partitions across all topics.
     pub fn partition_count(&self) -> usize {
         self.partition_count
     }
 
-    /// Returns how many replicas all partitions have, with those that a reassignment adds or removes.
+    /// Returns the total number of replicas, including those that a reassignment is adding or
+    /// removing.
     pub fn replica_count(&self) -> usize {
         self.loads.replica_count()
     }
 
-    /// Finds a registered broker.
     pub fn broker(&self, node: NodeId) -> Option<&Broker> {
         self.brokers.get(&node).map(Arc::as_ref)
     }
 
-    /// Returns every registered broker, in id order.
+    /// Returns every registered broker, in ID order.
     pub fn brokers(&self) -> impl Iterator<Item = (NodeId, &Broker)> {
         self.brokers
             .iter()
             .map(|(&node, broker)| (node, broker.as_ref()))
     }
 
-    /// Returns the configs set for one broker; none if there are none.
+    /// Returns the configs set for one broker, or `None` if it has none.
     pub fn broker_configs(&self, node: NodeId) -> Option<&Configs> {
         self.broker_configs.get(&node)
     }
 
-    /// Returns the configs set for all brokers at once, which are defaults of topics too.
+    /// Returns the cluster-wide broker configs, which also provide the defaults for topics.
     pub fn all_brokers_configs(&self) -> &Configs {
         &self.all_brokers_configs
     }
 
-    /// Returns the `min.insync.replicas` of a topic: its own, or the default of all brokers.
-    /// [`Partition::min_isr`] says what it means for one partition.
+    /// Returns a topic's `min.insync.replicas`, falling back to the cluster-wide default. See
+    /// [`Partition::min_isr`] for the effective value of a partition.
     ///
-    /// Only committed metadata counts, never a node's file or the configs of one broker: all leaders
-    /// and the controller must agree on it.
+    /// Configuration files and per-broker configs are ignored, because all leaders and the
+    /// controller must agree on the value.
     pub fn min_insync_replicas(&self, topic: &Topic) -> usize {
         let own = topic.configs.get(MIN_INSYNC_REPLICAS);
         let value = own.or_else(|| self.all_brokers_configs.get(MIN_INSYNC_REPLICAS));
@@ -223,61 +220,65 @@ impl Image {
         number.unwrap_or(1).max(1)
     }
 
-    /// Returns whether a broker gets no new replicas but those that an administrator places there.
+    /// Returns whether a broker is excluded from automatic replica placement.
     pub fn is_drained(&self, node: NodeId) -> bool {
         let own = self.broker_configs(node).and_then(|it| it.get(DRAINED));
         let value = own.or_else(|| self.all_brokers_configs.get(DRAINED));
         value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Returns whether a node is to vote in the quorum; `None` if the configuration of the nodes decides.
+    /// Returns whether a node should be a voter in the quorum, or `None` if that is left to the
+    /// nodes' configuration.
     pub fn vote(&self, node: NodeId) -> Option<bool> {
         self.broker_configs(node)?.get(VOTE)?.parse().ok()
     }
 
-    /// Returns the quotas of every entity that has one, in order of entities.
+    /// Returns the quotas of every entity that has any.
     pub fn quotas(&self) -> &BTreeMap<QuotaEntity, Quotas> {
         &self.quotas
     }
 
-    /// Returns the quotas set for exactly this entity; `None` if there are none.
+    /// Returns the quotas set for exactly this entity, without falling back to defaults.
     pub fn quotas_of(&self, entity: &QuotaEntity) -> Option<&Quotas> {
         self.quotas.get(entity)
     }
 
-    /// Returns the lowest producer id that was never given out.
+    /// Returns the lowest producer ID that has not been allocated.
     pub fn next_producer_id(&self) -> ProducerId {
         ProducerId(self.next_producer_id)
     }
 
-    /// Returns the leader epoch of new partitions. It is above the epochs of deleted topics, because clients
-    /// that know a topic by name ignore metadata with a lower epoch than they have seen.
+    /// Returns the initial leader epoch of new partitions. It is above the epochs of deleted
+    /// topics, because clients that know a topic by name ignore metadata with a lower epoch than
+    /// they have seen.
     pub fn first_leader_epoch(&self) -> LeaderEpoch {
         self.first_leader_epoch
     }
 
-    /// Returns the lowest incarnation that was never given out.
+    /// Returns the next incarnation to be allocated.
     pub fn next_incarnation(&self) -> Incarnation {
         Incarnation(self.next_incarnation)
     }
 
-    /// Returns the incarnations that no partition ever had: those that were skipped, and those to come.
+    /// Returns the incarnations that no partition has ever had, because they were skipped or are
+    /// not allocated yet.
     pub fn unused_incarnations(&self) -> impl Iterator<Item = Range<Incarnation>> {
         let skipped = self.skipped_incarnations.iter().cloned();
         let unused = skipped.chain(std::iter::once(self.next_incarnation..u64::MAX));
         unused.map(|range| Incarnation(range.start)..Incarnation(range.end))
     }
 
-    /// Returns the topic that a new topic of this name would be confused with.
+    /// Returns the existing topic whose name collides with `name`.
     ///
-    /// *Source*: Kafka's `Topic.hasCollision`: metric names turn `.` into `_`.
+    /// As in Kafka's `Topic.hasCollision`, names collide because metric names replace `.` with `_`.
     pub fn collision(&self, name: &TopicName) -> Option<&Topic> {
         let id = *self.collision_keys.get(&collision_key(name)?)?;
         self.topic(id)
     }
 }
 
-/// Returns what must be unique over all names with `.` or `_`; `None` for a name with neither.
+/// Returns the name with `.` replaced by `_`, which must be unique. Returns `None` if the name
+/// contains neither character.
 pub(crate) fn collision_key(name: &TopicName) -> Option<String> {
     name.as_str()
         .contains(['.', '_'])

@@ -1,10 +1,11 @@
-//! Decides what the cluster looks like: brokers, topics, who holds and leads partitions, configs,
-//! quotas, producer ids.
+//! The controller, which manages the cluster's metadata: brokers, topics, replica assignments,
+//! leaders, configs, quotas and producer IDs.
 //!
-//! A log-backed machine without I/O, clock or randomness. [`Controller::decide`] judges a request
-//! against the present [`Image`] and answers with records; the caller commits them in the metadata log;
-//! [`Controller::apply`] then changes the image, one record at a time. Replay after a restart calls
-//! `apply` too, and every shard of every node keeps a copy of the image by applying the same records.
+//! It is a log-backed state machine without I/O, clocks or randomness. [`Controller::decide`]
+//! validates a request against the current [`Image`] and returns records. The caller commits them
+//! to the metadata log and then passes each to [`Controller::apply`]. Replay after a restart also
+//! uses `apply`, and every shard of every node maintains its own image by applying the same
+//! records.
 //!
 //! ```text
 //! request ──► decide(now) ──► records, reply (held back)
@@ -14,45 +15,35 @@
 //!                 apply(record) ─┴─► image of every shard, then the reply
 //! ```
 //!
-//! What the caller does, on the node whose controller leads:
+//! On the active controller, the caller handles these events:
 //!
-//! | when | what |
+//! | event | action |
 //! |---|---|
-//! | it has become the leader | apply every committed record, then make [`Brokers`] and [`LogEnds`] anew |
-//! | a request comes | `decide`, commit, `apply`, answer; then the next one |
-//! | a heartbeat comes | [`Brokers::hear`], carry out the request that it returns, [`Brokers::answer`] |
-//! | [`Brokers::deadline`] has come | take the heartbeats that wait, then carry out [`Brokers::silent`] |
-//! | a broker tells the end of a log without a leader | [`LogEnds::tell`], then [`Request::RecoverPartitions`] |
-//! | every few minutes | [`Request::BalanceLeaders`], until there is no more to do |
-//! | the metadata level was raised from 1 | let its own broker register again: level 1 knows no disks |
+//! | the controller becomes active | apply every committed record, then create new [`BrokerLeases`] and [`LogEnds`] |
+//! | a request arrives | `decide`, commit, `apply` and respond, one request at a time |
+//! | a heartbeat arrives | [`BrokerLeases::on_heartbeat`], execute the returned request, [`BrokerLeases::respond`] |
+//! | [`BrokerLeases::deadline`] passes | process queued heartbeats, then execute [`BrokerLeases::fence_expired`] |
+//! | a broker reports the log end of a leaderless partition | [`LogEnds::report`], then [`Request::RecoverPartitions`] |
+//! | every few minutes | [`Request::BalanceLeaders`], repeated until nothing is left to do |
+//! | the metadata level is raised from 1 | register the local broker again, because level 1 does not record disks |
 //!
-//! A broker registers when it has all records that were committed before, says in what condition its
-//! logs are, and obeys only records from its registration on. A lone broker registers as active and
-//! needs no heartbeats.
+//! A broker registers once it has caught up with the committed records, and reports the condition
+//! of its logs. It acts only on records from its registration onwards. A single broker registers as
+//! active and needs no heartbeats.
 //!
 //! Invariants:
-//! 1. `apply` is the only writer of an image; equal records make equal images.
-//! 2. The records of a decision are one group: the log has all of them or none, and nobody looks at an
-//!    image between them.
-//! 3. An incarnation, a producer id and a broker epoch are given out at most once, ever.
-//! 4. A record that `decide` made is one that `apply` accepts, as long as nothing was applied in
-//!    between: the caller takes decisions one at a time.
-//! 5. The log has only records of the metadata level in force, so that older nodes can read it.
-//! 6. A leader is in sync and active, or the partition has none. One from outside the in-sync and the
-//!    eligible replicas is elected by an order, or where the topic accepts to lose records.
+//! 1. Only `apply` modifies an image, and the same records always produce the same image.
+//! 2. The records of a decision are atomic. The log has all of them or none, and no intermediate
+//!    image is visible.
+//! 3. Incarnations, producer IDs and broker epochs are never reused.
+//! 4. `apply` accepts every record from `decide`, provided that nothing else was applied in
+//!    between. The caller therefore serializes decisions.
+//! 5. The log contains only records of the current metadata level, so that older nodes can read it.
+//! 6. A leader is always in sync and active. A replica that is neither in sync nor eligible is
+//!    elected only by comparing logs, and records are given up only on an operator's request or if
+//!    the topic tolerates data loss.
 //!
-//! | module | what |
-//! |---|---|
-//! | [`Controller`] | the machine: settings, schema, image |
-//! | [`request`] | what may be asked, and what is answered |
-//! | `decide` | one file per family of requests |
-//! | [`record`] | the records and their bytes |
-//! | [`image`] | the state; `apply` changes it |
-//! | [`Brokers`], [`LogEnds`] | what only the leading controller knows, in memory |
-//! | [`quota`] | for whom quotas are, of what, and which is in force |
-//! | `recovery` | the image after a majority of the voters was lost |
-//! | [`snapshot`] | an image as bytes |
-//! | [`schema`] | what the controller asks about config names and values |
+//! Start with [`request`] for the API and [`image`] for the state. The rules are in `decide`.
 
 mod apply;
 mod archive;

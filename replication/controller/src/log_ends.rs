@@ -1,5 +1,5 @@
-//! The ends of logs whose partition has no leader: what an election compares when nobody is known to
-//! hold every committed record.
+//! The log ends of leaderless partitions. An election compares them when no replica is known to
+//! have every committed record.
 
 use std::collections::BTreeMap;
 
@@ -8,36 +8,36 @@ use types::{Incarnation, LeaderEpoch, Offset, TopicPartition};
 use crate::image::{BrokerEpoch, Image, Replica};
 use crate::mutants::{self, Mutant};
 
-/// How far the log of a replica reaches, as its broker tells it.
+/// The end of a replica's log, as reported by its broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// The log. A replica that was placed on the broker again since has another one.
+    /// Identifies the log. A replica that is assigned to the broker again has a different
+    /// incarnation.
     pub incarnation: Incarnation,
-    /// The broker's registration.
     pub broker_epoch: BrokerEpoch,
-    /// The partition's epoch, in which it has no leader.
+    /// The leader epoch in which the partition is leaderless.
     pub leader_epoch: LeaderEpoch,
-    /// The last epoch whose start the log reached, with or without a record in it.
+    /// The last epoch whose start the log has reached, even if that epoch has no records.
     pub last_epoch: LeaderEpoch,
-    /// The durable end; with `durability=os` the written one.
+    /// The durable end, or the written end with `durability=os`.
     pub end: Offset,
-    /// Whether the replica has `durability=group`, which may come from its own node's configuration; `None`
-    /// from a release that does not say.
+    /// Whether the replica has `durability=group`, which may come from its own node's
+    /// configuration. Older releases do not report this.
     pub is_synced: Option<bool>,
 }
 
-/// The ends that brokers have told. In-memory state: a new controller starts with none, and brokers
-/// tell them again.
+/// The log ends that brokers have reported. They are kept only in memory, so brokers report them
+/// again to a new controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEnds {
     told: BTreeMap<TopicPartition, BTreeMap<Incarnation, LogEnd>>,
 }
 
 impl LogEnds {
-    /// Notes the end of a log.
+    /// Records the end of a log.
     ///
-    /// Returns `false` if it does not count: the partition has a leader or another epoch, the broker
-    /// has registered again, or the log is of no replica that can be used.
+    /// Returns `false` and ignores the report if the partition has a leader or a different epoch,
+    /// if the broker has registered again, or if the log does not belong to an online replica.
     pub fn tell(&mut self, image: &Image, id: TopicPartition, end: LogEnd) -> bool {
         let counts = counts(image, id, &end);
         if counts {
@@ -48,24 +48,24 @@ impl LogEnds {
         counts
     }
 
-    /// Forgets the partitions that have a leader or are gone.
+    /// Drops the reports for partitions that have a leader or were deleted.
     pub fn retain_leaderless(&mut self, image: &Image) {
         let is_leaderless = |id| image.partition(id).is_some_and(|it| it.leader.is_none());
         self.told.retain(|&id, _| is_leaderless(id));
     }
 
-    /// Returns the partitions of which an end was told.
+    /// Returns the partitions with at least one report.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.told.keys().copied()
     }
 
-    /// Returns [`LogEnd::is_synced`] of a replica that has reported it.
+    /// Returns [`LogEnd::is_synced`] for a replica, if it has been reported.
     pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
         self.told.get(&id)?.get(&replica.incarnation)?.is_synced
     }
 
-    /// Returns the end of a replica's log, if what was told of it still counts. The greater one has
-    /// more of what was committed.
+    /// Returns the end of a replica's log if its report is still valid. A greater value means that
+    /// the log has more of the committed records.
     pub(crate) fn get(
         &self,
         image: &Image,

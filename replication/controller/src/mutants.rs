@@ -1,37 +1,38 @@
-//! Deliberate faults of the controller, each of which the tests must catch.
+//! Bugs that can be injected into the controller to verify that the tests detect them.
 
 types::mutants! {
-    /// A rule of the controller that can be broken on purpose.
+    /// A deliberate violation of one of the controller's rules.
     pub enum Mutant {
-        /// A partition without candidates is led by any active replica.
+        /// Any active replica is elected when no replica is in sync or eligible.
         AnyoneLeads,
-        /// An in-sync set is taken though the partition has changed since it was proposed.
+        /// An ISR proposal is accepted although the partition has changed since it was made.
         OldProposalCounts,
-        /// An in-sync set may name a broker that has started again since.
+        /// An ISR proposal may include a broker that has restarted since it caught up.
         MemberEpochsIgnored,
-        /// A refused in-sync set leaves the partition epoch, so that a late copy may still count.
+        /// A rejected ISR proposal does not bump the partition epoch, so a delayed copy can still
+        /// be accepted.
         RefusalLeavesEpoch,
-        /// A broker that starts again keeps its leaderships.
+        /// A restarted broker keeps its leaderships.
         LeaderSurvivesRestart,
         /// A replica that lost data stays in sync or eligible.
         LostLogCounts,
-        /// A directory that is new counts as the one before.
+        /// A replaced data directory is treated as the original one.
         ReplacedDirectoryCounts,
-        /// Eligible replicas stay so while records are committed without them.
+        /// Replicas stay eligible while records are committed without them.
         EligibleForEver,
-        /// An earlier process of a broker takes over from a later one.
+        /// An earlier process of a broker can replace the registration of a later one.
         OlderRunRegisters,
-        /// A registration need not name the one that it replaces.
+        /// A registration does not have to name the one that it replaces.
         RegistrationReplacesAny,
         /// A reassignment removes replicas before the new ones are in sync.
         RemovedBeforeCopied,
-        /// The end of a log counts though its broker has started again since.
+        /// A reported log end stays valid after its broker restarts.
         OldLogEndCounts,
-        /// A new controller fences brokers that it has not heard of yet.
+        /// A new controller fences brokers that have not sent it a heartbeat yet.
         LeasesNotRenewed,
-        /// A broker may stop before the others know who leads instead.
+        /// A controlled shutdown completes before other brokers have seen the new leaders.
         StopsBeforeOthersKnow,
-        /// Records of a level are written before it is in force.
+        /// Records are written before the metadata level that allows them is reached.
         LevelIgnored,
         /// The leader epochs of a re-created topic start at 0.
         RecreatedEpochsRestart,

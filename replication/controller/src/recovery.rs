@@ -1,8 +1,9 @@
-//! The image with which a cluster goes on after the recovery of its quorum.
+//! Builds the image that a cluster continues with after its quorum is recovered.
 //!
-//! The lost voters may have committed more than the surviving image has. Brokers and clients still hold the epochs,
-//! IDs and incarnations of that lost history, so every counter jumps past them. The ISRs may be outdated as well, so
-//! no replica is trusted until the logs have been compared.
+//! The lost voters may have committed more records than the surviving image contains. Brokers and
+//! clients still hold epochs, IDs and incarnations from that lost history, so every counter jumps
+//! past them. The ISRs may be outdated as well, so no replica is trusted until the logs have been
+//! compared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,16 +20,17 @@ const ORIGIN: TimestampMs = TimestampMs(1_767_225_600_000);
 /// Keeps a wrong clock from using up the 31 bits of an epoch.
 const SECONDS_MAX: i32 = 1 << 29;
 
-/// No lost history has this many changes of one partition, or elections.
+/// An upper bound on the number of elections, or changes to one partition, in the lost history.
 const EPOCHS_SKIPPED: i32 = 1 << 16;
 
-/// No lost history has this many records, replicas, registrations or producers.
+/// An upper bound on the number of records, replicas, registrations or producers in the lost
+/// history.
 const IDS_SKIPPED: i64 = 1 << 32;
 
-/// The time of a recovery, as a lower bound of its counters.
+/// The time of a recovery, used as a lower bound for the counters.
 ///
-/// A second recovery may start from a log that never saw the first one. A fixed jump would then arrive at the same
-/// numbers again.
+/// A second recovery may start from a log that never saw the first one. A fixed jump would then
+/// produce the same numbers again.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryTime {
     seconds: i32,
@@ -41,7 +43,7 @@ impl RecoveryTime {
         Self { seconds }
     }
 
-    /// Returns a number that grows with the time, below 2^30.
+    /// Returns the seconds since a fixed origin, which are always below 2^30.
     pub fn seconds(self) -> u64 {
         self.seconds.unsigned_abs().into()
     }
@@ -70,7 +72,7 @@ impl RecoveryTime {
 }
 
 impl Image {
-    /// Returns the image of a quorum that goes on without the voters `lost`.
+    /// Returns the image for a quorum that continues without the `lost` voters.
     #[must_use]
     pub fn recovered(mut self, lost: &BTreeSet<NodeId>, time: RecoveryTime) -> Self {
         self.revision = time.count_after(self.revision);
@@ -103,16 +105,18 @@ impl Image {
             }
         }
         if self.level >= LEVEL_EPOCHS {
-            // A topic that is created again must be ahead of the one that was lost.
+            // A re-created topic must have higher epochs than the one that was lost.
             self.first_leader_epoch = newest_epoch.min(FIRST_LEADER_EPOCH_MAX);
         }
         self
     }
 }
 
-/// Takes the leader of a partition, and marks the replicas whose log ends the next election waits for.
+/// Removes the leader of a partition and marks the replicas whose log ends the next election must
+/// wait for.
 ///
-/// An unclean epoch without a leader occurs nowhere else. It has `decide::elections::recover` elect the longest log.
+/// This is the only way for a leaderless partition's current epoch to be unclean.
+/// `decide::elections::recover` detects that state and elects the longest log.
 fn await_longest_log(
     partition: &mut Partition,
     registered: &BTreeSet<NodeId>,
@@ -121,7 +125,8 @@ fn await_longest_log(
     let may_return = |it: &Replica| !it.is_offline && registered.contains(&it.node);
     let survives = |it: &Replica| may_return(it) && !lost.contains(&it.node);
     let mut survivors = partition.replicas.iter().filter(|it| survives(it));
-    // Otherwise records are known to be on the lost voters only, and giving them up takes an order.
+    // Without a complete survivor, some records exist only on the lost voters, and only an operator
+    // may give them up.
     let has_complete_survivor = survivors.any(|it| it.state >= ReplicaState::Eligible);
     for replica in &mut partition.replicas {
         let is_missed = !has_complete_survivor && replica.state != ReplicaState::OutOfSync;

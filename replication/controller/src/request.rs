@@ -1,7 +1,7 @@
-//! What may be asked of the controller, what it decides, and what it answers.
+//! The controller's requests, decisions and replies.
 //!
-//! Numbers that a client chose arrive as the client sent them, to be judged in `decide`; names are
-//! parsed before.
+//! Numbers arrive exactly as the client sent them and are validated in `decide`. Names are already
+//! parsed.
 
 mod cluster;
 
@@ -20,184 +20,162 @@ pub use cluster::{
     ReplicaAssignment, Resignation,
 };
 
-/// Whether a request is to be carried out, or only judged.
+/// Whether to execute a request or only validate it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Do it.
     Commit,
-    /// Say what would be answered, write nothing.
+    /// Returns the same reply, but writes no records.
     ValidateOnly,
 }
 
-/// A request to the controller. Each kind is answered by the [`Reply`] of the same name.
+/// A request to the controller. Each variant has a [`Reply`] variant of the same name.
+///
+/// The items of a request are processed in order, and succeed or fail individually.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "requests are not kept in bulk")]
 pub enum Request {
-    /// Creates topics, each judged by itself.
     CreateTopics {
-        /// The topics, judged in this order.
         topics: Vec<NewTopic>,
-        /// Whether to create them.
         mode: Mode,
     },
-    /// Deletes topics, each judged by itself.
     DeleteTopics(Vec<TopicReference>),
-    /// Adds partitions to topics, each judged by itself.
     CreatePartitions {
-        /// The topics that grow, judged in this order.
         topics: Vec<MorePartitions>,
-        /// Whether to create them.
         mode: Mode,
     },
-    /// Changes configs of resources, each judged by itself; all changes of one resource or none.
+    /// Alters configs. The changes to one resource are atomic.
     AlterConfigs {
-        /// The resources, judged in this order.
         resources: Vec<ConfigAlteration>,
-        /// Whether to change them.
         mode: Mode,
     },
-    /// Changes quotas of entities, each judged by itself; all changes of one entity or none.
-    /// An entity that occurs again is refused where it does.
+    /// Alters quotas. The changes to one entity are atomic. If an entity is repeated, only its
+    /// later occurrences are rejected.
     AlterQuotas {
-        /// The entities, judged in this order.
         alterations: Vec<QuotaAlteration>,
-        /// Whether to change them.
         mode: Mode,
     },
-    /// Takes a block of producer ids.
+    /// Allocates a block of producer IDs to a broker.
     AllocateProducerIds(NodeId),
-    /// Says that a broker has started. One that comes twice is answered as before.
+    /// Registers a broker that has started. A retry gets the same reply.
     RegisterBroker(Registration),
-    /// Fences a broker, unfences it, or lets others take over before it stops.
-    /// [`crate::Brokers`] says when.
+    /// Fences or unfences a broker, or starts its controlled shutdown. [`crate::BrokerLeases`]
+    /// generates these requests.
     ChangeBroker {
         node: NodeId,
-        /// The registration that is meant; a later one is left alone.
+        /// The registration to change. The request fails if the broker has registered again.
         epoch: BrokerEpoch,
         step: BrokerStep,
     },
-    /// Takes replicas out of service whose data directory has failed, until their broker registers
-    /// again.
+    /// Marks the replicas in a failed data directory as offline until their broker registers again.
     TakeOffline {
         node: NodeId,
         epoch: BrokerEpoch,
         logs: BTreeSet<Incarnation>,
     },
-    /// Removes a broker that is gone for good. Its replicas keep their places in the partitions, but
-    /// not in the in-sync and eligible sets.
+    /// Removes a broker permanently. Its replicas stay assigned, but are no longer in sync or
+    /// eligible.
     UnregisterBroker(NodeId),
-    /// Changes in-sync sets, as the leaders propose (Kafka's `AlterPartition`).
+    /// Applies the ISR changes that a leader proposes, like Kafka's `AlterPartition`.
     AlterPartitions {
-        /// The leader.
+        /// The leader that makes the proposals.
         node: NodeId,
         epoch: BrokerEpoch,
         proposals: Vec<IsrProposal>,
     },
-    /// Lets a broker give up its part in partitions; where nobody else can take it, nothing changes.
+    /// Gives up a broker's leadership or eligibility. A partition stays unchanged if no other
+    /// replica can take over.
     Resign {
         node: NodeId,
         epoch: BrokerEpoch,
         partitions: Vec<(TopicPartition, Resignation)>,
     },
-    /// Elects leaders, each partition judged by itself.
     ElectLeaders {
         election: Election,
-        /// `None`: all partitions; the answer leaves out those that need no election.
+        /// `None` selects all partitions, and the reply then omits those that need no election.
         partitions: Option<Vec<PartitionName>>,
     },
-    /// Elects the preferred leaders wherever they are in sync; a bounded number at a time.
+    /// Elects preferred leaders that are in sync, up to a limit per request.
     BalanceLeaders,
-    /// Elects leaders of topics with `durability=os` that lost every candidate in a power failure:
-    /// the greatest log, once all replicas have told theirs.
+    /// Elects the replica with the longest log for partitions that have no in-sync or eligible
+    /// replica, once enough log ends have been reported.
     RecoverPartitions(LogEnds),
-    /// Moves partitions to other brokers, each judged by itself.
+    /// Starts or cancels partition reassignments.
     AlterPartitionReassignments {
         assignments: Vec<ReplicaAssignment>,
-        /// Whether a partition may come out of it with more or fewer replicas (KIP-860).
+        /// Whether a reassignment may change the number of replicas (KIP-860).
         allow_replication_factor_change: bool,
     },
-    /// Raises the metadata level, once every node reads the new one.
-    UpdateFeatures { level: i16, mode: Mode },
+    /// Raises the metadata level if every broker supports the new one.
+    UpdateFeatures {
+        level: i16,
+        mode: Mode,
+    },
 }
 
-/// The answer to a request, item by item in the request's order.
+/// The reply to a [`Request`]. Per-item results are in the order of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Request::CreateTopics`].
     CreateTopics(Vec<Result<CreatedTopic, DecideError>>),
-    /// To [`Request::DeleteTopics`].
     DeleteTopics(Vec<Result<DeletedTopic, DecideError>>),
-    /// To [`Request::CreatePartitions`].
     CreatePartitions(Vec<Result<(), DecideError>>),
-    /// To [`Request::AlterConfigs`].
     AlterConfigs(Vec<Result<(), DecideError>>),
-    /// To [`Request::AlterQuotas`].
     AlterQuotas(Vec<Result<(), DecideError>>),
-    /// To [`Request::AllocateProducerIds`].
     AllocateProducerIds(ProducerIdBlock),
-    /// To [`Request::RegisterBroker`].
     RegisterBroker(BrokerEpoch),
-    /// To [`Request::ChangeBroker`].
     ChangeBroker,
-    /// To [`Request::TakeOffline`].
     TakeOffline,
-    /// To [`Request::UnregisterBroker`].
     UnregisterBroker,
-    /// To [`Request::AlterPartitions`]: the partitions as they are from here on. Another leader than
-    /// the one that asked means that the proposal completed a reassignment.
+    /// The new state of each partition. If its leader is no longer the requesting broker, the
+    /// proposal completed a reassignment.
     AlterPartitions(Vec<Result<Partition, DecideError>>),
-    /// To [`Request::Resign`]: how many partitions have changed.
+    /// The number of partitions that changed.
     Resign(usize),
-    /// To [`Request::ElectLeaders`].
     ElectLeaders(Vec<(PartitionName, Result<(), DecideError>)>),
-    /// To [`Request::BalanceLeaders`].
     BalanceLeaders {
-        /// Whether there is more to do at once.
+        /// Whether the limit was reached, so that the request should be repeated immediately.
         more: bool,
     },
-    /// To [`Request::RecoverPartitions`]: how many have a leader again.
+    /// The number of partitions that have a leader again.
     RecoverPartitions(usize),
-    /// To [`Request::AlterPartitionReassignments`].
     AlterPartitionReassignments(Vec<Result<(), DecideError>>),
-    /// To [`Request::UpdateFeatures`].
     UpdateFeatures,
 }
 
-/// What is to be written, and what is to be answered once it is.
+/// The outcome of a request: the records to commit and the reply to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Records in order; none if nothing changes.
+    /// The records in order. Empty if nothing changes.
     pub records: Vec<Record>,
-    /// The answer; not before every record is durable and applied.
+    /// Must not be sent until every record is durable and applied.
     pub reply: Reply,
 }
 
-/// A topic to be created.
+/// A request to create one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
-    /// A random id, drawn by the caller; kept if the topic is created.
+    /// A random ID that the caller generates.
     pub id: TopicId,
     pub name: TopicName,
-    /// How many partitions; -1 for the default.
+    /// The number of partitions, or -1 for the default.
     pub partition_count: i32,
-    /// How many replicas of each; -1 for the default.
+    /// The number of replicas per partition, or -1 for the default.
     pub replication_factor: i16,
-    /// Partition index and its replicas, preferred leader first; empty: the controller places them.
+    /// Each partition's index and replicas, preferred leader first. If empty, the controller
+    /// assigns them.
     pub assignments: Vec<(i32, Vec<NodeId>)>,
-    /// Names and values of its configs.
     pub configs: Vec<(String, String)>,
 }
 
-/// A topic that was, or would be, created.
+/// A topic that was created, or that would be without [`Mode::ValidateOnly`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
     pub id: TopicId,
     pub partition_count: usize,
-    /// How many replicas its first partition has.
+    /// The replica count of the first partition.
     pub replication_factor: usize,
 }
 
-/// Which topic is meant.
+/// Identifies a topic by name or by ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicReference {
     Name(TopicName),
@@ -210,24 +188,22 @@ pub struct DeletedTopic {
     pub name: TopicName,
 }
 
-/// A topic that grows.
+/// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MorePartitions {
     pub topic: TopicName,
-    /// How many partitions it shall have in all.
+    /// The new total number of partitions.
     pub partition_count: i32,
-    /// The replicas of each new partition; `None`: the controller places them.
+    /// The replicas of each new partition. If `None`, the controller assigns them.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-/// Whose configs are meant.
+/// The resource whose configs a request changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigResource {
-    /// One topic's.
     Topic(TopicName),
-    /// One broker's.
     Broker(NodeId),
-    /// All brokers', which are the defaults of topics too.
+    /// The cluster-wide broker configs, which also provide the defaults for topics.
     AllBrokers,
 }
 
@@ -235,29 +211,27 @@ pub enum ConfigResource {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigAlteration {
     pub resource: ConfigResource,
-    /// What happens to them.
     pub change: ConfigChanges,
 }
 
-/// What happens to the configs of one resource.
+/// A full or incremental update of a resource's configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChanges {
-    /// These are set, every other goes back to its default (`AlterConfigs`).
+    /// Sets these configs and resets all others to their defaults (`AlterConfigs`).
     Replace(Vec<(String, String)>),
-    /// These change, every other stays (`IncrementalAlterConfigs`, KIP-339).
+    /// Changes only these configs (`IncrementalAlterConfigs`, KIP-339).
     Edit(Vec<(String, ConfigOperation)>),
 }
 
-/// What happens to one config.
+/// An incremental operation on one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {
-    /// It takes this value.
     Set(String),
-    /// It goes back to its default.
+    /// Restores the default.
     Delete,
-    /// These comma-separated items join the list, if they are not in it.
+    /// Adds these comma-separated items to the list, unless it already contains them.
     Append(String),
-    /// These comma-separated items leave the list.
+    /// Removes these comma-separated items from the list.
     Subtract(String),
 }
 
@@ -265,14 +239,13 @@ pub enum ConfigOperation {
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaAlteration {
     pub entity: EntityParts,
-    /// Names and new values of quotas; `None` removes one.
+    /// The quota keys and their new values. `None` removes the quota.
     pub changes: Vec<(String, Option<f64>)>,
 }
 
-/// A run of producer ids that nobody else will ever be given.
+/// A range of producer IDs reserved for one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     pub first: ProducerId,
-    /// How many there are.
     pub count: u32,
 }

@@ -1,29 +1,29 @@
-//! What the controller is told at start.
+//! The controller's startup settings.
 
 use types::limits::{
     CLUSTER_PARTITIONS_MAX, CLUSTER_QUOTA_ENTITIES_MAX, CLUSTER_REPLICAS_MAX, CLUSTER_TOPICS_MAX,
     REQUEST_PARTITIONS_MAX,
 };
 
-/// Defaults and bounds. Only `decide` looks at it, so it may differ between runs.
+/// Defaults and limits. Only `decide` reads them, so they can change between runs without affecting
+/// replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Partitions of a topic whose creator does not say.
+    /// The partition count of a topic that is created without one.
     pub default_partitions: usize,
-    /// Replicas of a partition whose creator does not say.
+    /// The replication factor of a topic that is created without one.
     pub default_replicas: usize,
-    /// The `min.insync.replicas` of the configuration file, which takes the place of a value that is
-    /// unset for all brokers.
+    /// The `min.insync.replicas` from the configuration file. It replaces the cluster-wide value
+    /// when that is deleted.
     pub default_min_insync_replicas: Option<usize>,
-    /// How many topics there may be.
     pub topics_max: usize,
-    /// How many partitions there may be, over all topics.
+    /// The maximum number of partitions across all topics.
     pub partitions_max: usize,
-    /// How many replicas there may be, over all partitions.
+    /// The maximum number of replicas across all partitions.
     pub replicas_max: usize,
-    /// How many partitions one request may create.
+    /// The maximum number of partitions that one request may create or reassign.
     pub request_partitions_max: usize,
-    /// How many entities may have quotas.
+    /// The maximum number of entities with quotas.
     pub quota_entities_max: usize,
 }
 

@@ -1,8 +1,9 @@
-//! An image as bytes: what replay starts from, so that the log before it can go.
+//! Encodes and decodes snapshots of the image. Replay starts from a snapshot, so the log before it
+//! can be deleted.
 //!
-//! *Layout*: docs/formats/metadata_record.md. 16 bytes of head (magic, version, zeros), then an rkyv
-//! archive. Index, length and checksum belong to the file that holds it. Reading checks everything
-//! anew, as if the bytes came from a stranger.
+//! A snapshot is a 16-byte header (magic, version, zeros) followed by an rkyv archive (see
+//! docs/formats/metadata_record.md). The enclosing file stores the index, length and checksum.
+//! Decoding treats the bytes as untrusted and validates everything.
 
 mod stored;
 
@@ -21,44 +22,37 @@ use crate::image::{
 use crate::quota::{QuotaEntity, Quotas};
 use crate::snapshot::stored::{ImageV1, ImageV2, ImageV3, ImageV4, ImageV5, QuotasV1, TopicV2};
 
-/// The first bytes of a snapshot.
 const MAGIC: [u8; 8] = *b"rr-image";
-/// The version that is written from level 3 on.
+/// The snapshot version for metadata level 3 and above.
 const VERSION: u32 = 5;
-/// The version that is written at level 2.
+/// The snapshot version for metadata level 2.
 const VERSION_CLUSTER: u32 = 4;
-/// The version that is written at level 1. Version 1 has no quotas, version 2 no skipped incarnations;
-/// both are still read.
+/// The snapshot version for metadata level 1. Versions 1 (no quotas) and 2 (no skipped
+/// incarnations) can still be read.
 const VERSION_ALONE: u32 = 3;
-/// Bytes before the archive: a multiple of its alignment.
+/// The size of the header, which is a multiple of the archive's alignment.
 const HEAD_SIZE: usize = 16;
 
-/// Why bytes are not a snapshot that this code reads.
+/// The reason why a snapshot cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The first bytes are not a snapshot's.
     #[error("not a metadata snapshot: the magic number is wrong")]
     NotASnapshot,
-    /// A newer riverrun wrote it.
+    /// The snapshot was written by a newer release of riverrun.
     #[error("metadata snapshot version {version} is not supported")]
     UnknownVersion { version: u32 },
-    /// A newer riverrun raised the level.
+    /// A newer release of riverrun raised the metadata level.
     #[error("metadata version {level} is not supported; the newest supported version is {newest}")]
-    LevelTooNew {
-        /// The level of the snapshot.
-        level: u16,
-        /// The newest that this code knows.
-        newest: u16,
-    },
-    /// The archive does not hold together.
+    LevelTooNew { level: u16, newest: u16 },
+    /// The archive failed validation.
     #[error("the metadata snapshot is damaged")]
     Damaged(#[source] rkyv::rancor::Error),
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("the metadata snapshot is inconsistent")]
     Field(#[from] FieldError),
 }
 
-/// Returns the image as bytes. Equal images have equal bytes.
+/// Encodes an image. Equal images have the same encoding.
 pub fn encode(image: &Image) -> Vec<u8> {
     let stored = ImageV4::from(image);
     let (version, archived) = if image.level < LEVEL_CLUSTER {
@@ -80,9 +74,10 @@ pub fn encode(image: &Image) -> Vec<u8> {
     bytes
 }
 
-/// Reads an image from bytes that nobody vouches for.
+/// Decodes an image from untrusted bytes.
 ///
-/// *Errors*: an unknown version or level asks for a newer riverrun; every other means damage.
+/// An unknown version or metadata level means that a newer release is required. All other errors
+/// indicate corruption.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     let (head, bytes) = bytes
         .split_first_chunk::<HEAD_SIZE>()
@@ -119,7 +114,7 @@ fn image_with_epoch(stored: ImageV5) -> Result<Image, SnapshotError> {
     }
     let mut image = image(stored.base)?;
     let first = LeaderEpoch::new(stored.first_leader_epoch);
-    let first = first.filter(|&first| first <= FIRST_LEADER_EPOCH_MAX); // invariant 7
+    let first = first.filter(|&first| first <= FIRST_LEADER_EPOCH_MAX); // Image invariant 7.
     let field = "first_leader_epoch";
     image.first_leader_epoch = first.ok_or(FieldError { field })?;
     Ok(image)
@@ -222,7 +217,7 @@ impl TryFrom<ImageV4> for Image {
         let unique = incarnations.is_sorted_by(|left, right| left < right);
         let mut incarnations = incarnations.into_iter();
         if !unique || incarnations.any(|it| it.0 >= image.next_incarnation) {
-            // invariant 3
+            // Image invariant 3.
             return Err(FieldError {
                 field: "incarnation",
             });
@@ -249,7 +244,7 @@ impl Image {
 
     fn restore_broker(&mut self, node: i32, stored: BrokerV2) -> Result<(), FieldError> {
         let node = archive::node_id(node, "brokers")?;
-        let is_past = stored.epoch < self.next_broker_epoch; // invariant 4
+        let is_past = stored.epoch < self.next_broker_epoch; // Image invariant 4.
         let broker = Arc::new(Broker::from(stored));
         if is_past && self.brokers.insert(node, broker).is_none() {
             Ok(())
@@ -272,7 +267,7 @@ impl Image {
     fn restore_skipped(&mut self, stored: Vec<(u64, u64)>) -> Result<(), FieldError> {
         let mut below = 0;
         for (start, end) in stored {
-            // invariant 6
+            // Image invariant 6.
             if start < below || end <= start || end > self.next_incarnation {
                 let field = "skipped_incarnations";
                 return Err(FieldError { field });
@@ -289,7 +284,7 @@ impl Image {
         let quotas = stored.quotas.into_iter();
         let quotas = quotas.map(|(name, number)| archive::quota(&name, number));
         let quotas = quotas.collect::<Result<Quotas, _>>()?;
-        // invariant 5
+        // Image invariant 5.
         let whole = quotas.len() == count && count > 0;
         let earlier = Arc::make_mut(&mut self.quotas).insert(entity, quotas);
         if whole && earlier.is_none() {
@@ -325,7 +320,7 @@ impl Image {
             partitions,
             configs: configs(stored.configs)?,
         };
-        // invariant 1
+        // Image invariant 1.
         let mut unique = !topic.id.is_zero();
         unique &= self.names.insert(topic.name.clone(), topic.id).is_none();
         if let Some(key) = collision_key(&topic.name) {

@@ -1,4 +1,4 @@
-//! Changes of the members, and their bytes in entries.
+//! Membership changes and their encoding in log entries.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,19 @@ use types::quorum::{EntryKind, LogContent, Membership};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// One part of a change of the members.
+/// One step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A member that has nearly all of the log, as a learner: until it has, it cannot confirm anything.
+    /// Promotes a learner. It should have nearly caught up, because it cannot acknowledge entries
+    /// until it has.
     AddVoter(VoterId),
-    /// A new member, or a voter that loses its vote.
+    /// Adds a new member, or demotes a voter.
     AddLearner(VoterId),
     Remove(VoterId),
 }
 
-/// Returns whether members can be changed so: nobody votes who was not a learner first, and somebody does.
+/// Returns whether the changes are valid. Only learners can become voters, and at least one voter
+/// must remain.
 pub(crate) fn is_allowed(membership: &Membership, changes: &[Change]) -> bool {
     let (mut voters, mut learners) = (membership.voters.clone(), membership.learners.clone());
     let is_each_possible = changes.iter().all(|change| match change {
@@ -51,7 +53,7 @@ const ADD_VOTER: u8 = 0;
 const ADD_LEARNER: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// One change in an entry.
+/// The encoding of one [`Change`].
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct RawChange {
@@ -73,7 +75,7 @@ pub(crate) fn encode_changes(changes: &[Change]) -> Vec<u8> {
     raw.as_bytes().to_vec()
 }
 
-/// Reads what [`encode_changes`] wrote; `None` for anything else.
+/// Decodes the output of [`encode_changes`]. Returns `None` if the bytes are malformed.
 pub(crate) fn decode_changes(bytes: &[u8]) -> Option<Vec<Change>> {
     let raw = <[RawChange]>::ref_from_bytes(bytes).ok()?;
     if raw.len() > QUORUM_MEMBERS_MAX {

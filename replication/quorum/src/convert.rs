@@ -1,4 +1,4 @@
-//! Our types as the library's, and back.
+//! Conversions between our types and those of raft-rs.
 
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, EntryType};
 use types::VoterId;
@@ -6,7 +6,7 @@ use types::quorum::{Entry, EntryId, EntryKind, HardState, Membership};
 
 use crate::change::{Change, decode_changes};
 
-/// The library's name for nobody.
+/// The ID that raft-rs uses for an absent leader or vote.
 pub(crate) const NOBODY: u64 = 0;
 
 pub(crate) fn entry_id(entry: &eraftpb::Entry) -> EntryId {
@@ -16,7 +16,8 @@ pub(crate) fn entry_id(entry: &eraftpb::Entry) -> EntryId {
     }
 }
 
-/// Returns the data of an entry: of a change what [`crate::change`] wrote, which stands in its context.
+/// Returns the payload of an entry. A membership change keeps its payload, encoded by
+/// [`crate::change`], in the entry's context.
 pub(crate) fn entry_data(entry: &eraftpb::Entry) -> &[u8] {
     match entry.get_entry_type() {
         EntryType::EntryNormal => &entry.data,
@@ -39,7 +40,8 @@ pub(crate) fn entry_from_library(entry: &eraftpb::Entry) -> Entry {
     }
 }
 
-/// Makes an entry for the library, which looks into the data of a change only when it is proposed.
+/// Builds a raft-rs entry. The data of a membership change can stay empty, because raft-rs reads it
+/// only when the change is proposed.
 pub(crate) fn entry_to_library(id: EntryId, kind: EntryKind, data: Vec<u8>) -> eraftpb::Entry {
     let mut entry = eraftpb::Entry {
         term: id.term,
@@ -56,7 +58,7 @@ pub(crate) fn entry_to_library(id: EntryId, kind: EntryKind, data: Vec<u8>) -> e
     entry
 }
 
-/// Makes the change that an entry is about; one without content ends a joint one.
+/// Builds a raft-rs configuration change. An empty one leaves the joint configuration.
 pub(crate) fn change_to_library(changes: &[Change]) -> ConfChangeV2 {
     let single = |change: &Change| {
         let (kind, member) = match *change {
@@ -78,7 +80,7 @@ pub(crate) fn change_to_library(changes: &[Change]) -> ConfChangeV2 {
     }
 }
 
-/// Reads the change of a committed entry; `None` if it is none.
+/// Decodes the membership change in a committed entry. Returns `None` if it is malformed.
 pub(crate) fn change_of(entry: &eraftpb::Entry) -> Option<ConfChangeV2> {
     decode_changes(&entry.context).map(|changes| change_to_library(&changes))
 }
@@ -109,7 +111,7 @@ pub(crate) fn membership_to_library(membership: &Membership) -> ConfState {
         learners: numbers(&membership.learners),
         voters_outgoing: numbers(&membership.outgoing),
         learners_next: numbers(&membership.learners_next),
-        // The leader always ends a joint change by itself.
+        // The leader always leaves a joint configuration automatically.
         auto_leave: !membership.outgoing.is_empty(),
         ..Default::default()
     }

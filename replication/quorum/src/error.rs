@@ -1,9 +1,9 @@
-//! Why something was not done.
+//! Errors from receiving messages and proposing entries.
 
 use thiserror::Error;
 use types::{ByteCount, VoterId};
 
-/// A message was dropped: no member sends such a one, or it was for another.
+/// The reason why a received message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MessageError {
     #[error("message of {size} bytes is too large")]
@@ -12,29 +12,30 @@ pub enum MessageError {
     Malformed(&'static str),
     #[error("message has version {found}, which is not known")]
     UnknownVersion { found: u8 },
-    /// Perhaps for the directory that this one took the place of.
+    /// The message may be for a data directory that this member's directory has replaced.
     #[error("message is for {wanted}, and this is {found}")]
     Misdirected { wanted: VoterId, found: VoterId },
     #[error("message does not fit the log: {0}")]
     Implausible(&'static str),
-    /// The log is an older copy, or damaged at its end. The member catches up after the next election.
+    /// The log is an older copy, or its end is corrupt. The member catches up after the next
+    /// election.
     #[error("the log lacks entries up to index {committed}, which this member had acknowledged")]
     EntriesLost { committed: u64 },
-    /// The member cannot follow this leader, and must not go on.
+    /// The member cannot follow this leader and must stop.
     #[error("the leader lacks entry {index}, which is committed here")]
     Diverged { index: u64 },
 }
 
-/// Why nothing was proposed.
+/// The reason why a proposal or read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// Not the leader, or not one that has applied all that was committed before it led.
+    /// This member is not the leader, or has not yet applied all entries from previous terms.
     #[error("this member does not lead")]
     NotLeader,
     #[error("entry of {size} bytes is larger than {size_max}")]
     TooLarge { size: usize, size_max: ByteCount },
-    /// Too much is not committed yet, the leadership is being handed over, or another change of the
-    /// members is under way.
+    /// Too much data is uncommitted, or a leadership transfer or another membership change is in
+    /// progress.
     #[error("the quorum takes no proposal at the moment")]
     Busy,
     #[error("such members cannot be")]

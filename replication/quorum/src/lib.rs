@@ -1,30 +1,22 @@
-//! The controller quorum: the members agree on one log of the cluster's metadata, by Raft.
+//! The controller quorum, which replicates the metadata log with Raft.
 //!
-//! A machine without I/O, clock or randomness around the crate `raft`, whose types stay inside.
+//! This is a state machine without I/O, clocks or randomness. It wraps raft-rs (the `raft` crate)
+//! without exposing its types.
 //!
 //! ```text
-//! tick() ──────────────┐           ┌─► Write ───► log on disk ──► persisted(mark) ─┐
-//! receive(from, bytes) ┼─► Member ─┼─► Send ────► other members                    │
-//! propose(data) ───────┤     ▲     └─► Commit ──► state                            │
-//! read(), change() ────┘     └─────────────────────────────────────────────────────┘
+//! tick() ──────────────┐           ┌─► Write ───► log on disk ──► persisted(id) ─┐
+//! receive(from, bytes) ┼─► Member ─┼─► Send ────► other members                  │
+//! propose(data) ───────┤     ▲     └─► Commit ──► state                          │
+//! read(), change() ────┘     └───────────────────────────────────────────────────┘
 //! ```
 //!
-//! What the caller does: after each input it takes [`Member::outputs`] and carries them out in order.
-//! It syncs the log when a write needs it, one sync at a time for all that was written, and says so
-//! with [`Member::persisted`]; nothing else has to wait for that. It calls [`Member::tick`] every
-//! [`TICK`] while [`Member::needs_ticks`].
+//! After each input, the caller executes [`Member::outputs`] in order. When a write needs a sync,
+//! the caller syncs everything written so far, one sync at a time, and then calls
+//! [`Member::persisted`]. Other work does not have to wait for the sync. The caller also calls
+//! [`Member::tick`] every [`TICK`] while [`Member::needs_ticks`] is true.
 //!
-//! | module | what |
-//! |---|---|
-//! | `member` | the machine: inputs, and `ready`, what they lead to |
-//! | `member::history`, `vote_guard` | logs that are an older copy: how they are detected, and kept from deciding elections |
-//! | `output` | what is to be done |
-//! | `message`, `plausible` | messages as bytes, and which of them are believed |
-//! | `log` | the entries, as the library reads them |
-//! | `change` | changes of the members |
-//! | `reads`, `snapshots`, `status` | what a leader keeps in mind |
-//! | `convert` | our types as the library's |
-//! | `timing` | durations, in ticks |
+//! Start with `member`. `member::history` and `vote_guard` extend Raft to detect a log that was
+//! restored from an older copy and keep it from deciding elections.
 
 mod change;
 mod convert;

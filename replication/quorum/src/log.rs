@@ -1,6 +1,7 @@
-//! The log as the library reads it: the entries since the last snapshot, in memory, written or not.
+//! The raft-rs `Storage`, which holds all entries since the last snapshot in memory, whether or not
+//! they are on disk yet.
 //!
-//! All of them stay: the library can wait for entries that are fetched only where it sends them.
+//! Entries are never evicted, because raft-rs can fetch them asynchronously only when sending them.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -14,17 +15,18 @@ use crate::convert::{
     entry_from_library, entry_id, entry_to_library, hard_state_to_library, membership_to_library,
 };
 
-/// So many entries below a snapshot stay, for members that are a little behind.
+/// The number of entries retained below a snapshot, so that slightly lagging members do not need
+/// the snapshot.
 const KEPT_BELOW_SNAPSHOT: u64 = 1_000;
 
 pub(crate) struct Log {
     hard_state: HardState,
-    /// The members as of the snapshot that the log was opened with.
+    /// The membership in the snapshot that the log was opened with.
     membership: ConfState,
-    /// The entry before the first one here.
+    /// The entry that precedes the first one in `entries`.
     base: EntryId,
     entries: VecDeque<Entry>,
-    /// The last snapshot of this member's own, while others want it.
+    /// This member's latest snapshot, kept while other members need it.
     snapshot: Option<Snapshot>,
     is_snapshot_wanted: Cell<bool>,
 }
@@ -52,7 +54,7 @@ impl Log {
         self.hard_state = hard_state;
     }
 
-    /// Appends entries; they replace those of the same and of higher indexes.
+    /// Appends entries, replacing existing ones at the same and higher indexes.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first() {
             self.entries.truncate(self.place(first.index));
@@ -60,14 +62,14 @@ impl Log {
         }
     }
 
-    /// Begins anew behind a snapshot.
+    /// Discards all entries and restarts the log after a snapshot that ends at `last`.
     pub(crate) fn begin_behind(&mut self, last: EntryId) {
         self.base = last;
         self.entries.clear();
         self.snapshot = None;
     }
 
-    /// Forgets entries that a snapshot up to `last` contains.
+    /// Discards the entries covered by a snapshot that ends at `last`, except for the newest ones.
     pub(crate) fn forget_below(&mut self, last: EntryId) {
         let kept_from = last.index.saturating_sub(KEPT_BELOW_SNAPSHOT);
         while let Some(first) = self.entries.pop_front_if(|entry| entry.index <= kept_from) {
@@ -75,18 +77,18 @@ impl Log {
         }
     }
 
-    /// Returns the entries behind an index.
+    /// Returns the entries after `index`.
     pub(crate) fn entries_behind(&self, index: u64) -> Vec<types::quorum::Entry> {
         let entries = self.entries.range(self.place(index + 1)..);
         entries.map(entry_from_library).collect()
     }
 
-    /// Returns whether a member can go on with a snapshot alone, and there is none for it.
+    /// Returns whether another member needs a snapshot and no suitable one is available.
     pub(crate) fn is_snapshot_wanted(&self) -> bool {
         self.is_snapshot_wanted.get()
     }
 
-    /// Keeps a snapshot for the members that want one.
+    /// Stores a snapshot for the members that need one.
     pub(crate) fn offer(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
         self.is_snapshot_wanted.set(false);
@@ -96,7 +98,7 @@ impl Log {
         self.snapshot = None;
     }
 
-    /// Returns where the entry of an index stands or would stand, which is not before the first.
+    /// Converts a log index to a position in `entries`. Panics if the index is not above `base`.
     fn place(&self, index: u64) -> usize {
         let place = index.checked_sub(self.base.index + 1);
         let place = place.expect("committed entries are not written again");
@@ -153,8 +155,9 @@ impl Storage for Log {
         Ok(last.map_or(self.base.index, |entry| entry.index))
     }
 
-    /// A receiver drops a snapshot that does not name it, and one that ends before the entries here
-    /// begin would be followed by another: a fresh one is neither.
+    /// Returns the stored snapshot if it is usable, and otherwise requests a fresh one. A receiver
+    /// drops a snapshot whose membership does not include it, and a snapshot older than the
+    /// retained entries would have to be followed by another.
     fn snapshot(&self, least_index: u64, to: u64) -> Result<Snapshot> {
         let is_of_use = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();

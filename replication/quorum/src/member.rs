@@ -1,4 +1,4 @@
-//! One member of the quorum: what goes in, and what can be asked.
+//! The public interface of a quorum member.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -30,62 +30,66 @@ use crate::vote_guard::VoteGuard;
 mod history;
 mod ready;
 
-/// One append carries so many bytes, or a single entry.
+/// The maximum size of an append, unless it has only one entry.
 const APPEND_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// So many appends are on their way to a member at a time.
+/// The maximum number of in-flight appends per member.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// A write that is not synced, and what waits for that.
+/// An unsynced write and the messages that are held back until it is synced.
 struct Unsynced {
     mark: Mark,
-    /// It begins a term or names a vote.
+    /// Whether the write changes the term or the vote.
     is_vote: bool,
-    /// The last entry of a leader's snapshot.
+    /// The last entry of the leader's snapshot, if the write installs one.
     installs: Option<EntryId>,
     messages: Vec<Message>,
 }
 
-/// A member of the quorum: inputs are methods, [`Member::outputs`] returns what they lead to.
+/// A member of the quorum. Its methods take inputs, and [`Member::outputs`] returns the resulting
+/// actions.
 ///
 /// Invariants:
-/// 1. Nothing leaves that depends on a write which is not synced.
-/// 2. Between the write of a leader's snapshot and its sync nothing comes in.
-/// 3. Whatever is applied is committed and on this member's disk.
+/// 1. No message is sent that depends on an unsynced write.
+/// 2. Inputs are dropped between the write of a leader's snapshot and its sync.
+/// 3. Every applied entry is committed and on this member's disk.
 pub struct Member {
     id: VoterId,
     raw: RawNode<Log>,
     membership: Membership,
     unsynced: VecDeque<Unsynced>,
     outputs: Vec<Output>,
-    /// Counts ticks.
+    /// The current time in ticks.
     now: u64,
     reads: Reads,
     snapshots: Snapshots,
     contacts: Contacts,
     votes: VoteGuard,
-    /// When it stands for election because its leader's host refuses connections.
+    /// The tick at which to start an election because the leader's host refused a connection.
     early_election: Option<u64>,
     early_elections_until: u64,
-    /// The last entry when the members changed, while it is not sure that a majority knows of it.
+    /// The last log index at the time of a membership change, until a majority is known to have
+    /// seen the change.
     members_told_behind: Option<u64>,
 }
 
 impl Member {
-    /// Opens a member on what its log holds; it gives out all committed entries behind the snapshot.
+    /// Opens a member from its stored log. The first outputs include all committed entries after
+    /// the snapshot.
     ///
-    /// *Panics*: if that cannot be a log, which whoever reads it has checked.
+    /// Panics if the content is not a valid log. The caller validates it when reading it from disk.
     pub fn open(id: VoterId, mut content: LogContent) -> Self {
         let membership = content.snapshot.membership.clone();
         let last = content.last();
         let mut entries = content.entries.iter();
-        // Whatever a sole voter wrote is committed, once it has written something in its last term: nobody
-        // is elected without its vote, and it votes for nobody who lacks that.
+        // Once a sole voter has written an entry in its last term, its whole log is committed. No
+        // leader can be elected without its vote, and it never votes for a candidate that lacks
+        // those entries.
         let is_committed = membership.is_sole_voter(id)
             && entries.all(|entry| entry.kind == EntryKind::Data)
             && content.hard_state.vote == Some(id)
             && content.hard_state.term == last.term;
-        // What a snapshot holds was committed, whatever was written with it.
+        // A snapshot contains only committed entries, regardless of the stored commit index.
         let least = if is_committed {
             last
         } else {
@@ -94,7 +98,7 @@ impl Member {
         content.hard_state.commit = content.hard_state.commit.max(least.index);
         let config = Config {
             id: id.get(),
-            // A restart begins with the state and the members of one snapshot.
+            // After a restart, the state and the membership both come from the same snapshot.
             applied: content.snapshot.last.index,
             heartbeat_tick: HEARTBEAT,
             election_tick: LEASE,
@@ -126,8 +130,8 @@ impl Member {
         }
     }
 
-    /// Takes in that a [`crate::TICK`] has passed. After a stall it is called once, not for each one
-    /// missed: the messages that came meanwhile are not read yet.
+    /// Advances the clock by one [`crate::TICK`]. After a stall, call this once rather than once
+    /// per missed tick, because the messages that arrived meanwhile have not been read yet.
     pub fn tick(&mut self) {
         if self.is_installing() {
             return;
@@ -136,9 +140,10 @@ impl Member {
         if self.now >= STARTUP_WAIT {
             self.votes.end_startup();
         }
-        // A sole voter does not wait to be elected, see `elect_itself`.
+        // A sole voter needs no election timeout. See `elect_itself`.
         if self.leads_unsynced() || !self.membership.is_sole_voter(self.id) {
-            // The library draws its timeout at random: equal inputs are to make equal outputs.
+            // Override the random timeout of raft-rs, so that the same inputs produce the same
+            // outputs.
             let timeout = election_timeout(self.number());
             self.raw.raft.set_randomized_election_timeout(timeout);
             self.raw.tick();
@@ -156,10 +161,10 @@ impl Member {
         }
     }
 
-    /// Takes a message of another member; one that is late or lost means nothing.
+    /// Processes a message from another member. Messages may safely be delayed or lost.
     ///
-    /// *Errors*: it is none that a member sends, or was for another. After [`MessageError::Diverged`] the member
-    /// must not go on.
+    /// Fails if the message is invalid or addressed to another member. After
+    /// [`MessageError::Diverged`], the member must stop.
     pub fn receive(&mut self, from: VoterId, message: &[u8]) -> Result<(), MessageError> {
         let message = message::decode(from, self.id, message)?;
         let kind = message.get_msg_type();
@@ -190,16 +195,17 @@ impl Member {
         Ok(())
     }
 
-    /// Proposes data, decided on the state that all outputs until now add up to.
+    /// Proposes data that was computed from the state after all outputs so far.
     ///
-    /// It is done when [`Output::Commit`] has the name returned, and not done when one has its index and
-    /// another term.
+    /// The proposal has succeeded when [`Output::Commit`] has the returned ID. It has failed if a
+    /// commit has the same index but a different term.
     pub fn propose(&mut self, data: Vec<u8>) -> Result<EntryId, ProposeError> {
         let (size, size_max) = (data.len(), METADATA_ENTRY_SIZE_MAX);
         if ByteCount::of(&data) > size_max {
             return Err(ProposeError::TooLarge { size, size_max });
         }
-        // A follower's proposal would be passed on, and added to a state that it was not decided on.
+        // A follower would forward the proposal, and it would be applied to a state that it was not
+        // based on.
         if !self.has_applied_former_terms() {
             return Err(ProposeError::NotLeader);
         }
@@ -208,9 +214,9 @@ impl Member {
         Ok(self.last())
     }
 
-    /// Begins a read of the state as it is now or later; [`Output::Read`] ends it.
+    /// Starts a linearizable read, which completes with [`Output::Read`].
     pub fn read(&mut self) -> Result<ReadId, ProposeError> {
-        // Before its first commit a leader would drop the read without a word.
+        // Before the leader's first commit, raft-rs would silently drop the read.
         if !self.leads() || !self.raw.raft.commit_to_current_term() {
             return Err(ProposeError::NotLeader);
         }
@@ -219,8 +225,8 @@ impl Member {
         Ok(id)
     }
 
-    /// Proposes a change of the members, more than one at a time as a joint one. [`Output::Members`] tells
-    /// when it is done and those who were removed may go.
+    /// Proposes a membership change, using joint consensus if it has several steps.
+    /// [`Output::Members`] reports when it is complete and removed members may shut down.
     pub fn change(&mut self, changes: &[Change]) -> Result<(), ProposeError> {
         if !self.has_applied_former_terms() {
             return Err(ProposeError::NotLeader);
@@ -232,24 +238,25 @@ impl Member {
             .raw
             .propose_conf_change(encode_changes(changes), change_to_library(changes));
         changed.map_err(|_| ProposeError::Busy)?;
-        // The library takes a change that it refuses for an entry without content.
+        // raft-rs rejects a change by replacing it with an empty normal entry.
         let entry = self.raw.raft.raft_log.unstable_entries().last();
         let is_taken = entry.is_some_and(|entry| entry_kind(entry) == EntryKind::Membership);
         is_taken.then_some(()).ok_or(ProposeError::Busy)
     }
 
-    /// Hands the leadership over, if that voter has all of the log soon.
+    /// Transfers leadership to a voter, provided that it catches up in time.
     pub fn hand_over(&mut self, to: VoterId) {
         if self.leads() {
             self.raw.transfer_leader(to.get());
         }
     }
 
-    /// Takes in that a member's host refuses connections. If it led, nobody has to wait for its silence;
-    /// where that is a mistake, members that still hear it refuse their votes.
+    /// Reports that a member's host refused a connection. If that member is the leader, an election
+    /// starts without waiting for the timeout. A false alarm is harmless, because members that are
+    /// still in contact with the leader refuse to vote.
     pub fn refused(&mut self, member: VoterId) {
         let raft = &mut self.raw.raft;
-        // A learner that stands for election may win it.
+        // A learner must not campaign, because raft-rs would let it win.
         if raft.leader_id == member.get() && raft.promotable() && !self.is_installing() {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, NOBODY);
@@ -258,7 +265,7 @@ impl Member {
         }
     }
 
-    /// Takes in that everything is durable that was written up to a mark.
+    /// Reports that all writes up to and including `write_id` are durable.
     pub fn persisted(&mut self, mark: Mark) {
         self.raw.on_persist_ready(mark.0);
         while let Some(done) = self.unsynced.pop_front_if(|write| write.mark <= mark) {
@@ -269,7 +276,8 @@ impl Member {
         }
     }
 
-    /// Returns what the inputs since the last call led to, to be carried out in order.
+    /// Returns the actions that result from the inputs since the last call. They must be executed
+    /// in order.
     pub fn outputs(&mut self) -> Vec<Output> {
         while self.raw.has_ready() || self.elect_itself() || self.confirm_members() {
             let ready = self.raw.ready();
@@ -290,15 +298,15 @@ impl Member {
         mem::take(&mut self.outputs)
     }
 
-    /// Returns whether other members wait for a snapshot.
+    /// Returns whether another member is waiting for a snapshot.
     pub fn is_snapshot_wanted(&self) -> bool {
         self.leads() && self.raw.store().is_snapshot_wanted()
     }
 
-    /// Takes the state that all outputs until now add up to, in place of their entries. Returns what is to
-    /// be written in place of the whole log; until that is done the log may go on as it is.
+    /// Compacts the log, given the state after all outputs so far. Returns the content that
+    /// replaces the whole log on disk. The old log stays valid until the new one is written.
     ///
-    /// *Panics*: while a leader's snapshot is being installed.
+    /// Panics while a leader's snapshot is being installed.
     pub fn snapshot(&mut self, state: Vec<u8>) -> LogContent {
         assert!(!self.is_installing(), "the state is about to be replaced");
         let last = self.applied();
@@ -326,14 +334,15 @@ impl Member {
         }
     }
 
-    /// Returns whether all outputs until now add up to everything that was committed before this member began
-    /// to lead; of a follower, everything that an earlier process of it can have applied.
+    /// Returns whether the outputs so far have brought the state up to date. A leader must have
+    /// applied everything committed before its term. A follower must have applied everything that
+    /// its previous process could have applied.
     pub fn is_current(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        // One that has just joined waits for a snapshot.
+        // A member that has just joined has no membership until it receives a snapshot.
         let is_member = !self.membership.voters.is_empty();
-        // What was applied is in the log, though the log may not say that it is committed. Each leader begins
-        // with an entry of its term, behind all that was committed before.
+        // Previously applied entries are in the log, although the stored commit index may not cover
+        // them. Each leader starts its term with an entry that follows all committed ones.
         let is_told = is_member
             && self.raw.raft.leader_id != NOBODY
             && log.applied == log.last_index()
@@ -342,19 +351,22 @@ impl Member {
         self.has_applied_former_terms() || (is_told && !self.leads_unsynced())
     }
 
-    /// Returns the highest commit index that the present leader has sent. The log here may not reach it yet.
+    /// Returns the highest commit index that the current leader has sent. The local log may not
+    /// reach it yet.
     pub fn leader_commit(&self) -> u64 {
         self.votes.leader_commit(self.raw.raft.term)
     }
 
-    /// Returns whether this member can commit without any other, also after the entries that are not applied yet.
+    /// Returns whether this member can commit on its own, and still can after applying its pending
+    /// entries.
     pub fn is_self_sufficient(&self) -> bool {
         let pending = self.raw.store().entries_behind(self.applied().index);
         self.membership.is_sole_voter(self.id)
             && pending.iter().all(|entry| entry.kind == EntryKind::Data)
     }
 
-    /// Returns whether time matters: a member that is alone needs no [`Member::tick`].
+    /// Returns whether [`Member::tick`] must be called, which is unnecessary for the only member of
+    /// a quorum.
     pub fn needs_ticks(&self) -> bool {
         !self.membership.is_sole_voter(self.id) || !self.membership.learners.is_empty()
     }
@@ -397,7 +409,7 @@ impl Member {
             Role::Follower { leader } => Some(leader),
             Role::Undecided => None,
         };
-        // Until a change is complete the quorum still needs a majority of the former voters.
+        // Until a change is complete, the quorum still needs a majority of the outgoing voters.
         let Membership {
             voters,
             outgoing,

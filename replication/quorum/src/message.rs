@@ -1,14 +1,14 @@
-//! Messages between members, as bytes. Version 1.
+//! Encodes, decodes and validates the messages between members. This is version 1 of the format.
 //!
-//! A header of 64 bytes, [`RawMessage`], then the body: entries of an append, or a snapshot. Numbers
-//! are little-endian; what a kind does not use is zero.
+//! A message is a 64-byte header, [`RawMessage`], followed by a body for appends and snapshots.
+//! Integers are little-endian, and unused fields are zero.
 //!
-//! | body of | content |
+//! | message | body (sizes in bytes) |
 //! |---|---|
-//! | an append | for each entry its term (8), kind (4: 0 data, 1 a change of members), length (4) and data; their indexes follow the header's |
-//! | a snapshot | the length of the membership (8), the membership, the state |
+//! | append | for each entry: term (8), kind (4; 0 is data, 1 is a membership change), length (4) and data. Indexes continue from the header's |
+//! | snapshot | length of the membership (8), membership, state |
 //!
-//! The library has a codec of its own. None of its bytes are sent, and none that were received reach it.
+//! The protobuf codec of raft-rs is never used on the wire.
 
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
 use types::limits::FRAME_SIZE_MAX;
@@ -23,20 +23,22 @@ use crate::convert::{
 };
 use crate::error::MessageError;
 
-/// The largest message: one fits a frame between nodes.
+/// The maximum message size, chosen so that a message fits in one frame between nodes.
 pub const MESSAGE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
 const VERSION: u8 = 1;
 
-/// How the library marks a vote that the leader asked for: leases do not hold against it.
+/// The context that raft-rs gives a vote request during a leadership transfer. Such a request
+/// overrides the leader's lease.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// No index or term comes near it: a sum of two stays within 64 bits.
+/// The limit for indexes and terms. Real values stay far below it, and the sum of two cannot
+/// overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
 const IS_REJECTED: u8 = 1;
 const IS_TRANSFER: u8 = 2;
-/// Of a heartbeat and its answer: `read` has a number.
+/// Set on a heartbeat or heartbeat response whose `extra` field is a read ID.
 const HAS_READ: u8 = 4;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -46,7 +48,7 @@ struct RawMessage {
     kind: u8,
     flags: u8,
     reserved: u8,
-    /// CRC-32C of the message with zeros here.
+    /// The CRC-32C of the message, computed with this field set to zero.
     crc: U32,
     to: U64,
     term: U64,
@@ -54,7 +56,7 @@ struct RawMessage {
     index: U64,
     commit: U64,
     commit_term: U64,
-    /// The hint of a rejection, or the number of a read.
+    /// The hint of a rejected append, or a read ID.
     extra: U64,
 }
 
@@ -66,7 +68,7 @@ struct RawEntry {
     length: U32,
 }
 
-/// The kinds, in the order of their numbers on the wire, from 1.
+/// The message types, in the order of their wire numbers, starting at 1.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -80,7 +82,7 @@ const KINDS: [MessageType; 10] = [
     MessageType::MsgTimeoutNow,
 ];
 
-/// Returns the bytes of a message; `None` for one that has to stay here, or is too large.
+/// Encodes a message. Returns `None` if it is too large or its type is never sent.
 pub(crate) fn encode(message: &Message) -> Option<Vec<u8>> {
     let kind = message.get_msg_type();
     let number = KINDS.iter().position(|&known| known == kind)? + 1;
@@ -147,16 +149,16 @@ fn encode_entry(entry: &Entry, bytes: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Where the checksum stands.
+/// The position of the checksum in the header.
 const CRC: std::ops::Range<usize> = 4..8;
 
-/// Puts the checksum into a message.
+/// Writes the checksum into an encoded message.
 fn seal(bytes: &mut [u8]) {
     let crc = crc32c::crc32c(bytes);
     bytes[CRC].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Reads a message that `from` sent to `to`.
+/// Decodes a message that `from` sent to `to`.
 pub(crate) fn decode(from: VoterId, to: VoterId, bytes: &[u8]) -> Result<Message, MessageError> {
     if ByteCount::of(bytes) > MESSAGE_SIZE_MAX {
         return Err(MessageError::TooLarge { size: bytes.len() });
@@ -253,7 +255,7 @@ fn decode_entries(raw: &RawMessage, mut body: &[u8]) -> Result<Vec<Entry>, Messa
             term: entry.term.get(),
             index: last.index + 1,
         };
-        // Terms only rise, up to the sender's.
+        // Terms never decrease and cannot exceed the sender's term.
         if id.term < last.term.max(1) || id.term > raw.term.get() {
             return Err(malformed);
         }

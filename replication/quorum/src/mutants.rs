@@ -1,21 +1,22 @@
-//! Deliberate faults of the quorum, each of which the tests must catch.
+//! Bugs that can be injected into the quorum to verify that the tests detect them.
 
 types::mutants! {
-    /// A rule of the quorum that can be broken on purpose.
+    /// A deliberate violation of one of the quorum's rules.
     pub enum Mutant {
-        /// Votes and entries are confirmed before they are synced.
+        /// Votes and entries are acknowledged before they are synced.
         AnswerBeforeSync,
-        /// A member does not write down what is committed.
+        /// The commit index is not persisted.
         CommitNotWritten,
-        /// Entries are carried out when they are written, committed or not.
+        /// Entries are applied as soon as they are written, even if they are not committed.
         ApplyBeforeCommit,
-        /// A removed leader goes on.
+        /// A removed leader does not step down.
         RemovedLeaderStays,
-        /// A snapshot that was lost is waited for.
+        /// The leader waits forever for the response to a lost snapshot.
         LostSnapshotNotNoticed,
-        /// The former voters are let go as soon as a change is committed.
+        /// Outgoing voters are released as soon as the membership change is committed.
         FormerVotersLetGoEarly,
-        /// A member that has lost acknowledged entries drops the leader's heartbeats and never catches up.
+        /// A member that has lost acknowledged entries drops the leader's heartbeats and never
+        /// catches up.
         LostEntriesNotReported,
         /// A voter compares a candidate only with its own log, which may be an older copy.
         RestoredVoterVotesFreely,

@@ -1,52 +1,55 @@
-//! What a member wants done.
+//! The outputs and status that a member returns to its caller.
 
 use types::VoterId;
 use types::quorum::{Entry, EntryId, HardState, LogContent, Membership};
 
-/// Names a write, in the order of writes.
+/// Identifies a write. Later writes have higher IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(pub(crate) u64);
 
-/// Names a read of one member.
+/// Identifies a read on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadId(pub(crate) u64);
 
 impl ReadId {
-    /// Returns the read as the library carries it.
+    /// Encodes the ID as a raft-rs read context.
     pub(crate) fn context(self) -> Vec<u8> {
         self.0.to_le_bytes().to_vec()
     }
 }
 
-/// Carried out in order. What may be sent only after a sync comes after [`crate::Member::persisted`].
+/// An action for the caller, which must execute them in order. A message that depends on a sync is
+/// emitted only after [`crate::Member::persisted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// To be written behind all that was written before; the member does not wait for it.
+    /// Append this to the log on disk. The member does not wait for the write.
     Write(Write),
-    /// To be written durably in place of the whole log. The state becomes that of the snapshot, and then
-    /// [`crate::Member::persisted`] is called; what comes in until then is dropped.
+    /// Durably replace the whole log, load the state from the snapshot, and then call
+    /// [`crate::Member::persisted`]. Inputs are dropped until then.
     Install(Mark, LogContent),
     Send(VoterId, Vec<u8>),
-    /// An entry that stays: every member gives out the same ones, each index once and in order. Without
-    /// data it changes nothing.
+    /// Apply a committed entry. Every member emits the same entries, once each and in order. An
+    /// entry without data is a no-op.
     Commit(EntryId, Vec<u8>),
-    /// A read may be answered from the state as it is now, or was not confirmed in time.
+    /// A read has completed. If it is confirmed, it may be served from the current state. Otherwise
+    /// it timed out or the member lost its leadership.
     Read {
         id: ReadId,
         is_confirmed: bool,
     },
-    /// These are the members, and no other is needed any more: told by the leader after a change, and when
-    /// it begins to lead.
+    /// The membership is final, and former members are no longer needed. The leader emits this
+    /// after a membership change and after it is elected.
     Members(Membership),
 }
 
-/// One write: after a crash all of it is there or nothing, and nothing that was written behind it.
+/// An atomic write. If a crash loses it, all later writes must be lost too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     pub mark: Mark,
-    /// Whether something waits for the sync. What needs none is synced with the next that does.
+    /// Whether anything is waiting for the sync. If not, the write is synced along with the next
+    /// one that needs it.
     pub needs_sync: bool,
     pub hard_state: HardState,
-    /// They replace entries of the same and of higher indexes.
+    /// These replace existing entries at the same and higher indexes.
     pub entries: Vec<Entry>,
 }

@@ -8,7 +8,8 @@ use raft::{Raft, StateRole};
 use crate::error::MessageError;
 use crate::log::Log;
 
-/// Nobody is so many terms ahead; it keeps a single message from using them up.
+/// The furthest that a message's term may be ahead. This keeps a single message from exhausting the
+/// terms.
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
 
 pub(crate) fn check(
@@ -19,7 +20,7 @@ pub(crate) fn check(
     if message.term > raft.term + TERMS_AHEAD_MAX {
         return Err(MessageError::Implausible("a term far ahead"));
     }
-    // Whatever is of an earlier term comes late, and is not looked into.
+    // A message from an earlier term is stale, and raft-rs ignores its content.
     if message.term < raft.term {
         return Ok(());
     }
@@ -33,7 +34,7 @@ pub(crate) fn check(
         {
             "an answer to more than there is"
         }
-        // A vote is asked for once all is synced.
+        // Votes are requested only after everything is synced.
         MessageType::MsgRequestVoteResponse
             if raft.state == StateRole::Candidate && message.term == raft.term && has_unsynced =>
         {

@@ -1,16 +1,17 @@
-//! Reads that wait until a quorum has confirmed the leader.
+//! State that only the leader tracks: pending reads, in-flight snapshots and the last contact with
+//! each member.
 
 use std::collections::BTreeMap;
 
 use crate::output::{Output, ReadId};
 use crate::timing::READ_PATIENCE;
 
-/// So many wait at a time.
+/// The maximum number of pending reads.
 const READS_MAX: usize = 1_024;
 
 struct Read {
     deadline: u64,
-    /// What must be applied first, once a quorum has confirmed it.
+    /// The index that must be applied first. It is set once a quorum has confirmed the leadership.
     index: Option<u64>,
 }
 
@@ -21,7 +22,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Begins a read; `None` if too many wait.
+    /// Registers a read. Returns `None` if too many are pending.
     pub(crate) fn begin(&mut self, now: u64) -> Option<ReadId> {
         if self.waiting.len() >= READS_MAX {
             return None;
@@ -42,7 +43,7 @@ impl Reads {
         }
     }
 
-    /// Gives out the reads that `applied` is enough for, and those that waited too long.
+    /// Completes the reads that `applied` satisfies and those that have timed out.
     pub(crate) fn finish(&mut self, applied: u64, now: u64, outputs: &mut Vec<Output>) {
         self.waiting.retain(|&id, read| {
             let is_confirmed = read.index.is_some_and(|index| index <= applied);
@@ -54,7 +55,7 @@ impl Reads {
         });
     }
 
-    /// Ends all of them: the member does not lead any more.
+    /// Fails all pending reads, because the member is no longer the leader.
     pub(crate) fn fail(&mut self, outputs: &mut Vec<Output>) {
         let is_confirmed = false;
         let failed = std::mem::take(&mut self.waiting).into_keys();

@@ -6,9 +6,9 @@ use crate::timing::SNAPSHOT_PATIENCE;
 
 #[derive(Default)]
 pub(crate) struct Snapshots {
-    /// To whom, and when they count as lost.
+    /// The tick at which the snapshot sent to each member times out.
     sent: BTreeMap<u64, u64>,
-    /// Until when the last one is kept.
+    /// The tick until which the latest snapshot is kept in memory.
     kept_until: u64,
 }
 
@@ -22,7 +22,8 @@ impl Snapshots {
         self.note_offered(now);
     }
 
-    /// Returns the members whose snapshot was lost, or did arrive: then the leader probes once more.
+    /// Removes and returns the members whose snapshot has timed out. If it did arrive after all,
+    /// the leader merely probes that member again.
     pub(crate) fn take_lost(&mut self, now: u64) -> Vec<u64> {
         let is_lost = |_: &u64, deadline: &mut u64| *deadline <= now;
         self.sent

@@ -4,38 +4,36 @@ use std::collections::BTreeMap;
 
 use types::VoterId;
 
-/// What a member is at the moment.
+/// A member's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Leader,
-    Follower {
-        leader: VoterId,
-    },
-    /// It knows of no leader.
+    Follower { leader: VoterId },
     Undecided,
 }
 
-/// The quorum as its leader sees it; of other members only the leader, the term and the members are known.
+/// The quorum as seen by one member. Only the leader knows the progress of the replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub leader: Option<VoterId>,
     pub term: u64,
     /// The index of the last entry that is known to be committed.
     pub high_watermark: u64,
-    /// While the voters change: the former ones. Those that are being added count as observers.
+    /// During a membership change, these are the outgoing voters, and incoming voters are listed as
+    /// observers.
     pub voters: Vec<Replica>,
     pub observers: Vec<Replica>,
 }
 
-/// One member's copy of the log.
+/// The replication progress of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub id: VoterId,
-    /// The index of its last entry on disk.
+    /// The index of the member's last entry on disk.
     pub log_end: Option<u64>,
-    /// How many ticks ago it answered.
+    /// The number of ticks since the member's last response.
     pub heard: Option<u64>,
-    /// How many ticks ago it had all of the leader's log.
+    /// The number of ticks since the member last had the leader's whole log.
     pub caught_up: Option<u64>,
 }
 
@@ -45,7 +43,7 @@ pub(crate) struct Contact {
     pub(crate) caught_up: Option<u64>,
 }
 
-/// When a leader's members answered last, in ticks.
+/// The tick of each member's last response to the leader.
 #[derive(Default)]
 pub(crate) struct Contacts(BTreeMap<VoterId, Contact>);
 

@@ -1,7 +1,8 @@
 //! Restricts votes beyond Raft's rule, because a member's disk may be an older copy.
 //!
-//! Raft compares a candidate's log with the voter's own. That is not enough if the voter has lost entries that it
-//! acknowledged, so the candidate is also compared with everything that other members have reported.
+//! Raft compares a candidate's log with the voter's own. That is not enough if the voter has lost
+//! entries that it acknowledged, so the candidate is also compared with everything that other
+//! members have reported.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ pub(crate) struct VoteGuard {
     committed: EntryId,
     /// The highest commit index of the newest leader, with that leader's term.
     leader_commit: EntryId,
-    /// The log ends of the other voters. `None` once the start is over: a leader is known, or the wait has timed out.
+    /// The log ends of the other voters. This becomes `None` when startup ends, because a leader is
+    /// known or the wait has timed out.
     startup_logs: Option<BTreeMap<u64, EntryId>>,
 }
 
@@ -69,10 +71,11 @@ impl VoteGuard {
         self.startup_logs = None;
     }
 
-    /// Returns whether a candidate whose log ends at `last` may be elected. The candidate may be `own` itself.
+    /// Returns whether a candidate whose log ends at `last` may be elected. The candidate may be
+    /// `own` itself.
     ///
-    /// A member that has just started cannot know whether its disk was restored. It waits until every other voter has
-    /// reported its log, and supports only the most complete one.
+    /// A member that has just started cannot know whether its disk was restored. It waits until
+    /// every other voter has reported its log, and supports only the most complete one.
     pub(crate) fn supports(&self, last: EntryId, own: VoterId, membership: &Membership) -> bool {
         let leader = self.leader_commit;
         let has_committed =

@@ -1,4 +1,4 @@
-//! Records about brokers, and about who holds and leads partitions.
+//! Applies the records that change brokers, replicas and leaders.
 
 use std::sync::Arc;
 
@@ -78,8 +78,8 @@ impl Image {
     }
 }
 
-/// The partition epoch counts changes. The leader epoch counts up at most once, and always when the
-/// leader is another one.
+/// Returns whether the epochs advance correctly. The partition epoch must increase by one. The
+/// leader epoch may increase by one, and must do so if the leader changes.
 fn epochs_follow(present: &Partition, next: &Partition) -> bool {
     let (before, after) = (present.leader_epoch.get(), next.leader_epoch.get());
     let is_new = before.checked_add(1) == Some(after);
@@ -88,7 +88,8 @@ fn epochs_follow(present: &Partition, next: &Partition) -> bool {
     count == Some(next.partition_epoch.0) && (is_new || stays)
 }
 
-/// A replica keeps its incarnation as long as it stays; every new one takes the next.
+/// Checks that existing replicas keep their incarnations and that new replicas take consecutive
+/// ones, starting at `free`. Returns the next unused incarnation.
 fn check_placements(
     present: &Partition,
     next: &Partition,

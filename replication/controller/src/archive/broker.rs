@@ -1,4 +1,4 @@
-//! Brokers as they are archived: by version 1 at level 1, by version 2 from level 2 on.
+//! The stored form of a broker. Metadata level 1 uses version 1, and later levels use version 2.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use types::{NodeId, TimestampMs};
@@ -31,7 +31,7 @@ pub(crate) struct BrokerV2 {
 }
 
 impl BrokerV1 {
-    /// Stores what level 1 knows of a broker.
+    /// Keeps only the fields that exist at metadata level 1.
     pub(crate) fn new(node: NodeId, broker: &Broker) -> Self {
         Self {
             node: node.0,

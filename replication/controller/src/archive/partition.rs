@@ -1,4 +1,4 @@
-//! A partition as it is archived from level 2 on.
+//! The stored form of a partition at metadata level 2 and above.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use types::{Incarnation, LeaderEpoch};
@@ -6,9 +6,10 @@ use types::{Incarnation, LeaderEpoch};
 use crate::archive::{FieldError, node_id};
 use crate::image::{Partition, PartitionEpoch, Reassignment, Replica, ReplicaState};
 
-/// No partition changes this often: an epoch beyond is damage, and would overflow later.
+/// Stored epochs must be below this limit. A larger value is treated as corruption, because it
+/// could overflow later.
 const EPOCH_MAX: i32 = 1 << 30;
-/// The leader of a partition that has none, and the unclean epoch of one without.
+/// The stored value of an absent leader or unclean epoch.
 const NONE: i32 = -1;
 
 #[derive(Archive, Serialize, Deserialize)]

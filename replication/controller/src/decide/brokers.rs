@@ -1,4 +1,5 @@
-//! Brokers that come, go and lose data, and what that means for their partitions.
+//! Registers, fences and unregisters brokers, and updates their partitions accordingly. Also
+//! allocates producer IDs to brokers and raises the metadata level that they use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,10 +15,11 @@ use crate::mutants::{self, Mutant};
 use crate::record::{BrokerChanged, Record};
 use crate::request::{BrokerStep, Decision, FoundLogs, LogCondition, Mode, Registration, Reply};
 
-/// Registers a broker under the next epoch. The first one ever also raises the metadata level.
+/// Registers a broker with the next broker epoch. The cluster's first registration also sets the
+/// metadata level.
 ///
-/// A log on the broker's disks that this controller never gave out comes from a part of the metadata
-/// log that is lost: its incarnation is passed over, so that none is used twice.
+/// If the broker has a log whose incarnation this controller never allocated, part of the metadata
+/// log was lost. The counter skips past that incarnation so that it is not used twice.
 pub(crate) fn register(
     context: &Context<'_>,
     registration: &Registration,
@@ -110,13 +112,13 @@ fn check_level(level: u16, registration: &Registration) -> Result<(), DecideErro
     Ok(())
 }
 
-/// Whether the answer to a registration was lost, and the same process asks again.
+/// Returns whether the same process is retrying a registration whose response was lost.
 fn is_repeated(present: &Broker, registration: &Registration) -> bool {
     present.level_max >= LEVEL_CLUSTER && present.run == registration.run
 }
 
-/// Checks that a registration may take the place of the present one: the later process on the same
-/// disk does, and no other while the present broker is active.
+/// Checks that a registration may replace the current one. A later process on the same disk always
+/// may. A process on a different disk must wait until the current broker is fenced.
 fn check_succession(
     present: Option<&Broker>,
     registration: &Registration,
@@ -130,7 +132,7 @@ fn check_succession(
     if registration.replaces != epoch && !mutants::is_on(Mutant::RegistrationReplacesAny) {
         return Err(stale);
     }
-    // Level 1 knows nothing of the process.
+    // A level 1 registration does not identify the process.
     let Some(present) = present.filter(|broker| broker.level_max >= LEVEL_CLUSTER) else {
         return Ok(());
     };
@@ -150,13 +152,15 @@ fn check_succession(
     }
 }
 
-/// Ends the leaderships of the process before, and judges the logs that it left.
+/// Ends the leaderships of the broker's previous process and updates each replica according to the
+/// condition of its log.
 fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
     let node = registration.node;
     let conditions = Conditions::new(image.broker(node), registration);
     Changes::of_broker(image, (node, !registration.is_fenced), |change, replica| {
         change.end_leadership(node);
-        // Left in the ISR, they would be taken to go on committing, and this replica would not count any more.
+        // If these brokers stayed in the ISR, they would be assumed to keep committing records, and
+        // this replica would lose its eligibility.
         for &other in &registration.restarting {
             change.distrust(other);
         }
@@ -164,11 +168,11 @@ fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
     })
 }
 
-/// What a starting broker says of its logs, as far as it is believed.
+/// The log conditions that a starting broker reports, checked against its previous registration.
 struct Conditions<'a> {
     found: &'a FoundLogs,
     others: LogCondition,
-    /// Nothing is left of the directories before.
+    /// Whether all of the previous data directories are gone.
     is_replaced: bool,
     may_be_restored: bool,
     recent: &'a BTreeSet<Incarnation>,
@@ -178,7 +182,7 @@ impl<'a> Conditions<'a> {
     fn new(present: Option<&Broker>, registration: &'a Registration) -> Self {
         let before: BTreeSet<_> = present.iter().flat_map(|it| &it.directories).collect();
         let after: BTreeSet<_> = registration.directories.iter().collect();
-        // A broker that named no directory had none to compare with.
+        // There is nothing to compare if the previous registration listed no directories.
         let is_known = !before.is_empty() && !mutants::is_on(Mutant::ReplacedDirectoryCounts);
         let found = &registration.logs;
         let others = match found.others {
@@ -206,7 +210,7 @@ impl<'a> Conditions<'a> {
     }
 }
 
-/// Finds a broker by the registration that a request is about.
+/// Returns the broker if `epoch` is that of its current registration.
 pub(crate) fn check_epoch(
     image: &Image,
     node: NodeId,
@@ -221,7 +225,7 @@ pub(crate) fn check_epoch(
     Ok(broker)
 }
 
-/// Fences, unfences or stops a broker. A step that it is past changes nothing.
+/// Fences, unfences or shuts down a broker. A transition that no longer applies is a no-op.
 pub(crate) fn change(
     context: &Context<'_>,
     (node, epoch): (NodeId, BrokerEpoch),
@@ -251,7 +255,7 @@ pub(crate) fn change(
     Ok(draft.finish(Mode::Commit, Reply::ChangeBroker))
 }
 
-/// Takes replicas out of service whose directory has failed.
+/// Marks replicas as offline after their data directory has failed.
 pub(crate) fn take_offline(
     context: &Context<'_>,
     (node, epoch): (NodeId, BrokerEpoch),
@@ -272,8 +276,8 @@ pub(crate) fn take_offline(
     Ok(draft.finish(Mode::Commit, Reply::TakeOffline))
 }
 
-/// Removes a broker that is gone. If one of this number comes back, it comes as a new one: what its
-/// disks hold has no claim any more.
+/// Removes a fenced broker. If a broker with the same ID registers later, it is treated as new, and
+/// the logs on its disks do not make it eligible for leadership.
 pub(crate) fn unregister(context: &Context<'_>, node: NodeId) -> Result<Decision, DecideError> {
     let broker = context.image.broker(node);
     let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;

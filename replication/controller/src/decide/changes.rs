@@ -1,4 +1,4 @@
-//! The partitions that a decision changes, each once, and their records.
+//! Collects the partition changes of one decision and turns them into records.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use crate::decide::settle::{ActiveBrokers, Change};
 use crate::image::{Image, Partition, Replica, Topic};
 use crate::record::{PartitionChanged, Record};
 
-/// How many partitions one record changes at most.
+/// The maximum number of partitions in one record.
 const RECORD_PARTITIONS_MAX: usize = 3_000;
-// A partition takes 48 bytes and 16 for each replica; a fifth of the record is left for the rest.
+// A partition takes 48 bytes plus 16 per replica. A fifth of the record is reserved for overhead.
 const _: () = assert!(
     (RECORD_PARTITIONS_MAX * (48 + 16 * BROKERS_MAX)) as u64 * 5 / 4 <= METADATA_RECORD_SIZE_MAX.0
 );
 
-/// Stands for the incarnation of a new replica until the records are made.
+/// A placeholder for the incarnation of a new replica until the records are built.
 const UNASSIGNED: Incarnation = Incarnation(u64::MAX);
 
-/// Makes a replica that is new on its broker.
+/// Creates a replica whose incarnation is allocated later, by [`Changes::into_records`].
 pub(crate) fn place(node: NodeId) -> Replica {
     Replica::placed(node, UNASSIGNED)
 }
 
-/// Partitions as they will be, each changed once from what it is in the image.
+/// The new states of partitions. Each partition changes at most once relative to the image.
 pub(crate) struct Changes<'a> {
     image: &'a Image,
     changed: BTreeMap<TopicPartition, Partition>,
@@ -36,8 +36,8 @@ impl<'a> Changes<'a> {
         Self { image, changed }
     }
 
-    /// Settles every partition with a replica on a broker that will be active or not; `mark` says
-    /// first what has happened to the replica.
+    /// Reconciles every partition that has a replica on `node`, assuming that the broker's state
+    /// becomes `is_active`. `mark` is called first to record what happened to the replica.
     pub(crate) fn of_broker(
         image: &'a Image,
         (node, is_active): (NodeId, bool),
@@ -58,7 +58,7 @@ impl<'a> Changes<'a> {
         changes
     }
 
-    /// Settles the partitions of topics.
+    /// Reconciles every partition of the given topics.
     pub(crate) fn of_topics(image: &'a Image, topics: impl Iterator<Item = &'a Topic>) -> Self {
         let mut changes = Self::new(image);
         for topic in topics {
@@ -71,7 +71,7 @@ impl<'a> Changes<'a> {
         changes
     }
 
-    /// Takes the next state of a partition; `None`: it stays as it is.
+    /// Sets the new state of a partition. `None` leaves it unchanged.
     pub(crate) fn put(&mut self, id: TopicPartition, next: Option<Partition>) {
         self.changed.extend(next.map(|next| (id, next)));
     }
@@ -80,7 +80,7 @@ impl<'a> Changes<'a> {
         self.changed.len()
     }
 
-    /// Returns the records, which follow from the image in this order.
+    /// Returns the records, which must be applied in this order.
     pub(crate) fn into_records(self) -> Vec<Record> {
         let mut next = self.image.next_incarnation().0;
         let mut changed = Vec::with_capacity(self.changed.len());
@@ -103,7 +103,7 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Returns the partitions of a topic with their ids.
+/// Returns the partitions of a topic with their IDs.
 pub(crate) fn partitions(topic: &Topic) -> impl Iterator<Item = (TopicPartition, &Partition)> {
     topic.partitions.iter().zip(0..).map(|(partition, index)| {
         let id = TopicPartition {

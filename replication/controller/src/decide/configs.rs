@@ -1,7 +1,7 @@
-//! Changing configs. What names and values mean, the schema knows.
+//! Alters topic and broker configs. Names and values are validated by the schema.
 //!
-//! All changes of one resource are made or none is. A change that leaves a value as it is writes
-//! nothing. Deleting is always allowed, so that a config which this version no longer knows can go.
+//! The changes to one resource are atomic, and those that have no effect are not written. Deletion
+//! is always allowed, so that a config unknown to this release can be removed.
 
 use types::limits::CONFIG_VALUE_LENGTH_MAX;
 use types::{NodeId, TopicId};
@@ -16,10 +16,10 @@ use crate::request::{
 };
 use crate::schema::{ConfigRefusal, ResourceKind};
 
-/// A config and its new value; `None` goes back to the default.
+/// A config name and its new value. `None` restores the default.
 type Change = (String, Option<String>);
 
-/// Checks the configs of something new; returns them as they are kept, in name order.
+/// Validates the configs of a new resource and returns them normalized and sorted by name.
 pub(crate) fn for_creation(
     context: &Context<'_>,
     kind: ResourceKind,
@@ -63,7 +63,7 @@ pub(crate) fn alter(context: &Context<'_>, resources: &[ConfigAlteration], mode:
     draft.finish(mode, Reply::AlterConfigs(results))
 }
 
-/// Returns whose `min.insync.replicas` a record changes.
+/// Returns the record's scope if the record changes `min.insync.replicas`.
 fn min_isr_scope(record: &ConfigsChanged) -> Option<ConfigScope> {
     let mut names = record.changes.iter().map(|(name, _)| name);
     names
@@ -71,7 +71,8 @@ fn min_isr_scope(record: &ConfigsChanged) -> Option<ConfigScope> {
         .then_some(record.scope)
 }
 
-/// A lower minimum may be reached at once: what is committed from then on, eligible replicas may lack.
+/// Reconciles partitions after a change of `min.insync.replicas`. The ISR may already satisfy a
+/// lower minimum, in which case eligible replicas can miss records committed from now on.
 fn settle(draft: &mut Draft<'_>, scope: ConfigScope) {
     let image = draft.image();
     let changes = match scope {
@@ -83,14 +84,15 @@ fn settle(draft: &mut Draft<'_>, scope: ConfigScope) {
     draft.push_apart(records);
 }
 
-/// Resources differ from each other, so each is judged against the image as it is.
+/// Validates the changes to one resource. The resources of a request are distinct, so each is
+/// checked against the unmodified image.
 fn alter_one(
     context: &Context<'_>,
     item: &ConfigAlteration,
 ) -> Result<ConfigsChanged, DecideError> {
     let resource = resolve(context.image, &item.resource);
     if resource.is_err() && matches!(item.resource, ConfigResource::Topic(_)) {
-        // Nonsense is nonsense for every topic: so Kafka has it too.
+        // Like Kafka, report an invalid config in preference to an unknown topic.
         let nobody = Resource {
             kind: ResourceKind::Topic,
             scope: ConfigScope::Topic(TopicId::ZERO),
@@ -115,8 +117,8 @@ fn alter_one(
     })
 }
 
-/// Replaces the deletion of the cluster's `min.insync.replicas` by the value of the configuration file.
-/// Leaders only read the metadata, so the default must be committed there by the same record.
+/// Replaces a deletion of the cluster-wide `min.insync.replicas` with the value from the
+/// configuration file. Leaders read only the metadata, so the same record must commit the default.
 fn restore_min_isr(context: &Context<'_>, changes: &mut [Change]) {
     let default = context.settings.default_min_insync_replicas;
     for (name, value) in changes {
@@ -139,7 +141,7 @@ fn planned(
 
 static NOTHING_SET: Configs = Configs::new();
 
-/// A resource that exists, and what is set for it.
+/// An existing resource and its current configs.
 struct Resource<'a> {
     kind: ResourceKind,
     scope: ConfigScope,
@@ -224,7 +226,8 @@ fn edit(
         };
         changes.push((name.clone(), value));
     }
-    // Kafka looks at values once it knows all of them: what is no list is told first.
+    // Like Kafka, validate values only after computing all of them, so that `NotAList` is reported
+    // first.
     let mut together = resource.configs.clone();
     for (name, value) in &mut changes {
         match value {
@@ -239,7 +242,7 @@ fn edit(
     Ok(changes)
 }
 
-/// Returns the items of a list as it is set, or as its default is.
+/// Returns the items of a list config, using its default if it is not set.
 fn present_list<'a>(
     context: &Context<'a>,
     resource: &Resource<'a>,
@@ -287,7 +290,7 @@ fn check_together(
     checked.map_err(|(name, refusal)| refused(name, refusal))
 }
 
-/// Before a value is looked at: a list takes time by the square of its length.
+/// Limits the length of a value. This must precede list operations, which take quadratic time.
 fn check_length(name: &str, value: &str) -> Result<(), DecideError> {
     let (length, max) = (value.len(), CONFIG_VALUE_LENGTH_MAX);
     if length > max {

@@ -1,5 +1,5 @@
-//! A decision being made: items of one request are judged one after another, each against the image
-//! as the earlier ones will leave it.
+//! A decision in progress. The items of a request are validated in order, each against the image
+//! that results from the earlier ones.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::request::{Decision, Mode, Reply};
 use crate::schema::ConfigSchema;
 use crate::settings::Settings;
 
-/// All that a rule may look at.
+/// The inputs available to a rule.
 pub(crate) struct Context<'a> {
     pub(crate) now: TimestampMs,
     pub(crate) image: &'a Image,
@@ -20,12 +20,13 @@ pub(crate) struct Context<'a> {
     pub(crate) schema: &'a dyn ConfigSchema,
 }
 
-/// The records decided so far, and the image that they lead to.
+/// The records decided so far and the resulting image.
 pub(crate) struct Draft<'a> {
     present: &'a Image,
     image: Cow<'a, Image>,
     records: Vec<Record>,
-    /// How many records the image above has seen: it is copied only when a second item looks.
+    /// The number of records applied to `image`. They are applied lazily, so that a request with a
+    /// single item does not copy the image.
     applied: usize,
 }
 
@@ -44,7 +45,7 @@ impl<'a> Draft<'a> {
         self.present
     }
 
-    /// Returns the image as all records so far leave it.
+    /// Returns the image with all records so far applied.
     pub(crate) fn image(&mut self) -> &Image {
         for record in &self.records[self.applied..] {
             let applied = self.image.to_mut().apply(record);
@@ -56,18 +57,18 @@ impl<'a> Draft<'a> {
 
     /// Adds a record.
     ///
-    /// *Panics*: if the record does not follow from the image: it must not reach the log, where it
-    /// would stop every later start (invariant 4 of the crate).
+    /// Panics if the record cannot be applied to the image. Such a record must never reach the log,
+    /// where it would prevent every later start (invariant 4 of the crate).
     pub(crate) fn push(&mut self, record: Record) {
         let checked = self.image().check(&record);
         checked.expect("a decided record follows from its image");
         self.records.push(record);
     }
 
-    /// Adds records of which none touches what another changes: each follows from the same image,
-    /// which need not be copied to see it.
+    /// Adds records that do not depend on each other. All of them are checked against the same
+    /// image, which avoids copying it.
     ///
-    /// *Panics*: as [`Self::push`].
+    /// Panics under the same condition as [`Self::push`].
     pub(crate) fn push_apart(&mut self, records: Vec<Record>) {
         let image = self.image();
         for record in &records {

@@ -1,5 +1,4 @@
-//! Elections that somebody asks for: preferred leaders, and leaders from outside the in-sync and
-//! eligible sets.
+//! Explicit leader elections: preferred, unclean, by resignation, and by comparing logs.
 
 use types::{NodeId, PartitionIndex, TopicPartition};
 
@@ -12,9 +11,8 @@ use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
 use crate::request::{Decision, Election, Mode, PartitionName, Reply, Resignation};
 
-/// How many leaders one decision moves to keep the balance.
-///
-/// *Source*: Kafka's `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
+/// The maximum number of leaders that one rebalancing decision moves, as in Kafka's
+/// `ReplicationControlManager.MAX_ELECTIONS_PER_IMBALANCE`.
 const BALANCE_ELECTIONS_MAX: usize = 1_000;
 
 pub(crate) fn elect(
@@ -56,7 +54,7 @@ fn name(topic: &Topic, id: TopicPartition) -> PartitionName {
     }
 }
 
-/// Finds a partition by name.
+/// Looks up a partition by topic name and index.
 pub(crate) fn find<'a>(
     image: &'a Image,
     name: &PartitionName,
@@ -93,7 +91,7 @@ fn elect_one(
     Ok(())
 }
 
-/// Lets the first replica lead.
+/// Elects the preferred leader, which is the first replica.
 fn prefer(
     image: &Image,
     topic: &Topic,
@@ -110,7 +108,7 @@ fn prefer(
     Ok(led_by(image, topic, present, preferred.node))
 }
 
-/// Finds the replica with the greatest log, of all that could lead; the first of equal ones.
+/// Returns the broker with the longest log among the replicas that can lead. Ties go to the first.
 fn greatest_log(
     image: &Image,
     id: TopicPartition,
@@ -122,14 +120,15 @@ fn greatest_log(
     greatest_of(image, id, &candidates.collect::<Vec<_>>(), ends)
 }
 
-/// Finds the candidate with the greatest log; the first of equal ones.
+/// Returns the candidate with the longest log, comparing epochs before offsets. Ties go to the
+/// first.
 fn greatest_of(
     image: &Image,
     id: TopicPartition,
     candidates: &[&Replica],
     ends: &LogEnds,
 ) -> Result<NodeId, DecideError> {
-    // The only replica of a partition reports no end.
+    // The only replica of a partition does not report its log end.
     if let [only] = candidates {
         return Ok(only.node);
     }
@@ -146,7 +145,7 @@ fn greatest_of(
     Ok(greatest.1)
 }
 
-/// Returns a partition with a leader that may lack committed records.
+/// Returns the partition after an unclean election of `node`, which may lack committed records.
 fn led_uncleanly_by(
     image: &Image,
     topic: &Topic,
@@ -184,8 +183,9 @@ pub(crate) fn resign(
     Ok(draft.finish(Mode::Commit, Reply::Resign(count)))
 }
 
-/// Lets the next in-sync replica lead, in the order of the replicas: if that one asks for the same, all get
-/// their turn. If there is none, an eligible `successor` and the leader change places.
+/// Transfers leadership to the next in-sync replica in assignment order, so that repeated
+/// resignations rotate through the ISR. If there is no other in-sync replica, an eligible
+/// `successor` swaps roles with the leader.
 fn handed_over(
     image: &Image,
     topic: &Topic,
@@ -212,8 +212,8 @@ fn handed_over(
     change.settle(brokers, image.min_insync_replicas(topic))
 }
 
-/// Returns a partition in which a follower is no longer eligible. Only while it has a leader, which has all
-/// that is committed.
+/// Returns the partition with a follower's eligibility revoked. This is allowed only while the
+/// partition has a leader, which has all committed records.
 fn not_eligible(
     image: &Image,
     topic: &Topic,
@@ -228,14 +228,14 @@ fn not_eligible(
     change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
-/// Returns a partition with another leader, who is in sync.
+/// Returns the partition with the in-sync replica on `node` as its leader.
 fn led_by(image: &Image, topic: &Topic, present: &Partition, node: NodeId) -> Option<Partition> {
     let mut change = Change::of(present);
     change.next.leader = Some(node);
     change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
-/// Elects preferred leaders where they are in sync and others lead.
+/// Elects every preferred leader that is in sync but not currently leading.
 pub(crate) fn balance(context: &Context<'_>) -> Decision {
     let image = context.image;
     let mut changes = Changes::new(image);
@@ -256,7 +256,8 @@ pub(crate) fn balance(context: &Context<'_>) -> Decision {
     draft.finish(Mode::Commit, Reply::BalanceLeaders { more })
 }
 
-/// Elects the greatest log of partitions without a leader, where the reported log ends allow it.
+/// Elects the replica with the longest log for each leaderless partition, if enough log ends have
+/// been reported.
 pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
     let image = context.image;
     let mut changes = Changes::new(image);
@@ -274,8 +275,8 @@ pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
     draft.finish(Mode::Commit, Reply::RecoverPartitions(count))
 }
 
-/// Returns a partition that is led by its greatest log; `None` while a replica that has not reported its end may
-/// have committed records that the others lack.
+/// Returns the partition with its longest log elected. Returns `None` while a replica that has not
+/// reported its log end may have committed records that the others lack.
 fn recovered(
     context: &Context<'_>,
     topic: &Topic,
@@ -289,9 +290,10 @@ fn recovered(
     let mut all: Vec<&Replica> = replicas
         .filter(|it| image.broker(it.node).is_some())
         .collect();
-    // The first of equal logs is elected, and one that was out of sync may have missed a deletion.
+    // Ties go to the first replica. Sort out-of-sync replicas last, because they may have missed a
+    // deletion.
     all.sort_by_key(|it| it.state == ReplicaState::OutOfSync);
-    // These had every committed record when their brokers ran last.
+    // These replicas had every committed record when their brokers last ran.
     let holders = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
     let holders: Vec<&Replica> = holders.copied().collect();
     let witnesses: Vec<&Replica> = holders.iter().copied().filter(has_reported).collect();
@@ -300,13 +302,14 @@ fn recovered(
     let is_synced = witnesses.iter().all(syncs);
     let has_every_holder = !holders.is_empty() && witnesses.len() == holders.len();
     if present.unclean_epoch == Some(present.leader_epoch) {
-        // The quorum was recovered, so the states may be outdated. The operator has accepted a loss.
+        // The quorum was recovered, so the replica states may be outdated. The operator has
+        // accepted data loss.
         let leader = greatest_log(image, id, present, ends).ok();
         let leader = leader.filter(|_| has_every_holder)?;
         return led_uncleanly_by(image, topic, present, leader);
     }
-    // If one disk is an older copy, the other of two is not. A power failure may have shortened any number of
-    // logs that are not synced.
+    // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
+    // failure may have truncated any number of unsynced logs.
     let candidates = if witnesses.len() >= 2 && (is_synced || has_every_holder) {
         &witnesses
     } else if all.iter().all(has_reported) {
@@ -316,7 +319,8 @@ fn recovered(
     };
     let leader = greatest_of(image, id, candidates, ends).ok()?;
     if holders.is_empty() {
-        // Committed records may be lost. For a topic that syncs them, that takes an operator's order.
+        // Committed records may be lost. If the topic syncs its records, an operator must request
+        // this election.
         return (!all.iter().any(syncs))
             .then(|| led_uncleanly_by(image, topic, present, leader))?;
     }

@@ -1,4 +1,4 @@
-//! Raising the metadata level.
+//! Raises the metadata level.
 
 use crate::decide::draft::{Context, Draft};
 use crate::error::DecideError;
@@ -6,7 +6,8 @@ use crate::image::{LEVEL_CLUSTER, LEVEL_NEWEST};
 use crate::record::Record;
 use crate::request::{Decision, Mode, Reply};
 
-/// Raises the level if all registered brokers read it. The one that is in force is taken too.
+/// Raises the metadata level if all registered brokers support it. Requesting the current level is
+/// a no-op.
 pub(crate) fn update(
     context: &Context<'_>,
     level: i16,
@@ -20,7 +21,8 @@ pub(crate) fn update(
     }
     let mut draft = Draft::new(context);
     if wanted > have {
-        // At level 1 the broker does not say what it reads: it is this process.
+        // At level 1 the broker does not record which levels it supports, but it is this same
+        // process.
         let mut brokers = context.image.brokers().filter(|_| have >= LEVEL_CLUSTER);
         if let Some((node, broker)) = brokers.find(|(_, broker)| broker.level_max < wanted) {
             let newest = broker.level_max;

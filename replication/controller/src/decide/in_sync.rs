@@ -1,10 +1,10 @@
-//! In-sync sets, as leaders propose them (Kafka's `AlterPartition`).
+//! ISR changes proposed by partition leaders, equivalent to Kafka's `AlterPartition`.
 //!
-//! A proposal is a compare-and-set on both epochs. One that names a broker which cannot be in sync is
-//! refused and counts the partition epoch up: a copy of it that is still on its way can then never be
-//! taken, so the leader may forget it.
+//! A proposal is a compare-and-set on the leader epoch and the partition epoch. A proposal with an
+//! ineligible replica is rejected but still bumps the partition epoch. A delayed copy can then
+//! never be accepted, so the leader can safely discard the proposal.
 //!
-//! *Source*: the order of the checks is that of Kafka's `ReplicationControlManager`.
+//! The checks run in the same order as in Kafka's `ReplicationControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -106,7 +106,8 @@ fn check_proposal(
     Ok(())
 }
 
-/// Finds a member that cannot be in sync, or whose broker has started again since it was.
+/// Finds a proposed member that cannot be in the ISR, or whose broker has restarted since it caught
+/// up.
 fn ineligible(image: &Image, present: &Partition, proposal: &IsrProposal) -> Option<NodeId> {
     let brokers = ActiveBrokers::of(image);
     let is_present = |node, epoch| {

@@ -1,27 +1,8 @@
-//! The rules, one file per family of requests. Each takes a [`Context`] and changes nothing.
+//! The rules that turn requests into records, with one file per family of requests. Each rule reads
+//! a [`Context`] and has no side effects.
 //!
-//! | file | requests |
-//! |---|---|
-//! | `topics` | create, delete |
-//! | `partitions` | add partitions |
-//! | `placement` | brokers that a client chose for partitions, and room for replicas |
-//! | `configs` | replace, edit |
-//! | `quotas` | change |
-//! | `producer_ids` | take a block |
-//! | `brokers` | register, fence, unfence, shut down, unregister |
-//! | `in_sync` | in-sync sets that leaders propose |
-//! | `elections` | preferred and unclean leaders |
-//! | `reassignments` | move partitions, empty a broker |
-//! | `features` | raise the metadata level |
-//!
-//! What they share:
-//!
-//! | file | |
-//! |---|---|
-//! | `draft` | the image as it will be, and the records so far |
-//! | `changes` | the partitions that a decision changes |
-//! | `settle` | the next state of one partition: who is in sync, eligible, leader |
-//! | `placer` | brokers that the controller chooses |
+//! Rules collect their records in a `Draft`. Changes to partitions go through `reconcile`, which
+//! derives the ISR, the eligible replicas and the leader.
 
 pub(crate) mod brokers;
 mod changes;

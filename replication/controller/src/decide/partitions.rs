@@ -1,4 +1,4 @@
-//! Adding partitions to topics.
+//! Adds partitions to topics.
 
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::placer::Placer;
@@ -34,7 +34,7 @@ pub(crate) fn create(
     Ok(draft.finish(mode, Reply::CreatePartitions(results)))
 }
 
-/// One request creates a bounded number of partitions; a topic that is not there adds none.
+/// Limits the number of partitions that one request adds. Unknown topics are not counted.
 fn check_request_size(context: &Context<'_>, topics: &[MorePartitions]) -> Result<(), DecideError> {
     let added = |item: &MorePartitions| {
         let topic = context.image.topic_named(item.topic.as_str())?;

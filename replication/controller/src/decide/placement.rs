@@ -1,4 +1,4 @@
-//! Brokers that a client chose for partitions, and room for replicas.
+//! Validates manual replica assignments and the cluster's replica limit.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::decide::settle::ActiveBrokers;
 use crate::error::DecideError;
 use crate::image::Image;
 
-/// Checks assignments of a new topic, which come with their indexes, and sorts them.
+/// Validates the assignments of a new topic and sorts them by partition index.
 pub(crate) fn assigned_from_zero(
     image: &Image,
     assignments: &[(i32, Vec<NodeId>)],
@@ -28,7 +28,7 @@ pub(crate) fn assigned_from_zero(
     Ok(sorted)
 }
 
-/// Checks that each assignment names `factor` registered brokers, none of them twice and at least one
+/// Checks that each assignment has `factor` distinct registered brokers, at least one of which is
 /// active.
 pub(crate) fn check(
     image: &Image,
@@ -60,7 +60,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Checks that the cluster has room for more replicas.
+/// Checks that `add` more replicas would not exceed the cluster's limit.
 pub(crate) fn check_room(
     context: &Context<'_>,
     image: &Image,
@@ -73,7 +73,7 @@ pub(crate) fn check_room(
     Ok(())
 }
 
-/// Takes the replicas of new partitions out of the in-sync sets whose brokers are not active.
+/// Removes replicas on inactive brokers from the ISRs of new partitions.
 pub(crate) fn settle(draft: &mut Draft<'_>, topic: TopicId, assignments: &[Vec<NodeId>]) {
     let image = draft.present();
     let mut nodes = assignments.iter().flatten();

@@ -1,11 +1,11 @@
-//! Chooses brokers for replicas.
+//! Assigns replicas to brokers.
 //!
-//! Of the partitions that are placed together, every broker gets as many replicas as any other or one
-//! more, and the same holds for leaders. The replicas of a partition are in as many racks as possible,
-//! even where racks of different sizes cost the balance between brokers.
+//! Among the partitions that are placed together, the replica counts of any two brokers differ by
+//! at most one, as do their leader counts. The replicas of a partition span as many racks as
+//! possible, even if racks of unequal size then unbalance the brokers.
 //!
-//! A broker that is fenced or shutting down gets a replica only if the active ones are too few, and is
-//! never the first leader.
+//! A broker that is fenced or shutting down gets a replica only if there are too few active
+//! brokers, and is never the initial leader.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use types::NodeId;
 use crate::error::DecideError;
 use crate::image::{Broker, Image, Partition};
 
-/// The registered brokers that are not drained. Brokers are named by their index here, racks by theirs.
+/// The registered brokers that are not drained. Brokers and racks are identified by index.
 pub(crate) struct Placer {
     brokers: Vec<Candidate>,
     rack_count: usize,
@@ -24,27 +24,28 @@ struct Candidate {
     node: NodeId,
     rack: usize,
     is_active: bool,
-    /// Replicas of all topics.
+    /// The number of replicas on this broker, across all topics.
     replicas: usize,
-    /// Partitions of all topics that it is the preferred leader of.
+    /// The number of partitions with this broker as preferred leader, across all topics.
     leaders: usize,
 }
 
-/// How the replicas of one topic are spread over brokers and racks.
+/// The distribution of one topic's replicas over brokers and racks.
 pub(crate) struct Spread {
     replicas: Vec<usize>,
     leaders: Vec<usize>,
     racks: Vec<usize>,
-    /// How many partitions two brokers have in common: when one fails, the others shall share its work.
+    /// The number of partitions shared by each pair of brokers. Keeping this even spreads the load
+    /// of a failed broker over all others.
     common: Vec<Vec<usize>>,
 }
 
-/// The brokers of one partition while they are chosen.
+/// The brokers chosen so far for one partition.
 struct Group {
     members: Vec<usize>,
     is_member: Vec<bool>,
     racks: Vec<usize>,
-    /// How many partitions each broker has in common with the members.
+    /// The number of partitions that each broker shares with the members.
     common: Vec<usize>,
 }
 
@@ -69,7 +70,7 @@ impl Placer {
         }
     }
 
-    /// Returns how a topic is spread so far.
+    /// Returns the distribution of a topic's existing partitions.
     pub(crate) fn spread(&self, partitions: &[Partition]) -> Spread {
         let brokers = self.brokers.len();
         let mut spread = Spread {
@@ -90,10 +91,8 @@ impl Placer {
         spread
     }
 
-    /// Places new partitions of a topic.
-    ///
-    /// *Layout*: the replicas of each partition, the preferred leader first, no broker twice.
-    /// *Cost*: for each replica, the number of brokers.
+    /// Assigns new partitions of a topic. Returns the distinct brokers of each partition, with the
+    /// preferred leader first. Placing one replica takes time linear in the number of brokers.
     pub(crate) fn place(
         &mut self,
         spread: &mut Spread,
@@ -137,7 +136,7 @@ impl Placer {
         Ok(placed.into_iter().map(nodes).collect())
     }
 
-    /// Chooses further brokers for a partition, which keeps the replicas that it has.
+    /// Chooses additional brokers for a partition, keeping its existing replicas.
     pub(crate) fn extend(
         &self,
         spread: &mut Spread,
@@ -159,8 +158,8 @@ impl Placer {
         further
     }
 
-    /// Chooses the next member of a group: an active broker if there is one, then by racks, by the
-    /// replicas of the topic, and last by those of other topics.
+    /// Chooses the next member of a group. Prefers active brokers, then the least used rack, then
+    /// the fewest replicas of this topic, and finally the fewest replicas overall.
     fn choose(&self, spread: &Spread, group: &Group) -> Option<usize> {
         let free = (0..self.brokers.len()).filter(|&it| !group.is_member[it]);
         free.min_by_key(|&it| {
@@ -181,7 +180,7 @@ impl Placer {
         })
     }
 
-    /// Notes a replica of a partition.
+    /// Adds one replica to the counts in `spread`.
     fn add(&self, spread: &mut Spread, member: usize, members: &[usize]) {
         spread.replicas[member] += 1;
         spread.racks[self.brokers[member].rack] += 1;
@@ -221,14 +220,14 @@ impl Group {
     }
 }
 
-/// Walks the brokers that may get further replicas.
+/// Returns the brokers that may receive new replicas.
 pub(crate) fn candidates(image: &Image) -> impl Iterator<Item = (NodeId, &Broker)> {
     let brokers = image.brokers();
     brokers.filter(|&(node, _)| !image.is_drained(node))
 }
 
-/// Moves leaderships along chains of partitions until no broker leads two more than another that it
-/// could hand one to. `placed` has the members of each partition, its leader first.
+/// Shifts leaderships along chains of partitions until no broker leads two more partitions than any
+/// broker that it could pass one to. `placed` lists the members of each partition, leader first.
 fn balance_leaders(brokers: &[Candidate], placed: &mut [Vec<usize>], leaders: &mut [usize]) {
     loop {
         let mut led = vec![Vec::new(); leaders.len()];
@@ -250,8 +249,8 @@ fn balance_leaders(brokers: &[Candidate], placed: &mut [Vec<usize>], leaders: &m
     }
 }
 
-/// Finds partitions and their next leaders, such that a broker leads one less and another, which leads
-/// two less or even fewer, one more.
+/// Finds a chain of partitions and new leaders that moves one leadership from `from` to a broker
+/// that leads at least two fewer partitions.
 fn find_chain(
     brokers: &[Candidate],
     placed: &[Vec<usize>],
@@ -344,7 +343,7 @@ mod tests {
         assert!(difference(&leaders) <= 1, "{leaders:?}");
     }
 
-    /// When a broker fails, its partitions are led by as many others as possible.
+    /// This spreads the leaderships of a failed broker over as many others as possible.
     #[test]
     fn partitions_have_different_pairs_of_brokers() {
         let mut placer = placer(1, 6);

@@ -1,4 +1,4 @@
-//! Giving out producer ids, a block at a time.
+//! Allocates blocks of producer IDs.
 
 use types::NodeId;
 use types::limits::PRODUCER_ID_BLOCK_LENGTH;
@@ -9,8 +9,8 @@ use crate::error::DecideError;
 use crate::record::{ProducerIdsAllocated, Record};
 use crate::request::{Decision, Mode, ProducerIdBlock, Reply};
 
-/// Takes the next block. Its record is durable before the broker learns of it, so a block is lost in
-/// a crash but never given out twice.
+/// Allocates the next block of producer IDs. The record is durable before the broker sees the
+/// block, so a crash may waste a block but never reuses one.
 pub(crate) fn allocate(context: &Context<'_>, node: NodeId) -> Result<Decision, DecideError> {
     check_broker(context.image, node)?;
     let first = context.image.next_producer_id();

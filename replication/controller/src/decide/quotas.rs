@@ -1,4 +1,5 @@
-//! Changing quotas. All changes of one entity are made or none is; what stays as it is writes nothing.
+//! Alters client quotas. The changes to one entity are atomic, and those that have no effect are
+//! not written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +56,7 @@ fn alter_one(
         let kind = QuotaKind::named(name).filter(|kind| kind.is_of_addresses() == is_address);
         let Some(kind) = kind else {
             if number.is_none() {
-                continue; // whatever it is, it is not set
+                continue; // Removing an unknown quota is a no-op.
             }
             let name = name.clone();
             return Err(ValueRefusal::UnknownKind { name }.into());
@@ -66,7 +67,7 @@ fn alter_one(
             changes.insert(kind, value);
         }
     }
-    // Nothing is removed from an entity without quotas, so every change of one adds it.
+    // An entity without quotas has nothing to remove, so any change creates a new entity.
     let max = context.settings.quota_entities_max;
     if present.is_none() && !changes.is_empty() && image.quotas().len() >= max {
         return Err(DecideError::TooManyQuotaEntities { max });

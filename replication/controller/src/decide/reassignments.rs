@@ -1,7 +1,7 @@
-//! Moving partitions to other brokers: the new replicas copy, and when all that stay are in sync, the
-//! others go.
+//! Partition reassignment (KIP-455). New replicas catch up first, and the old ones are removed once
+//! all target replicas are in sync.
 //!
-//! *Source*: KIP-455. The order of the checks is that of Kafka's `ReplicationControlManager`.
+//! The checks run in the same order as in Kafka's `ReplicationControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,9 @@ use crate::error::DecideError;
 use crate::image::{Image, Partition, Reassignment, Replica, ReplicaState, Topic};
 use crate::request::{Decision, Mode, PartitionName, ReplicaAssignment, Reply, Request};
 
-/// Returns the request that gives the partitions of a topic `factor` replicas, where they have fewer; `None` if
-/// there is nothing to add, or while the cluster has too few brokers. Those that move or have no leader are left alone.
+/// Returns a request that raises every partition of a topic to `factor` replicas, skipping those
+/// that are leaderless or being reassigned. Returns `None` if there is nothing to add or the
+/// cluster has too few active brokers.
 pub fn raise_replication_factor(image: &Image, topic: &Topic, factor: usize) -> Option<Request> {
     let is_short = |it: &Partition| {
         it.replicas.len() < factor && it.leader.is_some() && !it.is_being_reassigned()
@@ -80,8 +81,8 @@ pub(crate) fn alter(
     Ok(draft.finish(Mode::Commit, reply))
 }
 
-/// Returns the next state of a partition, and how many replicas it gains while it moves. `added` is what
-/// others gain by the same request.
+/// Returns the new state of a partition and the number of replicas that it gains during the
+/// reassignment. `added` is the number gained by earlier partitions of the same request.
 fn alter_one(
     context: &Context<'_>,
     added: usize,
@@ -112,10 +113,10 @@ fn alter_one(
     Ok((id, next, more))
 }
 
-/// Settles a change of replicas, unless dropping some leaves fewer than `min.insync.replicas` that hold every
-/// record, or those that come and go are too many together.
+/// Reconciles a change of replicas. Fails if it would leave fewer than `min.insync.replicas`
+/// complete copies by dropping some, or if the old and new replicas together exceed the limit.
 ///
-/// A replica that is being added counts for acknowledgements as soon as it is in sync.
+/// A replica that is being added counts towards acknowledgements as soon as it is in sync.
 fn keeping_records(
     present: &Partition,
     change: Change<'_>,
@@ -156,7 +157,7 @@ fn check(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
     Ok(())
 }
 
-/// Returns the replicas as they were before the reassignment under way.
+/// Returns the replicas as they were before the ongoing reassignment.
 fn cancelled(present: &Partition) -> Result<Vec<Replica>, DecideError> {
     if !present.is_being_reassigned() {
         return Err(DecideError::NoReassignmentInProgress);
@@ -164,7 +165,7 @@ fn cancelled(present: &Partition) -> Result<Vec<Replica>, DecideError> {
     Ok(original(present).collect())
 }
 
-/// Returns the replicas that the partition has apart from the reassignment under way.
+/// Returns the replicas that the ongoing reassignment did not add.
 fn original(present: &Partition) -> impl Iterator<Item = Replica> {
     let replicas = present.replicas.iter();
     let replicas = replicas.filter(|it| it.reassignment != Some(Reassignment::Adding));
@@ -174,9 +175,9 @@ fn original(present: &Partition) -> impl Iterator<Item = Replica> {
     })
 }
 
-/// Returns the replicas while a partition goes to other brokers: those that stay or come, in the order
-/// asked for, then those that go. One that an earlier reassignment was adding goes on copying if it is
-/// still wanted, else it is dropped at once.
+/// Returns the replica list for the duration of a reassignment: the target replicas in the
+/// requested order, followed by those being removed. A replica that an earlier reassignment was
+/// adding keeps catching up if it is still a target, and is otherwise dropped immediately.
 fn reassigned(present: &Partition, nodes: &[NodeId]) -> Vec<Replica> {
     let wanted = nodes.iter().map(|&node| {
         let known = original(present).find(|replica| replica.node == node);

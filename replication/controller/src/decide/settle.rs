@@ -1,13 +1,13 @@
-//! The next state of one partition: who is in sync, who is eligible, who leads.
+//! Derives the ISR, the eligible replicas and the leader of a partition.
 //!
-//! A rule marks what has happened to the replicas; [`Change::settle`] draws the conclusions, which are
-//! the same whatever happened:
-//! 1. Who cannot lead is not in sync.
-//! 2. A reassignment is complete when all replicas that stay are in sync; then the others go.
-//! 3. Replicas are eligible only while the in-sync set is below `min.insync.replicas`, because then
-//!    nothing is committed without them (KIP-966).
-//! 4. A leader comes from the in-sync set; if that is empty, from the eligible replicas. Any other is
-//!    elected only by comparing logs (`elections`).
+//! A rule records what happened to the replicas, and [`Change::reconcile`] then applies the same
+//! steps regardless of the event:
+//! 1. A replica that cannot lead leaves the ISR.
+//! 2. A reassignment completes when all target replicas are in sync, and the others are removed.
+//! 3. Replicas stay eligible only while the ISR is below `min.insync.replicas`, because nothing can
+//!    be committed in that state (KIP-966).
+//! 4. The leader is elected from the ISR or, if that is empty, from the eligible replicas. Any
+//!    other replica can only be elected by comparing logs (see `elections`).
 
 use types::NodeId;
 
@@ -15,7 +15,7 @@ use crate::image::{Broker, Image, Partition, Reassignment, Replica, ReplicaState
 use crate::mutants::{self, Mutant};
 use crate::request::LogCondition;
 
-/// The brokers as a decision will leave them.
+/// The set of brokers that will be active once the decision is applied.
 #[derive(Clone, Copy)]
 pub(crate) struct ActiveBrokers<'a> {
     image: &'a Image,
@@ -28,7 +28,7 @@ impl<'a> ActiveBrokers<'a> {
         Self { image, changed }
     }
 
-    /// The same, but one broker will be active or not.
+    /// Like [`Self::of`], but overrides the state of one broker.
     pub(crate) fn with(image: &'a Image, node: NodeId, is_active: bool) -> Self {
         let changed = Some((node, is_active));
         Self { image, changed }
@@ -46,11 +46,11 @@ impl<'a> ActiveBrokers<'a> {
     }
 }
 
-/// A change of one partition.
+/// A pending change to one partition.
 pub(crate) struct Change<'a> {
     present: &'a Partition,
     pub(crate) next: Partition,
-    /// The leader whose epoch is over, even if it leads again.
+    /// A leader whose epoch must end, even if it is elected again.
     deposed: Option<NodeId>,
 }
 
@@ -63,10 +63,10 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Ends the leadership of a broker that starts again: what it had not made durable is gone, so it
-    /// must not write other records at the same offsets in the same epoch.
+    /// Ends the leadership of a restarting broker. It has lost its unsynced records, so it must not
+    /// write different ones at the same offsets in the same epoch.
     ///
-    /// Nobody can have copied from the only replica, so its epoch goes on.
+    /// A sole replica keeps its epoch, because no follower can have fetched from it.
     pub(crate) fn end_leadership(&mut self, node: NodeId) {
         let leads = self.next.leader == Some(node) && self.next.replicas.len() > 1;
         if leads && !mutants::is_on(Mutant::LeaderSurvivesRestart) {
@@ -74,7 +74,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Notes in what condition a broker found its log.
+    /// Updates a replica according to the log condition that its broker reported.
     pub(crate) fn found(&mut self, node: NodeId, condition: LogCondition) {
         let mut replicas = self.next.replicas.iter_mut();
         let Some(replica) = replicas.find(|replica| replica.node == node) else {
@@ -90,8 +90,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Keeps a replica from leading until it has caught up or its log has been compared with others. The only
-    /// replica of a partition has nothing to be compared with.
+    /// Prevents a replica from leading until it has caught up or its log has been compared with the
+    /// others. A sole replica is exempt, because there is nothing to compare it with.
     pub(crate) fn distrust(&mut self, node: NodeId) {
         let has_others = self.next.replicas.len() > 1;
         let state = self.next.replica(node).map(|replica| replica.state);
@@ -106,7 +106,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Makes one replica lead, whatever it lacks; all others copy from it.
+    /// Elects a replica that may lack committed records. All other replicas become out of sync.
     pub(crate) fn elect_unclean(&mut self, node: NodeId) {
         for replica in &mut self.next.replicas {
             replica.state = if replica.node == node {
@@ -119,7 +119,7 @@ impl<'a> Change<'a> {
         self.next.unclean_epoch = Some(self.present.leader_epoch.next());
     }
 
-    /// Returns the present state with the next partition epoch.
+    /// Returns the current state with the partition epoch bumped.
     pub(crate) fn unchanged(&self) -> Partition {
         Partition {
             partition_epoch: self.present.partition_epoch.next(),
@@ -127,9 +127,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Draws the conclusions; returns the new state, or `None` if it is the present one.
-    ///
-    /// `min_isr` is the configured `min.insync.replicas`.
+    /// Derives the new state of the partition, or returns `None` if nothing changes. `min_isr` is
+    /// the configured `min.insync.replicas`.
     pub(crate) fn settle(
         mut self,
         brokers: ActiveBrokers<'_>,
@@ -141,7 +140,7 @@ impl<'a> Change<'a> {
             }
         }
         self.complete_reassignment();
-        // A replica that is left alone has no other log to be compared with.
+        // A sole remaining replica has no other log to be compared with.
         if let [only] = &mut self.next.replicas[..]
             && only.state == ReplicaState::LastKnownEligible
         {
@@ -156,7 +155,8 @@ impl<'a> Change<'a> {
         self.finish()
     }
 
-    /// Chooses the first replica that may lead. One that has just started is the last choice.
+    /// Chooses the first replica that may lead. Within the ISR, a leader that just restarted is the
+    /// last choice.
     fn elect(&mut self, brokers: ActiveBrokers<'_>) -> Option<NodeId> {
         let ready = self.next.isr().find(|&node| Some(node) != self.deposed);
         let ready = ready.or_else(|| self.next.isr().next());
@@ -172,7 +172,7 @@ impl<'a> Change<'a> {
         Some(leader.node)
     }
 
-    /// Counts the epochs up; returns `None` if nothing has changed.
+    /// Bumps the epochs. Returns `None` if nothing has changed.
     fn finish(mut self) -> Option<Partition> {
         if self.deposed.is_some() || self.next.leader != self.present.leader {
             self.next.leader_epoch = self.present.leader_epoch.next();

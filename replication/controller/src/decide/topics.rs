@@ -1,7 +1,7 @@
-//! Creating and deleting topics.
+//! Creates and deletes topics, and adds partitions to them.
 //!
-//! *Source*: the order of the checks is that of Kafka 4.3: name, configs, replication factor, count,
-//! placement.
+//! A new topic is validated in the same order as in Kafka 4.3: name, configs, replication factor,
+//! partition count, assignment.
 
 use types::limits::TOPIC_PARTITIONS_MAX;
 use types::{LeaderEpoch, NodeId, TopicName};
@@ -49,7 +49,7 @@ pub(crate) fn create(
     Ok(draft.finish(mode, Reply::CreateTopics(results)))
 }
 
-/// One request creates a bounded number of partitions, whatever else is wrong with it.
+/// Limits the number of partitions that one request creates. This precedes all other checks.
 fn check_request_size(context: &Context<'_>, topics: &[NewTopic]) -> Result<(), DecideError> {
     let default = context.settings.default_partitions;
     let count = |topic: &NewTopic| {
@@ -115,7 +115,7 @@ fn check_name(image: &Image, name: &TopicName) -> Result<(), DecideError> {
     Ok(())
 }
 
-/// Chooses brokers for as many partitions and replicas as asked for, or as is the default.
+/// Assigns replicas for the requested or default partition count and replication factor.
 fn place(
     context: &Context<'_>,
     placer: &mut Placer,
@@ -139,7 +139,8 @@ fn place(
     placer.place(&mut spread, count, factor)
 }
 
-/// Checks that a topic of `have` partitions, and the cluster, have room for `add` more.
+/// Checks that `add` more partitions would exceed neither the limit of a topic with `have`
+/// partitions nor that of the cluster.
 pub(crate) fn check_room(
     context: &Context<'_>,
     image: &Image,
@@ -186,8 +187,9 @@ pub(crate) fn delete(context: &Context<'_>, topics: &[TopicReference]) -> Decisi
     draft.finish(Mode::Commit, Reply::DeleteTopics(results))
 }
 
-/// Returns the leader epoch of new partitions once partitions with epochs up to `last` are deleted; `None`
-/// if it stays as it is. On a single broker every partition has the same leader in epoch 0, as in Kafka.
+/// Returns the initial leader epoch for new partitions after deleting partitions with epochs up to
+/// `last`, or `None` if it does not change. On a single broker, every partition has the same leader
+/// in epoch 0, as in Kafka.
 fn first_epoch_after(image: &Image, last: LeaderEpoch) -> Option<LeaderEpoch> {
     let is_single = last == LeaderEpoch::ZERO && image.brokers().count() == 1;
     if image.level() < LEVEL_EPOCHS || is_single || mutants::is_on(Mutant::RecreatedEpochsRestart) {

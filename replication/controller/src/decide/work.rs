@@ -1,4 +1,4 @@
-//! Counts the topics that decisions visit: no more than they change, or all of them once.
+//! Tests that a decision visits only the topics that it changes, or each topic once.
 
 use types::{NodeId, TimestampMs, TopicId};
 
@@ -35,7 +35,7 @@ impl ConfigSchema for AnyConfig {
     }
 }
 
-/// Decides and applies a request, and returns how many topics that visited.
+/// Decides and applies a request, and returns the number of topics visited.
 fn visits(controller: &mut Controller, request: &Request) -> usize {
     VISITS.set(0);
     let records = controller.decide(TimestampMs(0), request).unwrap().records;

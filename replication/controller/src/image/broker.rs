@@ -1,58 +1,56 @@
-//! Brokers as they registered last, and whether they take part.
+//! Broker registrations and their fencing state.
 
 use types::{BrokerEpoch, TimestampMs};
 
-/// An address of one of a broker's listeners.
+/// The address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The listener's name, `PLAINTEXT` for instance.
+    /// The listener name, such as `PLAINTEXT`.
     pub listener: String,
-    /// Host name or IP address.
+    /// A host name or IP address.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
-/// A data directory's own identity: another one after the disk was replaced.
+/// The unique ID of a data directory. A replaced disk gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirectoryId(pub [u8; 16]);
 
-/// One start of a broker's process.
+/// Identifies one start of a broker's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Run {
-    /// How often the broker has started on its first data directory.
+    /// The number of times that the broker has started on its first data directory.
     pub generation: u32,
-    /// Random: tells processes apart that started on copies of one disk.
+    /// A random ID that distinguishes processes started on copies of the same disk.
     pub id: [u8; 16],
 }
 
-/// A broker as it registered last.
+/// The latest registration of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// The number of this registration.
     pub epoch: BrokerEpoch,
-    /// When it registered.
     pub registered_at: TimestampMs,
-    /// The process that registered.
+    /// The process that made this registration.
     pub run: Run,
-    /// Where it stands, if it says so.
     pub rack: Option<String>,
-    /// Its addresses for clients; none means: the one that the client dialled.
+    /// The endpoints for clients. If empty, the broker advertises the address that the client
+    /// connected to.
     pub endpoints: Vec<Endpoint>,
-    /// Its addresses for other nodes.
+    /// The endpoints for other nodes.
     pub internal_endpoints: Vec<Endpoint>,
-    /// Its data directories, the first one first; none if it did not say.
+    /// The data directories in configured order. Empty if the broker did not report them.
     pub directories: Vec<DirectoryId>,
-    /// The highest metadata level that it reads.
+    /// The highest metadata level that the broker supports.
     pub level_max: u16,
-    /// Whether it is silent, or not ready yet: it leads nothing and is in no in-sync set.
+    /// Whether the broker's lease has expired or it is not ready yet. A fenced broker leads no
+    /// partition and is in no ISR.
     pub is_fenced: bool,
-    /// Whether it has begun a controlled shutdown, which only a new registration ends.
+    /// Whether the broker has begun a controlled shutdown. Only a new registration clears this.
     pub is_shutting_down: bool,
 }
 
 impl Broker {
-    /// Returns what level 1 can say of a broker.
+    /// Resets the fields that metadata level 1 cannot store.
     pub(crate) fn at_level_1(self) -> Self {
         Self {
             run: Run::default(),
@@ -65,7 +63,7 @@ impl Broker {
         }
     }
 
-    /// Returns whether it may lead partitions and be in sync.
+    /// Returns whether the broker may lead partitions and be in an ISR.
     pub fn is_active(&self) -> bool {
         !self.is_fenced && !self.is_shutting_down
     }

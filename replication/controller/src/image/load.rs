@@ -1,5 +1,4 @@
-//! How many replicas each broker has. The image keeps count, so that placing a partition does not visit
-//! all others.
+//! Replica counts per broker.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +6,16 @@ use types::NodeId;
 
 use super::partition::Partition;
 
-/// The share of one broker, over all topics.
+/// The replica counts of one broker, across all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,
-    /// Partitions of which it is the preferred leader.
+    /// The number of partitions with this broker as preferred leader.
     pub(crate) leaders: usize,
 }
 
-/// The loads of all brokers that have a replica.
+/// The load of every broker that has a replica. The image maintains these counts so that placing a
+/// partition does not have to visit all others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loads(BTreeMap<NodeId, Load>);
 
@@ -36,7 +36,7 @@ impl Loads {
         }
     }
 
-    /// *Panics*: if the partition was not added before.
+    /// Panics if the partition was not added before.
     pub(crate) fn remove(&mut self, partition: &Partition) {
         for (index, replica) in partition.replicas.iter().enumerate() {
             let load = self.0.get_mut(&replica.node).expect("it was added");

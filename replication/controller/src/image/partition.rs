@@ -1,46 +1,47 @@
-//! Partitions: who holds them, who leads them, who could.
+//! Partitions, their replicas and their leaders.
 
 use types::limits::BROKERS_MAX;
 use types::{Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
 
-/// What a replica is known to hold.
+/// The completeness of a replica's log, ordered from least to most complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaState {
-    /// It may lack committed records.
+    /// The replica may lack committed records.
     OutOfSync,
-    /// It was in sync or eligible when it lost data, and the in-sync set has been below
-    /// `min.insync.replicas` since: Kafka's last known ELR.
+    /// The replica was in sync or eligible before it may have lost data, and the ISR has been below
+    /// `min.insync.replicas` ever since. This is Kafka's last known ELR.
     LastKnownEligible,
-    /// It left the in-sync set while that was below `min.insync.replicas`, so nothing has been
+    /// The replica left the ISR when that fell below `min.insync.replicas`, so nothing has been
     /// committed without it (KIP-966).
     Eligible,
-    /// It holds every committed record, and nothing is committed without it.
+    /// The replica has every committed record, and nothing is committed without it.
     InSync,
 }
 
-/// What a reassignment under way does with a replica.
+/// A replica's role in an ongoing reassignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reassignment {
-    /// It is being copied to its broker.
+    /// The replica is new and may still be catching up.
     Adding,
-    /// It goes once the replicas that stay are in sync.
+    /// The replica is removed once all target replicas are in sync.
     Removing,
 }
 
-/// One copy of a partition.
+/// One broker's copy of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub node: NodeId,
-    /// Names its log on that broker; new at every placement.
+    /// Identifies the replica's log on that broker. Every new assignment gets a new incarnation.
     pub incarnation: Incarnation,
     pub state: ReplicaState,
-    /// Whether its data directory is offline; only a new registration of its broker ends that.
+    /// Whether the replica's data directory is offline. Only a new registration of the broker
+    /// clears this.
     pub is_offline: bool,
     pub reassignment: Option<Reassignment>,
 }
 
 impl Replica {
-    /// Makes a replica on a broker that has nothing of the partition yet.
+    /// Creates an out-of-sync replica for a broker that has no data of the partition yet.
     pub(crate) fn placed(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
             node,
@@ -52,31 +53,31 @@ impl Replica {
     }
 }
 
-/// One partition.
+/// The replicas and leadership of a partition.
 ///
-/// Invariants, which `check` verifies:
-/// 1. It has replicas, no broker twice; a reassignment neither adds nor removes all of them.
-/// 2. It has a leader exactly if a replica is in sync, and the leader is one of those.
-/// 3. A replica in sync is not offline.
-/// 4. No epoch began after the present one.
+/// `check` verifies these invariants:
+/// 1. There is at least one replica, and no broker has two. A reassignment neither adds nor removes
+///    all of them.
+/// 2. There is a leader if and only if the ISR is not empty, and the leader is in the ISR.
+/// 3. No in-sync replica is offline.
+/// 4. `unclean_epoch` is at most `leader_epoch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// The broker that takes writes; `None`: the partition is offline.
+    /// The broker that accepts writes, or `None` if the partition is offline.
     pub leader: Option<NodeId>,
-    /// Higher after each change of leader, and when there is none any more.
+    /// Increases whenever the leader changes, including to `None`.
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// The last epoch whose leader was neither in sync nor eligible: what other replicas have of
-    /// earlier epochs may have been lost, though it was committed.
+    /// The last epoch that began with an unclean election. Records that other replicas have from
+    /// earlier epochs may be missing on the leader, even if they were committed.
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// The preferred leader first.
+    /// The replicas, with the preferred leader first.
     pub replicas: Vec<Replica>,
 }
 
 impl Partition {
-    /// Makes a new partition: the first replica leads, all are in sync.
-    ///
-    /// Returns `None` if there are no replicas.
+    /// Creates a partition whose replicas are all in sync and whose first replica leads. Returns
+    /// `None` if `nodes` is empty.
     pub(crate) fn created(
         first: Incarnation,
         leader_epoch: LeaderEpoch,
@@ -99,12 +100,12 @@ impl Partition {
         })
     }
 
-    /// Finds the replica on a broker.
+    /// Returns the replica on the given broker.
     pub fn replica(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node == node)
     }
 
-    /// Returns the brokers whose replicas are in a state, in the order of the replicas.
+    /// Returns the brokers whose replicas are in the given state, in assignment order.
     pub fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = NodeId> {
         let replicas = self.replicas.iter();
         replicas
@@ -112,12 +113,12 @@ impl Partition {
             .map(|replica| replica.node)
     }
 
-    /// Returns the in-sync set.
     pub fn isr(&self) -> impl Iterator<Item = NodeId> {
         self.in_state(ReplicaState::InSync)
     }
 
-    /// Returns the brokers that a reassignment adds, or those that it removes.
+    /// Returns the brokers that the ongoing reassignment is adding or removing, as selected by the
+    /// argument.
     pub fn reassigned(&self, reassignment: Reassignment) -> impl Iterator<Item = NodeId> {
         let replicas = self.replicas.iter();
         replicas
@@ -130,9 +131,9 @@ impl Partition {
         replicas.any(|replica| replica.reassignment.is_some())
     }
 
-    /// Returns how large the in-sync set must be for records to be committed, when `configured` is
-    /// the value of `min.insync.replicas`: no more can be asked for than there are replicas, before
-    /// and after a reassignment.
+    /// Returns the ISR size required to commit records. This is the `configured` value of
+    /// `min.insync.replicas`, capped at the replica count both before and after an ongoing
+    /// reassignment.
     pub fn min_isr(&self, configured: usize) -> usize {
         let adding = self.reassigned(Reassignment::Adding).count();
         let removing = self.reassigned(Reassignment::Removing).count();

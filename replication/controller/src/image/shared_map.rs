@@ -9,7 +9,7 @@ const CHUNK_LENGTH_MAX: usize = 512;
 
 #[cfg(test)]
 thread_local! {
-    /// How many entries of any map this thread has looked up or walked over.
+    /// The number of map entries that this thread has looked up or iterated over.
     pub(crate) static VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
@@ -18,11 +18,10 @@ fn count_visit() {
     VISITS.set(VISITS.get() + 1);
 }
 
-/// A map in key order, stored in chunks that are copied on write.
+/// An ordered map, stored in chunks that are copied on write.
 ///
-/// Invariants: no chunk is empty, and keys rise strictly within and across chunks.
-///
-/// *Cost*: a clone copies one pointer per chunk, and the first change of a shared chunk copies that chunk.
+/// No chunk is empty, and keys are strictly ascending within and across chunks. A clone copies one
+/// pointer per chunk, and the first change to a shared chunk copies that chunk.
 #[derive(Clone)]
 pub(crate) struct SharedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
@@ -41,7 +40,7 @@ impl<K, V> SharedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
-    /// Returns the chunk of a key, and its index in that chunk or the index at which it would be inserted.
+    /// Returns the chunk for a key, and the key's index or insertion point within that chunk.
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
@@ -85,7 +84,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         chunks.flat_map(|chunk| chunk.iter()).skip(index)
     }
 
-    /// Returns the value that the key had before.
+    /// Inserts an entry and returns the key's previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let (chunk, index) = self.search(&key);
         if self.chunks.is_empty() {
@@ -127,7 +126,7 @@ impl<K, V> Default for SharedMap<K, V> {
     }
 }
 
-/// Equal entries make equal maps, however they are divided into chunks.
+/// Compares entries regardless of how they are divided into chunks.
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())

@@ -1,36 +1,35 @@
-//! Which of many quotas is in force for one client.
+//! Resolves the quota that applies to a client.
 //!
-//! | looked for | shared by |
+//! | entity, in order of precedence | quota is shared by |
 //! |---|---|
-//! | the user with the client id | these clients of the user |
-//! | the user with any client id | the clients of the user that call themselves the same |
-//! | the user | all clients of the user |
-//! | any user with the client id | as the first |
-//! | any user with any client id | as the first |
-//! | any user | all clients of the user |
-//! | the client id | all clients that call themselves so |
-//! | any client id | all clients that call themselves the same |
+//! | user and client ID | clients with the same user and client ID |
+//! | user and default client ID | clients with the same user and client ID |
+//! | user | clients with the same user |
+//! | default user and client ID | clients with the same user and client ID |
+//! | default user and default client ID | clients with the same user and client ID |
+//! | default user | clients with the same user |
+//! | client ID | clients with the same client ID |
+//! | default client ID | clients with the same client ID |
 //!
-//! The first that has a quota of the kind counts.
-//! *Source*: KIP-55; Kafka's `ClientQuotaManager.DefaultQuotaCallback`.
+//! The first entity with a quota of the requested kind wins, as in KIP-55 and Kafka's
+//! `ClientQuotaManager.DefaultQuotaCallback`.
 
 use crate::image::Image;
 use crate::quota::entity::{EntityName, QuotaEntity};
 use crate::quota::kind::{QuotaKind, QuotaValue};
 
-/// What one client may use, and who uses it up together.
+/// The quota that applies to a client, and the entity that its usage is charged to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Allowance {
     pub kind: QuotaKind,
-    /// Those who share it: each of its names is given.
+    /// The entity whose clients share the quota. Its names are always explicit, never the default.
     pub holder: QuotaEntity,
     pub value: QuotaValue,
 }
 
 impl Image {
-    /// Finds what a client may use of one kind; `None` is no bound.
-    ///
-    /// *Cost*: one comparison while no quota is set at all.
+    /// Returns a client's quota of one kind, or `None` if it is unlimited. This costs one
+    /// comparison if no quotas are set.
     pub fn allowance(&self, user: &str, client_id: &str, kind: QuotaKind) -> Option<Allowance> {
         if self.quotas.is_empty() {
             return None;
@@ -42,7 +41,8 @@ impl Image {
         of_users.or_else(|| self.of_client_id(client_id, kind))
     }
 
-    /// Looks under one user, or under any: with the client id, with any, alone.
+    /// Looks up the quotas of the named or default user `of`, first with the client ID, then with
+    /// the default client ID, and then alone.
     fn of_user(
         &self,
         of: &EntityName,

@@ -1,18 +1,16 @@
-//! For whom a quota is set.
+//! Quota entities: users, client IDs and IP addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use types::limits::QUOTA_NAME_LENGTH_MAX;
 
-/// What kind of thing a part of an entity names.
+/// The entity type of one part of a quota entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityKind {
-    /// What a client calls itself.
     ClientId,
-    /// A user; without security everybody is the same one.
+    /// A user principal. Without authentication, all clients are the same user.
     User,
-    /// An address.
     Ip,
 }
 
@@ -28,22 +26,22 @@ impl EntityKind {
         }
     }
 
-    /// Finds a kind by the protocol's name.
+    /// Parses the name that the protocol uses.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// Whom a part of an entity names.
+/// The name in one part of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityName {
-    /// Everyone without a quota under a name of their own.
+    /// Matches every name that has no quota of its own.
     Default,
     Named(String),
 }
 
 impl EntityName {
-    /// Returns the name; `None` for the default.
+    /// Returns the name, or `None` for the default.
     pub fn as_named(&self) -> Option<&str> {
         match self {
             Self::Default => None,
@@ -53,72 +51,53 @@ impl EntityName {
 }
 
 impl From<Option<String>> for EntityName {
-    /// Turns the protocol's nullable name into ours.
+    /// Converts the protocol's nullable name, in which null means the default.
     fn from(name: Option<String>) -> Self {
         name.map_or(Self::Default, Self::Named)
     }
 }
 
-/// Kinds and names of an entity's parts as the protocol has them; no name is the default.
+/// The entity's types and names in protocol form. A missing name means the default entity.
 pub type EntityParts = BTreeMap<String, Option<String>>;
 
-/// For whom quotas are set: every combination that Kafka knows, and no other.
+/// An entity that quotas can be set for. The variants are exactly the combinations that Kafka
+/// supports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuotaEntity {
-    /// All clients of a user together.
+    /// All clients of a user.
     User(EntityName),
-    /// All clients that call themselves so, together.
+    /// All clients with the same client ID.
     ClientId(EntityName),
-    /// Those clients of a user that call themselves so, together.
+    /// All clients of a user that have the same client ID.
     UserClientId {
         user: EntityName,
-        /// What its clients call themselves.
         client_id: EntityName,
     },
-    /// Connections from an address.
+    /// All connections from an IP address.
     Ip(EntityName),
 }
 
-/// Why parts do not make an entity; the text is Kafka's.
+/// An invalid quota entity. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntityRefusal {
-    /// There is no part.
     #[error("Invalid empty client quota entity")]
     Empty,
-    /// The request names the same entity, or the same quota of it, more than once.
+    /// The request names the same entity, or the same quota of an entity, more than once.
     #[error("Ignoring duplicate entity ClientQuotaEntity(entries={{{}}})", listed(.parts))]
     Duplicate { parts: EntityParts },
-    /// A kind that does not exist.
     #[error("Unhandled client quota entity type: {kind}")]
-    UnknownKind {
-        /// What was sent.
-        kind: String,
-    },
-    /// A name without a character.
+    UnknownKind { kind: String },
     #[error("Empty {} not supported", .kind.name())]
-    NameEmpty {
-        /// Whose name.
-        kind: EntityKind,
-    },
-    /// A name longer than any is kept.
+    NameEmpty { kind: EntityKind },
     #[error("{} has {length} bytes; the maximum is {QUOTA_NAME_LENGTH_MAX}", .kind.name())]
-    NameTooLong {
-        /// Whose name.
-        kind: EntityKind,
-        /// Its length in bytes.
-        length: usize,
-    },
-    /// An address beside a user or a client id; Kafka's words lack a space.
+    NameTooLong { kind: EntityKind, length: usize },
+    /// The missing space in the message is copied from Kafka.
     #[error(
         "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"
     )]
     IpCombined,
-    /// Not the text of an address.
     #[error("{name} is not a valid IP or resolvable host.")]
-    NotAnIp {
-        /// What was sent.
-        name: String,
-    },
+    NotAnIp { name: String },
 }
 
 fn listed(parts: &EntityParts) -> String {
@@ -129,9 +108,7 @@ fn listed(parts: &EntityParts) -> String {
 }
 
 impl QuotaEntity {
-    /// Makes an entity of its parts.
-    ///
-    /// *Errors*: the first part that does not fit, then the combination.
+    /// Parses an entity. An invalid part is reported in preference to an invalid combination.
     pub fn parse(parts: &EntityParts) -> Result<Self, EntityRefusal> {
         let (mut user, mut client_id, mut ip) = (None, None, None);
         for (kind, name) in parts {
@@ -156,7 +133,7 @@ impl QuotaEntity {
         }
     }
 
-    /// Returns its parts, in order of their kinds.
+    /// Returns the parts, ordered by entity type.
     pub fn parts(&self) -> impl Iterator<Item = (EntityKind, &EntityName)> {
         let (first, second) = match self {
             Self::User(name) => ((EntityKind::User, name), None),
@@ -170,7 +147,7 @@ impl QuotaEntity {
         std::iter::once(first).chain(second)
     }
 
-    /// Returns the name of the part of a kind, if it has such a part.
+    /// Returns the name for one entity type, if the entity has such a part.
     pub fn part(&self, kind: EntityKind) -> Option<&EntityName> {
         self.parts()
             .find_map(|(own, name)| (own == kind).then_some(name))
@@ -189,7 +166,7 @@ fn check_name(kind: EntityKind, name: Option<&str>) -> Result<EntityName, Entity
     }
 }
 
-/// Host names are not taken, unlike Kafka: finding their addresses is I/O.
+/// Accepts only IP addresses. Kafka also accepts host names, but resolving them would require I/O.
 fn check_ip(name: EntityName) -> Result<EntityName, EntityRefusal> {
     match &name {
         EntityName::Named(text) if text.parse::<IpAddr>().is_err() => {

@@ -1,64 +1,52 @@
-//! Which entities somebody asks about.
+//! The entity filter of a `DescribeClientQuotas` request.
 
 use std::collections::BTreeMap;
 
 use crate::quota::entity::{EntityKind, EntityName, QuotaEntity};
 
-/// One condition as the protocol has it.
+/// One filter condition in protocol form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterComponent {
-    /// The kind of the part it is about.
+    /// The entity type that the condition applies to.
     pub kind: String,
-    /// 0: the part has this name; 1: the part is the default; 2: there is such a part.
+    /// 0 matches the exact name, 1 matches the default, and 2 matches any entity with this type.
     pub match_type: i8,
     /// The name, for match type 0.
     pub name: Option<String>,
 }
 
-/// What the part of one kind must be.
+/// The condition on one entity type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Want {
     This(EntityName),
     Any,
 }
 
-/// Conditions on entities, at most one for each kind of part.
+/// A filter on quota entities, with at most one condition per entity type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaFilter {
     wants: BTreeMap<EntityKind, Want>,
-    /// Whether an entity must have no part that is not asked for.
+    /// Whether to exclude entities that have parts without a condition.
     strict: bool,
 }
 
-/// Why conditions make no filter; the text is Kafka's.
+/// An invalid filter. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterRefusal {
-    /// A kind without a character.
     #[error("Invalid empty entity type.")]
     KindEmpty,
-    /// Two conditions on one kind.
     #[error("Entity type {} cannot appear more than once in the filter.", .kind.name())]
     Duplicate { kind: EntityKind },
-    /// A kind that does not exist.
     #[error("Unsupported entity type {kind}")]
-    UnknownKind {
-        /// What was sent.
-        kind: String,
-    },
-    /// An exact match with nothing.
+    UnknownKind { kind: String },
     #[error("Request specified MATCH_TYPE_EXACT, but set match string to null.")]
     NameMissing,
     #[error("Request specified MATCH_TYPE_DEFAULT, but also specified a match string.")]
     NameBesideDefault,
     #[error("Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.")]
     NameBesideAny,
-    /// A match type that does not exist.
     #[error("Unknown match type {match_type}")]
-    UnknownMatchType {
-        /// What was sent.
-        match_type: i8,
-    },
-    /// An address beside a user or a client id.
+    UnknownMatchType { match_type: i8 },
     #[error(
         "Invalid entity filter component combination. IP filter component should not be used with \
          user or clientId filter component."
@@ -67,9 +55,7 @@ pub enum FilterRefusal {
 }
 
 impl QuotaFilter {
-    /// Makes a filter of conditions as the protocol has them.
-    ///
-    /// *Source*: Kafka's `ClientQuotasImage.describe`.
+    /// Parses a filter with the same rules as Kafka's `ClientQuotasImage.describe`.
     pub fn parse(components: &[FilterComponent], strict: bool) -> Result<Self, FilterRefusal> {
         let mut wants = BTreeMap::new();
         for component in components {

@@ -1,32 +1,29 @@
-//! What a quota bounds, and by how much.
+//! Quota types and values.
 
 use std::cmp::Ordering;
 
-/// What a quota bounds. The names are Kafka's configuration keys.
+/// The resource that a quota limits. The names are Kafka's config keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
-    /// Bytes of produce requests a second.
+    /// Bytes of produce requests per second.
     ProducerByteRate,
-    /// Bytes of fetch answers a second.
+    /// Bytes of fetch responses per second.
     ConsumerByteRate,
-    /// Time of shards, in hundredths of one.
+    /// Processing time, as a percentage of one shard.
     RequestPercentage,
-    /// Partitions created or deleted a second.
+    /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// Connections opened a second.
+    /// Connections opened per second.
     ConnectionCreationRate,
 }
 
-/// What numbers a kind takes.
+/// The values that a quota type accepts.
 enum Numbers {
-    /// Whole ones up to a bound.
     Whole { type_name: &'static str, max: f64 },
-    /// Any.
     Real,
 }
 
 impl QuotaKind {
-    /// Every kind, in order.
     pub const ALL: [Self; 5] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
@@ -46,12 +43,12 @@ impl QuotaKind {
         }
     }
 
-    /// Finds a kind by the protocol's name.
+    /// Parses the name that the protocol uses.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Returns whether it bounds what comes from an address, and not what clients do.
+    /// Returns whether the quota applies to IP addresses rather than to users and client IDs.
     pub fn is_of_addresses(self) -> bool {
         self == Self::ConnectionCreationRate
     }
@@ -71,11 +68,11 @@ impl QuotaKind {
     }
 }
 
-/// How much is allowed: a number above zero, in the unit of its kind.
+/// A positive quota limit, in the unit of its [`QuotaKind`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct QuotaValue(f64);
 
-/// A number is never "not a number" here.
+/// The value is never NaN.
 impl Eq for QuotaValue {}
 
 impl PartialOrd for QuotaValue {
@@ -90,37 +87,31 @@ impl Ord for QuotaValue {
     }
 }
 
-/// Why a number cannot be a quota; the text is Kafka's.
+/// An invalid quota key or value. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueRefusal {
-    /// No such kind of quota, or none for this kind of entity.
+    /// The key is unknown, or does not apply to this type of entity.
     #[error("Invalid configuration key {name}")]
-    UnknownKind {
-        /// What was sent.
-        name: String,
-    },
-    /// Zero, below zero, or not a number.
+    UnknownKind { name: String },
+    /// The value is zero, negative or NaN.
     #[error("Quota {} must be greater than 0", .kind.name())]
     NotPositive { kind: QuotaKind },
-    /// Beyond the kind's numbers.
     #[error("Proposed value for {} is too large for {type_name}.", .kind.name())]
     TooLarge {
         kind: QuotaKind,
-        /// Kafka's name of the numbers.
+        /// Kafka's name for the numeric type.
         type_name: &'static str,
     },
-    /// A fraction where only whole numbers are.
     #[error("{} cannot be a fractional value.", .kind.name())]
     Fractional { kind: QuotaKind },
 }
 
 impl QuotaValue {
-    /// Checks a number against its kind.
-    ///
-    /// *Source*: Kafka's `ClientQuotaControlManager`: a whole number may be off by a millionth.
+    /// Validates a value for a quota type. As in Kafka's `ClientQuotaControlManager`, an integer
+    /// may be off by one millionth.
     pub fn new(kind: QuotaKind, number: f64) -> Result<Self, ValueRefusal> {
         const ROUNDING_MAX: f64 = 1e-6;
-        let positive = number > 0.0; // not a number: no
+        let positive = number > 0.0; // This is false for NaN.
         if !positive {
             return Err(ValueRefusal::NotPositive { kind });
         }
@@ -135,7 +126,6 @@ impl QuotaValue {
         Ok(Self(number))
     }
 
-    /// Returns the number, above zero.
     pub fn get(self) -> f64 {
         self.0
     }

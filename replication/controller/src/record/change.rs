@@ -1,4 +1,4 @@
-//! What a record says: one whole change of the image.
+//! The in-memory form of metadata records.
 
 use std::sync::Arc;
 
@@ -9,54 +9,51 @@ use types::{
 use crate::image::{Broker, BrokerEpoch, LEVEL_CLUSTER, LEVEL_EPOCHS, Partition};
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue};
 
-/// One whole change of the image.
+/// One atomic change to the image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// The metadata format rises to a level; the first record of every log.
+    /// Raises the metadata level. This is the first record of every log.
     LevelRaised {
-        /// The level in force from here on.
         level: u16,
     },
-    /// A broker has started. Its epoch is above all before it.
+    /// A broker has registered, with an epoch higher than all earlier ones.
     BrokerRegistered {
         node: NodeId,
         broker: Arc<Broker>,
     },
-    /// A topic exists, with its partitions and configs.
     TopicCreated(TopicCreated),
-    /// A topic, its partitions and configs are gone.
+    /// A topic was deleted, along with its partitions and configs.
     TopicDeleted {
         topic: TopicId,
     },
-    /// A topic has more partitions.
     PartitionsAdded(PartitionsAdded),
     ConfigsChanged(ConfigsChanged),
-    /// Producer ids were given out.
     ProducerIdsAllocated(ProducerIdsAllocated),
     QuotasChanged(QuotasChanged),
-    /// Incarnations are passed over: a broker has logs of them that this log does not know.
+    /// Skips incarnations that exist on a broker's disks but that this log never allocated.
     IncarnationsSkipped {
-        /// The next one to be given out.
+        /// The next incarnation to be allocated.
         next: Incarnation,
     },
-    /// Partitions have other leaders, in-sync sets or replicas.
+    /// The leaders, ISRs or replicas of partitions have changed.
     PartitionsChanged(Vec<PartitionChanged>),
     BrokerChanged(BrokerChanged),
-    /// A broker is no longer known, nor are its configs.
+    /// A broker was removed, along with its configs.
     BrokerUnregistered {
         node: NodeId,
-        /// Its last registration.
+        /// The epoch of the broker's last registration.
         epoch: BrokerEpoch,
     },
-    /// New partitions start with a higher leader epoch, because deleted ones have used the lower epochs.
+    /// Raises the initial leader epoch of new partitions above the epochs that deleted ones have
+    /// used.
     LeaderEpochsSkipped {
-        /// The leader epoch of partitions that are created from here on.
+        /// The initial leader epoch of partitions created from now on.
         next: LeaderEpoch,
     },
 }
 
 impl Record {
-    /// Returns the metadata level from which on the log may contain the record.
+    /// Returns the lowest metadata level at which the log may contain this record.
     pub fn level(&self) -> u16 {
         match self {
             Self::BrokerRegistered { broker, .. } => broker.level_max.min(LEVEL_CLUSTER),
@@ -76,39 +73,37 @@ impl Record {
     }
 }
 
-/// A topic exists.
+/// The record for a new topic, with its partitions and configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicCreated {
     pub topic: TopicId,
     pub name: TopicName,
-    /// When it was decided.
     pub created_at: TimestampMs,
-    /// The incarnation of the first replica of partition 0; all others follow, in order.
+    /// The incarnation of the first replica of partition 0. The other replicas are numbered
+    /// consecutively.
     pub first_incarnation: Incarnation,
-    /// The replicas of each partition, the leader first.
+    /// The replicas of each partition, leader first.
     pub assignments: Vec<Vec<NodeId>>,
-    /// Names and values of its configs, in name order.
+    /// The topic's configs, sorted by name.
     pub configs: Vec<(String, String)>,
 }
 
-/// A topic has more partitions.
+/// The record for partitions added to an existing topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionsAdded {
     pub topic: TopicId,
-    /// The index of the first new partition: how many there were.
+    /// The index of the first new partition, which equals the previous partition count.
     pub first_partition: u32,
-    /// The incarnation of the first new replica; the others follow.
+    /// The incarnation of the first new replica. The others are numbered consecutively.
     pub first_incarnation: Incarnation,
-    /// The replicas of each new partition, the leader first.
+    /// The replicas of each new partition, leader first.
     pub assignments: Vec<Vec<NodeId>>,
 }
 
-/// Whose configs a record changes.
+/// The resource whose configs a record changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigScope {
-    /// One topic's.
     Topic(TopicId),
-    /// One broker's.
     Broker(NodeId),
     AllBrokers,
 }
@@ -116,40 +111,37 @@ pub enum ConfigScope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigsChanged {
     pub scope: ConfigScope,
-    /// Names and new values, in name order; `None` goes back to the default.
+    /// The new values, sorted by name. `None` restores the default.
     pub changes: Vec<(String, Option<String>)>,
 }
 
-/// Producer ids were given out.
+/// The record for a block of producer IDs allocated to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdsAllocated {
-    /// To which broker.
     pub node: NodeId,
-    /// The first id of the block.
     pub first: ProducerId,
-    /// How many ids there are in it.
     pub count: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotasChanged {
     pub entity: QuotaEntity,
-    /// Kinds and new values, in order of kinds; `None` removes the quota.
+    /// The new values, sorted by kind. `None` removes the quota.
     pub changes: Vec<(QuotaKind, Option<QuotaValue>)>,
 }
 
-/// One partition as it is from here on.
+/// The complete new state of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionChanged {
     pub id: TopicPartition,
     pub partition: Partition,
 }
 
-/// Whether a broker takes part, from here on.
+/// The new fencing and shutdown state of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerChanged {
     pub node: NodeId,
-    /// Its registration, which stays.
+    /// The epoch of the broker's current registration, which this record does not change.
     pub epoch: BrokerEpoch,
     pub is_fenced: bool,
     pub is_shutting_down: bool,

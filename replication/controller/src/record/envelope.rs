@@ -1,4 +1,4 @@
-//! A record as bytes: kind, version, archive.
+//! Encodes and decodes a record as its kind, its version and an archive.
 
 use types::limits::METADATA_RECORD_SIZE_MAX;
 use types::{Incarnation, LeaderEpoch, TopicId};
@@ -9,31 +9,27 @@ use crate::image::LEVEL_CLUSTER;
 use crate::record::change::Record;
 use crate::record::stored;
 
-/// Bytes before the archive.
+/// The size of the kind and version that precede the archive.
 const ENVELOPE_SIZE: usize = 4;
 
-/// Why bytes are not a record that this code reads.
+/// The reason why a record cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// Shorter than the envelope, or longer than any record.
+    /// The record is shorter than the envelope or longer than the maximum size.
     #[error("a metadata record of {length} bytes")]
-    Length {
-        /// How many bytes there are.
-        length: usize,
-    },
-    /// A kind that this version of riverrun does not know: a newer one wrote it.
+    Length { length: usize },
+    /// The record was written by a newer release of riverrun.
     #[error("metadata record kind {kind} version {version} is not supported")]
     UnknownKind { kind: u16, version: u16 },
-    /// The archive does not hold together.
+    /// The archive failed validation.
     #[error("metadata record kind {kind} version {version} is damaged")]
     Damaged {
         kind: u16,
         version: u16,
-        /// What the check of the archive found.
         #[source]
         source: rkyv::rancor::Error,
     },
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("metadata record kind {kind} version {version}")]
     Field {
         kind: u16,
@@ -43,7 +39,7 @@ pub enum DecodeError {
     },
 }
 
-/// Numbers of kinds on disk: never reused, never renumbered.
+/// The record kinds on disk. These numbers must never be changed or reused.
 mod kind {
     pub(super) const LEVEL_RAISED: u16 = 1;
     pub(super) const BROKER_REGISTERED: u16 = 2;
@@ -61,9 +57,9 @@ mod kind {
 }
 
 impl Record {
-    /// Returns the record as bytes for the log.
+    /// Encodes the record for the metadata log.
     ///
-    /// *Panics*: beyond [`METADATA_RECORD_SIZE_MAX`], which the bounds of every request rule out.
+    /// Panics if it exceeds [`METADATA_RECORD_SIZE_MAX`], which the limits on requests rule out.
     pub fn encode(&self) -> Vec<u8> {
         let (kind, version) = self.kind();
         let archive = match self {
@@ -130,10 +126,10 @@ impl Record {
         }
     }
 
-    /// Reads a record from bytes that nobody vouches for.
+    /// Decodes a record from untrusted bytes, copying them once to align the archive.
     ///
-    /// *Errors*: [`DecodeError::UnknownKind`] asks for a newer riverrun; every other means damage.
-    /// *Cost*: one copy, because an archive is read in place and must be aligned.
+    /// [`DecodeError::UnknownKind`] means that a newer release is required. All other errors
+    /// indicate corruption.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let length = bytes.len();
         let too_short = DecodeError::Length { length };
@@ -209,7 +205,7 @@ impl Record {
     }
 }
 
-/// [`DecodeError`] before kind and version are added.
+/// A [`DecodeError`] without the kind and version.
 enum ArchiveError {
     UnknownKind,
     Damaged(rkyv::rancor::Error),

@@ -1,9 +1,9 @@
-//! The records of the metadata log, and their bytes.
+//! The records of the metadata log and their encoding.
 //!
-//! *Layout*: docs/formats/metadata_record.md. An envelope of four bytes, little-endian `kind: u16`
-//! and `version: u16`, then an rkyv archive of that kind and version. Length and checksum belong to
-//! the log that holds the record. Bytes are not trusted for their checksum: archives are checked
-//! before they are read, and every field once more when it becomes one of our nouns.
+//! A record is a little-endian `kind: u16` and `version: u16`, followed by an rkyv archive (see
+//! docs/formats/metadata_record.md). The enclosing log stores the length and checksum. A valid
+//! checksum does not make the bytes trusted, so the archive is validated before it is read and each
+//! field is validated again when it is converted.
 
 mod change;
 mod envelope;

@@ -1,7 +1,7 @@
-//! What records look like on disk: plain numbers and texts, archived by rkyv.
+//! The on-disk form of records, as plain numbers and strings archived by rkyv.
 //!
-//! These types never change once released: a new shape is a new `V2` beside the old one. Going to
-//! disk cannot fail; coming back checks every field, because the bytes may be anything.
+//! These types must not change once released. To change a format, add a `V2` type next to the old
+//! one. Encoding cannot fail, and decoding validates every field.
 
 use std::sync::Arc;
 
@@ -149,7 +149,7 @@ impl TryFrom<BrokerRegisteredV2> for Record {
     type Error = FieldError;
 
     fn try_from(stored: BrokerRegisteredV2) -> Result<Self, FieldError> {
-        // One that reads no more than level 1 registers by version 1.
+        // A broker that supports only level 1 registers with version 1 of the record.
         if stored.broker.level_max < LEVEL_CLUSTER {
             return Err(FieldError { field: "level_max" });
         }

@@ -1,4 +1,4 @@
-//! What is asked about brokers, and about who holds and leads partitions.
+//! The request types for broker registration, ISR changes, elections and reassignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,43 +7,44 @@ use types::{Incarnation, LeaderEpoch, NodeId, TopicName, TopicPartition};
 use crate::image::{Broker, BrokerEpoch, DirectoryId, Endpoint, LEVEL_NEWEST, PartitionEpoch, Run};
 use crate::log_ends::LogEnds;
 
-/// A broker that has started.
+/// The registration request of a starting broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     pub node: NodeId,
     pub run: Run,
-    /// The registration of this node that it takes over from, as the broker knows it; `None`: it is
-    /// the first. Another one than the present is refused.
+    /// The epoch of the registration that this one replaces, or `None` for the first. The request
+    /// is rejected unless this matches the current registration.
     pub replaces: Option<BrokerEpoch>,
-    /// Where it stands, if it says so.
     pub rack: Option<String>,
-    /// Its addresses for clients; none means: the one that the client dialled.
+    /// The endpoints for clients. If empty, the broker advertises the address that the client
+    /// connected to.
     pub endpoints: Vec<Endpoint>,
-    /// Its addresses for other nodes.
+    /// The endpoints for other nodes.
     pub internal_endpoints: Vec<Endpoint>,
-    /// Its data directories that are there, the first one first.
+    /// The data directories that are present, in configured order.
     pub directories: Vec<DirectoryId>,
     pub logs: FoundLogs,
-    /// For each data directory, the ID of the run that shut it down cleanly; zeros if none did. Empty from a
-    /// release that does not record it.
+    /// For each data directory, the ID of the run that shut it down cleanly, or zeros if none did.
+    /// Empty for releases that do not record it.
     pub stopped_runs: Vec<[u8; 16]>,
-    /// Logs that lack nothing that another replica has, even if their directory is an older copy: the directory was
-    /// written after the others had left the ISR, and none has returned.
+    /// Logs that are known to be at least as complete as every other replica, even if their
+    /// directory is an older copy. The directory was written after all other replicas had left the
+    /// ISR, and none has rejoined.
     pub recent_logs: BTreeSet<Incarnation>,
-    /// Other brokers that wait to register after an unclean shutdown, though the image still has them active.
+    /// Other brokers that are waiting to register after an unclean shutdown, although the image
+    /// still shows them as active.
     pub restarting: BTreeSet<NodeId>,
-    /// The highest incarnation of any log on its disks.
+    /// The highest incarnation of any log on the broker's disks.
     pub newest_log: Option<Incarnation>,
-    /// The highest metadata level that it reads.
+    /// The highest metadata level that the broker supports.
     pub level_max: u16,
-    /// Whether it waits for a heartbeat to unfence it. A broker may do without if it has the present
-    /// image and its logs are open.
+    /// Whether the broker starts fenced, until a heartbeat unfences it. A broker with a current
+    /// image and open logs can skip this.
     pub is_fenced: bool,
 }
 
 impl Registration {
-    /// Makes the first registration of a broker that is ready, has all its logs and says no more of
-    /// itself.
+    /// Creates a minimal first registration for a broker that is ready and whose logs are intact.
     pub fn new(node: NodeId, run: Run) -> Self {
         Self {
             node,
@@ -63,23 +64,23 @@ impl Registration {
         }
     }
 
-    /// Returns whether a data directory may be an older copy: it was not shut down cleanly by the run that
-    /// registered last. A copy of a running node cannot be told from a disk after a crash.
+    /// Returns whether a data directory may be an older copy, because the last registered run did
+    /// not shut it down cleanly. A copy taken from a running node is indistinguishable from a disk
+    /// after a crash.
     pub fn may_be_restored(&self, present: Option<&Broker>) -> bool {
         present.is_some_and(|present| self.stopped_runs.iter().any(|run| *run != present.run.id))
     }
 }
 
-/// In what condition a broker found its logs, compared with how its last registration left them.
+/// The condition of a broker's logs at startup, relative to its previous registration.
 ///
-/// A log counts as intact only if it lies in a directory of that registration, nothing in it is
-/// damaged and it reaches its persisted high watermark; with `durability=os` also only if the machine
-/// has not lost power.
+/// A log is intact only if it is in a directory of that registration, is not corrupt, and reaches
+/// its persisted high watermark. With `durability=os`, the machine must also not have lost power.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundLogs {
     pub listed: BTreeMap<Incarnation, LogCondition>,
-    /// What holds for all that are not listed. Intact is believed only if the broker's data
-    /// directories are the same as before.
+    /// The condition of all unlisted logs. `Intact` is accepted only if the broker's data
+    /// directories have not changed.
     pub others: LogCondition,
 }
 
@@ -92,74 +93,77 @@ impl FoundLogs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogCondition {
-    /// It has all that it had.
+    /// The log has lost no records.
     Intact,
-    /// Its directory is missing or fails, and may come back.
+    /// The log's directory is missing or has failed, and may come back.
     Offline,
-    /// It may lack records that it had.
+    /// The log may have lost records.
     Lost,
-    /// It shows no loss, but may lack its last records: a power failure may have taken those that were not synced,
-    /// or its directory may be an older copy. Only a comparison with other replicas can tell.
+    /// The log shows no damage but may lack its last records, because a power failure dropped
+    /// unsynced writes or its directory is an older copy. Only a comparison with other replicas can
+    /// detect this.
     Unsynced,
 }
 
-/// What becomes of a broker between its registrations.
+/// A state transition of a registered broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerStep {
-    /// It is silent, or asks for it: others take over.
+    /// The broker's lease expired, or it requested to be fenced. Other brokers take over.
     Fence,
-    /// It is ready.
+    /// The broker has caught up and is ready.
     Unfence,
-    /// It is about to stop: others take over first.
+    /// The broker is about to stop, and other brokers take over first.
     ShutDown,
 }
 
-/// An in-sync set that a leader proposes.
+/// An ISR change that a leader proposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
     pub partition: TopicPartition,
-    /// The leader's epoch, as it knows it.
     pub leader_epoch: LeaderEpoch,
-    /// The state that the proposal is a change of.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The members, each with the broker epoch by which it was found to be in sync (KIP-903). What a
-    /// leader knows of a follower is void once the replica has another incarnation.
+    /// The proposed members, each with the broker epoch in which it was seen to be in sync
+    /// (KIP-903). The leader must discard a follower's progress when the replica's incarnation
+    /// changes.
     pub isr: Vec<(NodeId, BrokerEpoch)>,
 }
 
-/// A partition by name, as clients say it.
+/// A partition identified by topic name, as in client requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionName {
     pub topic: TopicName,
     pub index: i32,
 }
 
-/// Who may be elected.
+/// The type of a leader election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica, if it is in sync.
+    /// Elects the first replica if it is in sync.
     Preferred,
-    /// Where there is no leader: the replica with the greatest log, though committed records may be
-    /// lost. Every replica on an active broker must have told its end.
+    /// Elects the replica with the longest log for a leaderless partition, even if committed
+    /// records are lost. Every replica on an active broker must have reported its log end.
     Unclean(LogEnds),
 }
 
-/// Where a partition is to go.
+/// The target of a partition reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaAssignment {
     pub partition: PartitionName,
-    /// The brokers, the preferred leader first; `None` calls off the reassignment under way.
+    /// The target brokers, preferred leader first. `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<NodeId>>,
 }
 
-/// What a replica gives up, because its disk is full, stuck or damaged.
+/// The role that a replica gives up because its disk is full, stalled or corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resignation {
-    /// Another in-sync replica is to lead.
+    /// The leader hands over to another in-sync replica.
     Leadership {
-        /// An eligible replica that leads if there is none: it cannot get in sync with this leader.
+        /// An eligible replica to elect if no other is in sync, because it cannot catch up with
+        /// this leader.
         successor: Option<NodeId>,
     },
-    /// An eligible follower has to remove records that may be committed, so no election may count on it.
+    /// An eligible follower has to truncate records that may be committed, so elections must not
+    /// rely on it.
     Eligibility,
 }

@@ -1,6 +1,6 @@
-//! What snapshots look like on disk, in every version, and how versions turn into each other.
+//! The on-disk form of every snapshot version, and the conversions between versions.
 //!
-//! These types never change once released.
+//! These types must not change once released.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::archive::partition::{PartitionV2, ReassignmentV1, ReplicaStateV1, Rep
 use crate::archive::{FieldError, QuotaEntityV1};
 use crate::image::Broker;
 
-/// Names and values, in name order.
+/// Config names and values, sorted by name.
 pub(super) type ConfigsV1 = Vec<(String, String)>;
 
 #[derive(Archive, Serialize, Deserialize)]
@@ -150,7 +150,7 @@ impl TryFrom<TopicV1> for TopicV2 {
 impl TryFrom<PartitionV1> for PartitionV2 {
     type Error = FieldError;
 
-    /// There was one broker, which held, led and was in sync.
+    /// Version 1 supports only a single broker, which is the leader and the whole ISR.
     fn try_from(stored: PartitionV1) -> Result<Self, FieldError> {
         let whole = [stored.leader];
         if stored.replicas != whole || stored.isr != whole {
@@ -173,7 +173,7 @@ impl TryFrom<PartitionV1> for PartitionV2 {
 }
 
 impl From<ImageV4> for ImageV3 {
-    /// Stores an image of level 1 as the releases read it that know no other.
+    /// Converts a level 1 image to the format understood by releases that support only that level.
     fn from(image: ImageV4) -> Self {
         let brokers = image.brokers.into_iter().map(|(node, broker)| BrokerV1 {
             node,

@@ -1,4 +1,4 @@
-//! Brokers that start again, stop, fall silent, lose data and go.
+//! Tests for brokers that restart, shut down, are fenced, lose data or are unregistered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ fn a_broker_that_starts_again_hands_its_leaderships_over() {
     machine.restart(1);
     assert_eq!(machine.shown(0), "2@1 1i 2i 3i");
     assert_eq!(machine.shown(1), "2@0 2i 1i");
-    // Nobody copied from the only replica, so nobody can have other records in its epoch.
+    // A sole replica keeps its epoch, because no follower can have diverged from it.
     assert_eq!(machine.shown(2), "1@0 1i");
 }
 
@@ -70,7 +70,7 @@ fn the_last_to_go_are_the_first_to_lead_again() {
     assert_eq!(machine.shown(0), "3@2 1o 2e 3i");
     machine.fence(&[3]);
     assert_eq!(machine.shown(0), "-@3 1o 2e 3e");
-    // Broker 1 lacks what the others committed.
+    // Broker 1 lacks records that the others committed.
     machine.unfence(1);
     assert_eq!(machine.shown(0), "-@3 1o 2e 3e");
     machine.unfence(2);
@@ -157,7 +157,8 @@ fn what_lies_in_other_directories_than_before_is_not_believed() {
     }
 }
 
-/// A blank disk in place of the first one: whatever is said of it, nothing of before is there.
+/// The first disk is replaced by a blank one, so its logs are lost even if they are reported as
+/// intact.
 #[test]
 fn a_replaced_disk_waits_until_the_broker_is_fenced_and_has_no_claim() {
     let mut machine = cluster(2, &[&[1], &[1, 2]]);
@@ -177,7 +178,7 @@ fn a_replaced_disk_waits_until_the_broker_is_fenced_and_has_no_claim() {
     machine.register(replaced).unwrap();
     assert_eq!(machine.shown(0), "-@1 1o");
     assert_eq!(machine.shown(1), "2@1 1o 2i");
-    // The old disk may return, and has no claim either.
+    // If the old disk returns, its logs are not eligible either.
     machine.fence(&[1]);
     machine.register(on(&[1], 1)).unwrap();
     assert_eq!(machine.shown(0), "-@1 1o");
@@ -206,12 +207,12 @@ fn a_broker_is_registered_by_its_latest_process_alone() {
         panic!("the later process was refused");
     };
     assert!(next > present);
-    // The answer was lost, and the same process asks again: nothing happens twice.
+    // The response was lost and the same process retries, which must write no record.
     let length = machine.log.len();
     let repeated = machine.commit(&of(2, 2, Some(present)));
     assert_eq!(repeated, Ok(Reply::RegisterBroker(next)));
     assert_eq!(machine.log.len(), length);
-    // An earlier process, and one on a copy of the disk.
+    // Neither an earlier process nor one on a copy of the disk may register.
     assert_eq!(machine.commit(&of(1, 1, Some(next))), stale(Some(next)));
     assert_eq!(machine.commit(&of(2, 3, Some(next))), stale(Some(next)));
 }
@@ -222,7 +223,7 @@ fn a_broker_stops_after_others_lead_its_partitions() {
     machine.step(1, BrokerStep::ShutDown);
     assert_eq!(machine.shown(0), "2@1 1o 2i");
     assert_eq!(machine.shown(1), "-@1 1e");
-    // Only a new registration makes it take part again.
+    // Only a new registration makes the broker active again.
     machine.fence(&[1]);
     let length = machine.log.len();
     machine.unfence(1);
@@ -297,7 +298,7 @@ fn a_broker_is_unregistered_once_it_is_fenced() {
         machine.commit(&Request::UnregisterBroker(node)),
         Err(unknown)
     );
-    // It comes back as a new one.
+    // The broker returns as a new one, so its old log is not eligible.
     machine.restart(1);
     assert_eq!(machine.shown(1), "-@1 1o");
 }

@@ -1,4 +1,4 @@
-//! A cluster of brokers with one topic, and its partitions as one line each.
+//! A test cluster with single-partition topics, and a one-line notation for partition states.
 
 use controller::image::{BrokerEpoch, Partition, Reassignment, Replica, ReplicaState};
 use controller::request::{BrokerStep, ConfigOperation, ConfigResource, IsrProposal, NewTopic};
@@ -21,7 +21,7 @@ pub(crate) fn partition(number: u8) -> TopicPartition {
     }
 }
 
-/// Brokers 1 to `count`, all active, and for each list of replicas a topic with one partition.
+/// Creates active brokers 1 to `count`, and a single-partition topic for each replica list.
 pub(crate) fn cluster(count: i32, assignments: &[&[i32]]) -> Machine {
     let nodes: Vec<i32> = (1..=count).collect();
     let mut machine = Machine::with_brokers(Settings::default(), &nodes);
@@ -36,9 +36,9 @@ pub(crate) fn cluster(count: i32, assignments: &[&[i32]]) -> Machine {
     machine
 }
 
-/// A partition in one line: leader and leader epoch, then the replicas, each with its state (`i` in
-/// sync, `e` eligible, `k` last known eligible, `o` out of sync), `!` if it is offline, and `+` or `-`
-/// if it is added or removed.
+/// Formats a partition as its leader and leader epoch, followed by its replicas. Each replica shows
+/// its state (`i` in sync, `e` eligible, `k` last known eligible, `o` out of sync), `!` if it is
+/// offline, and `+` or `-` if it is being added or removed.
 pub(crate) fn shown(partition: &Partition) -> String {
     let replica = |replica: &Replica| {
         let state = match replica.state {
@@ -91,12 +91,12 @@ impl Machine {
         self.step(node, BrokerStep::Unfence);
     }
 
-    /// Starts a broker again; it is active at once and has all its logs.
+    /// Restarts a broker, which is active immediately and has all of its logs.
     pub(crate) fn restart(&mut self, node: i32) {
         self.register(registration(node)).unwrap();
     }
 
-    /// Returns what the leader of a partition proposes when it knows the present state.
+    /// Builds an ISR proposal based on the partition's current epochs.
     pub(crate) fn proposal(&self, number: u8, isr: &[i32]) -> IsrProposal {
         let present = self.partition(partition(number));
         IsrProposal {
@@ -110,7 +110,7 @@ impl Machine {
         }
     }
 
-    /// Hands a proposal in, as the present leader.
+    /// Submits a proposal on behalf of the current leader.
     pub(crate) fn propose(&mut self, proposal: IsrProposal) -> Result<String, DecideError> {
         let leader = self.partition(proposal.partition).leader.unwrap();
         let request = Request::AlterPartitions {

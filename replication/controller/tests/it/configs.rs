@@ -1,4 +1,4 @@
-//! Changing configs, case by case as Kafka 4.3 answers.
+//! Tests that config changes behave as in Kafka 4.3.
 
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
 use controller::{ConfigRefusal, DecideError, Reply, Request};
@@ -92,7 +92,7 @@ fn lists_grow_and_shrink_item_by_item_from_the_default() {
             }
         })
     );
-    // Before it is taken apart: that takes time by the square of its length.
+    // The length is checked before the list is processed, which takes quadratic time.
     let long = "delete,".repeat(200);
     for operation in [append(&long), subtract(&long)] {
         let refusal = ConfigRefusal::TooLong {

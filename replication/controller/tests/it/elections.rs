@@ -1,4 +1,4 @@
-//! Elections that somebody asks for.
+//! Tests for explicit leader elections.
 
 use controller::request::{
     ConfigOperation, ConfigResource, Election, PartitionName, Registration, ReplicaAssignment,
@@ -27,7 +27,7 @@ fn elect(machine: &mut Machine, election: Election, number: u8) -> Result<(), De
     }
 }
 
-/// What a broker tells of its log of the first partition now.
+/// Builds a broker's log end report for the first partition, using the current epochs.
 fn end(machine: &Machine, node: i32, last_epoch: i32, end: i64) -> LogEnd {
     let replica = machine.partition(P0).replica(NodeId(node));
     LogEnd {
@@ -99,7 +99,7 @@ fn leaderships_return_to_the_preferred_leaders() {
     assert_eq!(machine.log.len(), length);
 }
 
-/// Returns whether the first partition has changed, and how it stands.
+/// Resigns from the first partition. Returns whether it changed, and its summary.
 fn resigned(machine: &mut Machine, node: i32, resignation: Resignation) -> (bool, String) {
     let request = Request::Resign {
         node: NodeId(node),
@@ -131,7 +131,7 @@ fn a_leader_alone_in_sync_changes_places_only_with_an_eligible_replica_that_runs
     assert_eq!(resigned(&mut machine, 2, in_favor_of(3)), unchanged);
     let changed = (true, "3@1 1e 2o 3i 4e".to_owned());
     assert_eq!(resigned(&mut machine, 1, in_favor_of(3)), changed);
-    // One that is in sync comes first.
+    // An in-sync replica takes precedence over the named successor.
     machine.set_isr(0, &[2, 3]);
     let changed = (true, "2@2 1e 2i 3i 4e".to_owned());
     assert_eq!(resigned(&mut machine, 3, in_favor_of(1)), changed);
@@ -166,7 +166,7 @@ fn a_leader_that_resigns_is_followed_by_each_in_turn() {
     assert_eq!(resign(1), (one.clone(), "3@1 1i 2o 3i 4i".to_owned()));
     assert_eq!(resign(3), (one.clone(), "4@2 1i 2o 3i 4i".to_owned()));
     assert_eq!(resign(4), (one, "1@3 1i 2o 3i 4i".to_owned()));
-    // One that does not lead has nothing to give away, nor has one that is alone in sync.
+    // Resigning has no effect for a follower, or for a leader that is alone in the ISR.
     let none = Ok(Reply::Resign(0));
     assert_eq!(resign(2), (none, "1@3 1i 2o 3i 4i".to_owned()));
     assert_eq!(machine.shown(1), "1@0 1i");
@@ -185,7 +185,7 @@ fn only_an_order_elects_outside_the_eligible_and_then_the_greatest_log() {
     let unknown = Err(DecideError::LogEndUnknown { node: NodeId(4) });
     assert_eq!(elect(&mut machine, unclean(&ends), 0), unknown);
     assert!(ends.tell(machine.image(), P0, end(&machine, 4, 1, 4)));
-    // What a broker told before it started again does not count.
+    // A restart invalidates the broker's earlier report.
     machine.restart(2);
     let unknown = Err(DecideError::LogEndUnknown { node: NodeId(2) });
     assert_eq!(elect(&mut machine, unclean(&ends), 0), unknown);
@@ -196,7 +196,8 @@ fn only_an_order_elects_outside_the_eligible_and_then_the_greatest_log() {
     assert_eq!(partition.unclean_epoch, Some(partition.leader_epoch));
     let needless = Err(DecideError::ElectionNotNeeded);
     assert_eq!(elect(&mut machine, unclean(&ends), 0), needless);
-    // The mark outlasts the leader: others may still have records of earlier epochs.
+    // The unclean epoch outlives its leader, because other replicas may still have records from
+    // earlier epochs.
     machine.set_isr(0, &[2, 3]);
     machine.fence(&[3]);
     assert_eq!(machine.shown(0), "2@3 1o 2i 3o 4o");
@@ -212,7 +213,8 @@ fn no_order_elects_a_replica_that_is_not_there() {
     assert_eq!(elect(&mut machine, unclean, 0), refusal);
 }
 
-/// Three brokers of a topic with `durability=os` lose power at once, and what was not synced.
+/// Creates a topic with the given durability whose three brokers all lose power and records at
+/// once.
 fn after_power_loss(durability: &str) -> Machine {
     use controller::request::{FoundLogs, LogCondition};
 
@@ -262,7 +264,7 @@ fn after_a_power_failure_the_greatest_log_leads_where_the_topic_allows_it() {
         assert_eq!(early, recovered(0), "the third log may be the greatest");
     }
     assert!(ends.tell(machine.image(), P0, end(&machine, 3, 0, 70)));
-    // All must be there: a replica that is silent again may be the greatest.
+    // All replicas must be available, because a fenced one may have the longest log.
     machine.fence(&[3]);
     let early = machine.commit(&Request::RecoverPartitions(ends.clone()));
     assert_eq!(early, recovered(0));
@@ -311,7 +313,7 @@ fn restart_uncleanly(machine: &mut Machine, node: i32, restarting: &[i32]) {
     machine.register(again).unwrap();
 }
 
-/// Reports the log ends of brokers, all in epoch 0, and returns the partition after that.
+/// Reports log ends, all in epoch 0, and returns the resulting summary of the partition.
 fn report(machine: &mut Machine, offsets: &[(i32, i64)]) -> String {
     let mut ends = LogEnds::default();
     for &(node, offset) in offsets {
@@ -345,7 +347,7 @@ fn after_a_crash_of_all_nodes_the_longer_of_two_logs_is_elected() {
         machine.fence(&[1]);
         restart_uncleanly(&mut machine, 2, &[3]);
         assert_eq!(report(&mut machine, &[(2, 500)]), "-@2 1o 2k 3k");
-        // Starting the restored node again, also after a clean shutdown, does not make it electable.
+        // Restarting the restored node does not make it electable, even after a clean shutdown.
         machine.restart(2);
         restart_uncleanly(&mut machine, 3, &[]);
         assert_eq!(report(&mut machine, &[(2, 500)]), "-@2 1o 2k 3k");

@@ -1,4 +1,4 @@
-//! Leader epochs of topics that are deleted and created again.
+//! Tests for the leader epochs of topics that are deleted and re-created.
 
 use controller::image::{FIRST_LEADER_EPOCH_MAX, LEVEL_EPOCHS};
 use controller::request::{Mode, MorePartitions, NewTopic, Registration, TopicReference};
@@ -18,7 +18,7 @@ fn epochs(machine: &Machine) -> Vec<i32> {
     partitions.iter().map(|it| it.leader_epoch.get()).collect()
 }
 
-/// Three brokers, whose topic was deleted in leader epoch 2.
+/// Creates three brokers and a topic, and deletes the topic in leader epoch 2.
 fn after_deletion() -> Machine {
     let mut machine = cluster(3, &[&[1, 2, 3]]);
     machine.fence(&[1, 2]);

@@ -1,7 +1,8 @@
-//! The bytes of every record kind, as first released, and of a snapshot in each version.
+//! Golden files with the released encoding of every record kind and snapshot version.
 //!
-//! A test that fails here has found a change of format: add a version, keep the old bytes readable.
-//! `UPDATE_GOLDEN=1 cargo test -p riverrun-controller` writes files that are missing, and only those.
+//! A failure here means that a format has changed. Add a new version instead, and keep the old one
+//! readable. `UPDATE_GOLDEN=1 cargo test -p riverrun-controller` writes missing files but never
+//! overwrites one.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ fn endpoint(listener: &str, port: u16) -> Endpoint {
     }
 }
 
-/// One record of each kind that level 1 has, in an order that applies.
+/// Returns one record of each kind at level 1, in an order that can be applied.
 pub(crate) fn records() -> Vec<(&'static str, Record)> {
     let text = str::to_owned;
     let mut records = vec![
@@ -101,7 +102,7 @@ pub(crate) fn records() -> Vec<(&'static str, Record)> {
     records
 }
 
-/// One record of each scope.
+/// Returns one record for each config scope.
 fn configs_changed() -> [(&'static str, Record); 3] {
     let text = str::to_owned;
     [
@@ -157,7 +158,7 @@ pub(crate) fn image() -> Image {
     image
 }
 
-/// One record of each kind that level 2 adds, in an order that applies to [`image`].
+/// Returns one record of each kind that level 2 adds, in an order that can be applied to [`image`].
 pub(crate) fn cluster_records() -> Vec<(&'static str, Record)> {
     let broker = Broker {
         epoch: BrokerEpoch(1),
@@ -207,7 +208,8 @@ pub(crate) fn cluster_records() -> Vec<(&'static str, Record)> {
     ]
 }
 
-/// One partition that moves, and one that lost its leader after an unclean election.
+/// Returns one partition that is being reassigned, and one that lost its leader after an unclean
+/// election.
 fn partitions_changed() -> Vec<PartitionChanged> {
     let id = |index| TopicPartition {
         topic: topic(),
@@ -254,7 +256,7 @@ fn partitions_changed() -> Vec<PartitionChanged> {
         .into()
 }
 
-/// The image of a cluster, after all records but the last.
+/// The level 2 image after all records but the last.
 pub(crate) fn cluster_image() -> Image {
     let mut image = image();
     let mut records = cluster_records();
@@ -305,7 +307,7 @@ fn records_have_the_bytes_of_the_first_release() {
     }
 }
 
-/// Level 1 has the snapshots that the releases read which know no other level.
+/// Level 1 keeps the snapshot format of the releases that support only that level.
 #[test]
 fn a_snapshot_has_the_bytes_of_its_version() {
     for (file, image) in [
@@ -330,7 +332,7 @@ fn records_of_a_level_wait_for_it() {
     }
 }
 
-/// Version 1 has no quotas, version 2 no skipped incarnations.
+/// Version 1 has no quotas, and version 2 has no skipped incarnations.
 #[test]
 fn snapshots_of_earlier_versions_are_images_of_fewer_records() {
     for (file, first_missing) in [

@@ -1,4 +1,4 @@
-//! Bytes that nobody vouches for: an error or a record, never a crash.
+//! Tests that decoding untrusted bytes never panics.
 
 use controller::record::DecodeError;
 use controller::snapshot::SnapshotError;

@@ -1,4 +1,4 @@
-//! In-sync sets, as leaders propose them.
+//! Tests for ISR changes proposed by leaders.
 
 use controller::image::PartitionEpoch;
 use controller::request::IsrProposal;
@@ -19,7 +19,7 @@ fn replicas_that_fall_behind_are_eligible_below_the_minimum_only() {
     assert_eq!(machine.shown(0), "1@0 1i 2o 3i");
 }
 
-/// What is committed from then on, the eligible replica may lack.
+/// An eligible replica may miss records that are committed under the lower minimum.
 #[test]
 fn a_lower_minimum_that_is_reached_ends_eligibility_and_a_higher_one_does_not() {
     let mut machine = cluster(3, &[&[1, 2, 3], &[1, 2, 3]]);
@@ -111,7 +111,7 @@ fn fenced_members_are_refused() {
     assert_eq!(machine.propose(proposal), Err(refusal));
 }
 
-/// The leader keeps asking until it sees the partition epoch move.
+/// The leader retries until it sees the partition epoch change.
 #[test]
 fn a_proposal_of_the_present_set_counts_the_partition_epoch_up() {
     let mut machine = cluster(2, &[&[1, 2]]);

@@ -1,4 +1,4 @@
-//! Heartbeats: who is fenced when, who takes part, who may stop.
+//! Tests for heartbeats, lease expiry and controlled shutdown.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn at(ms: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(ms))
 }
 
-/// The heartbeat of a broker that knows everything and wants to take part.
+/// Builds the heartbeat of a broker that has caught up and is ready.
 fn heartbeat(machine: &Machine, node: i32) -> Heartbeat {
     Heartbeat {
         node: NodeId(node),
@@ -27,7 +27,7 @@ fn heartbeat(machine: &Machine, node: i32) -> Heartbeat {
     }
 }
 
-/// Takes a heartbeat as a driver does.
+/// Processes a heartbeat the way the controller driver does.
 fn beat(
     machine: &mut Machine,
     brokers: &mut Brokers,
@@ -68,7 +68,7 @@ fn a_broker_is_fenced_when_its_lease_ends() {
     assert_eq!(machine.shown(0), "1@0 1i 2o 3i");
     assert_eq!(brokers.deadline(machine.image()), Some(at(12_400)));
     assert_eq!(fenced(&brokers.silent(machine.image(), at(12_500))), [1, 3]);
-    // It is heard of again, and takes part again.
+    // The broker resumes its heartbeats and is unfenced.
     let heartbeat = heartbeat(&machine, 2);
     let reply = beat(&mut machine, &mut brokers, 12_500, &heartbeat);
     assert!(!reply.is_fenced);
@@ -193,7 +193,8 @@ fn after_a_stall_of_the_controller_brokers_get_as_much_time_again() {
     let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
     brokers.allow_for_stall(Duration::from_secs(3), at(3_000));
     assert_eq!(brokers.deadline(machine.image()), Some(at(7_500)));
-    // Silence before a stall still counts, so short stalls do not keep a dead broker alive.
+    // Time before a stall still counts against the lease, so short stalls do not keep a dead broker
+    // alive.
     brokers.allow_for_stall(Duration::from_millis(300), at(7_400));
     assert_eq!(brokers.deadline(machine.image()), Some(at(8_100)));
     brokers.allow_for_stall(Duration::from_mins(1), at(68_000));

@@ -1,4 +1,4 @@
-//! The metadata level: what a lower one does not have is neither written nor asked for.
+//! Tests that records and requests wait for the metadata level that supports them.
 
 use controller::image::{BrokerEpoch, LEVEL_NEWEST, Run};
 use controller::request::{BrokerStep, Mode, Registration};
@@ -7,7 +7,7 @@ use types::NodeId;
 
 use crate::support::{Machine, NODE, registration, topic};
 
-/// A broker alone, in a directory of a release that knows level 1 only.
+/// Creates a single broker from a release that supports only level 1.
 fn alone() -> Machine {
     let mut machine = Machine::empty(Settings::default());
     let first = Registration {
@@ -28,7 +28,7 @@ fn raise(level: i16) -> Request {
 fn at_level_1_only_its_records_are_written_whoever_starts() {
     let mut machine = alone();
     machine.create(topic(1, "t0")).unwrap();
-    // A newer release on the same directory.
+    // A newer release starts on the same directory.
     let again = Registration {
         internal_endpoints: Vec::new(),
         ..registration(1)
@@ -40,7 +40,7 @@ fn at_level_1_only_its_records_are_written_whoever_starts() {
         .map(|bytes| Record::decode(bytes).unwrap());
     assert!(records.into_iter().all(|record| record.level() == 1));
     assert_eq!(machine.shown(0), "1@0 1i");
-    // So are its snapshots.
+    // Snapshots also keep the level 1 format.
     assert_eq!(snapshot::encode(machine.image())[8], 3);
 }
 
@@ -59,7 +59,7 @@ fn a_second_broker_needs_level_2() {
     assert_eq!(machine.commit(&raise(2)), Ok(Reply::UpdateFeatures));
     assert_eq!(machine.image().level(), 2);
     assert_eq!(machine.register(registration(2)), Ok(BrokerEpoch(1)));
-    // Whatever process comes next is the later one: level 1 says nothing of the one before.
+    // Any process may replace a level 1 registration, which does not identify its process.
     let again = Request::RegisterBroker(Registration {
         run: Run::default(),
         replaces: Some(BrokerEpoch(0)),

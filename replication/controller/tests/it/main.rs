@@ -1,4 +1,4 @@
-//! The controller through its public interface: decide, write, apply.
+//! Tests of the controller through its public interface.
 
 #![expect(
     clippy::unwrap_used,

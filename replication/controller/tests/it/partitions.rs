@@ -1,4 +1,5 @@
-//! Adding partitions, case by case as Kafka 4.3 answers.
+//! Tests for adding partitions, which behaves as in Kafka 4.3, and for placing them while brokers
+//! are down.
 
 use controller::request::{Mode, MorePartitions};
 use controller::{DecideError, Reply, Request, Settings};

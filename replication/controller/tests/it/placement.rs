@@ -1,4 +1,4 @@
-//! New partitions while brokers are down.
+//! Tests for placing new partitions while brokers are down.
 
 use controller::request::{ConfigOperation, ConfigResource, Mode, MorePartitions, NewTopic};
 use controller::{DecideError, Reply, Request};

@@ -1,4 +1,4 @@
-//! Changing and finding quotas, case by case as Kafka 4.3 answers.
+//! Tests that altering and looking up quotas behaves as in Kafka 4.3.
 
 use controller::quota::{
     EntityName, FilterComponent, FilterRefusal, QuotaEntity, QuotaFilter, QuotaKind, QuotaValue,
@@ -277,7 +277,8 @@ fn the_most_particular_quota_is_in_force_and_says_who_shares_it() {
         client_id: named("c"),
     };
     let user = || QuotaEntity::User(named("u"));
-    // In order of precedence; set from the last to the first, each must take over.
+    // The entities are in order of precedence. They are set in reverse, so each must override the
+    // previous one.
     let levels: [(&[Part<'_>], QuotaEntity); 8] = [
         (&[("user", Some("u")), ("client-id", Some("c"))], pair()),
         (&[("user", Some("u")), ("client-id", None)], pair()),

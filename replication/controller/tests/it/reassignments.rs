@@ -1,4 +1,4 @@
-//! Partitions that move to other brokers.
+//! Tests for partition reassignment.
 
 use controller::image::Reassignment;
 use controller::request::{NewTopic, PartitionName, ReplicaAssignment, TopicReference};
@@ -52,7 +52,7 @@ fn replicas_go_once_all_that_stay_are_in_sync() {
     assert_eq!(placed, [next.0, next.0 + 1, 2, 0, 1]);
     machine.set_isr(0, &[1, 2, 3, 4]);
     assert_eq!(machine.shown(0), "1@0 4i+ 5o+ 3i 1i- 2i-");
-    // The leader learns from the answer that it leads no more.
+    // The response shows the old leader that it no longer leads.
     let last = machine.proposal(0, &[1, 2, 3, 4, 5]);
     assert_eq!(machine.propose(last).unwrap(), "4@1 4i 5i 3i");
     assert_eq!(machine.image().reassignments().count(), 0);
@@ -98,7 +98,7 @@ fn another_target_keeps_what_is_being_copied_and_still_wanted() {
     assert_eq!(again.unwrap(), "1@0 4o+ 5o+ 1i 2i-");
     let partition = machine.partition(P0);
     assert_eq!(partition.replica(NodeId(4)).unwrap().incarnation, copied);
-    // A replica that comes back to a broker is another one.
+    // A replica that is assigned to the same broker again gets a new incarnation.
     alter(&mut machine, None).unwrap();
     alter(&mut machine, Some(&[4, 1])).unwrap();
     let placed = machine
@@ -127,7 +127,7 @@ fn the_last_copy_of_the_records_is_not_dropped() {
     assert_eq!(alter(&mut machine, None).unwrap(), "1@2 1i");
 }
 
-/// Records were acknowledged by an old and a new replica, while the other old one was away.
+/// Records were acknowledged by one old and one new replica while the other old one was fenced.
 #[test]
 fn a_copy_that_counted_for_the_minimum_is_not_dropped() {
     let mut machine = cluster(4, &[&[1, 2]]);
@@ -171,7 +171,8 @@ fn targets_are_checked() {
     assert_eq!(machine.commit(&wider), answered(1, 2));
 }
 
-/// The minimum is for the replicas that a partition has before and after, not for both together.
+/// The minimum is capped at the replica count before and after the reassignment, not at their
+/// union.
 #[test]
 fn a_reassignment_does_not_stop_writes() {
     let mut machine = cluster(2, &[&[1]]);
@@ -254,7 +255,7 @@ fn a_topic_gets_further_replicas_once_there_are_enough_brokers() {
     for node in [3, 4] {
         machine.register(registration(node)).unwrap();
     }
-    // An operator's move stays as it is.
+    // An operator's ongoing reassignment is left alone.
     alter(&mut machine, Some(&[2])).unwrap();
     machine.commit(&raise(&machine).unwrap()).unwrap();
     assert_eq!(machine.shown(0), "1@0 2o+ 1i-");

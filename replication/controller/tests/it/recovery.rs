@@ -1,4 +1,4 @@
-//! The image after a recovery of the quorum, compared with the history that was lost.
+//! Tests that the image after a quorum recovery is consistent with the lost history.
 
 use controller::request::BrokerStep;
 use controller::{Image, LogEnd, LogEnds, RecoveryTime, Request, snapshot};
@@ -7,7 +7,7 @@ use types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::{P0, cluster};
 use crate::support::{Machine, topic};
 
-/// Recovers an image without voters 2 and 3, so many minutes into 2027.
+/// Recovers an image without voters 2 and 3, at `minutes` after the start of 2027.
 fn recover(machine: &mut Machine, image: Image, minutes: i64) {
     let time = RecoveryTime::new(TimestampMs(1_798_761_600_000 + minutes * 60_000));
     let image = image.recovered(&[2, 3].map(NodeId).into(), time);
@@ -16,7 +16,7 @@ fn recover(machine: &mut Machine, image: Image, minutes: i64) {
     machine.controller.restore(stored);
 }
 
-/// Uses up some of every counter.
+/// Advances every counter of the image.
 fn live(machine: &mut Machine, number: u8) {
     for node in [4, 5, 4] {
         machine.fence(&[node]);
@@ -41,7 +41,7 @@ fn counters(machine: &Machine) -> [i64; 6] {
     ]
 }
 
-/// Reports the log ends of the topic `t0`, and returns its leader after that.
+/// Reports log ends for the topic `t0`, and returns the resulting leader.
 fn report(machine: &mut Machine, ends: &[(i32, i64)]) -> Option<NodeId> {
     let mut known = LogEnds::default();
     for &(node, end) in ends {

@@ -1,4 +1,4 @@
-//! Brokers, levels, producer ids: the counters that never go back.
+//! Tests for the monotonic counters: broker epochs, metadata levels, incarnations and producer IDs.
 
 use std::sync::Arc;
 
@@ -50,7 +50,8 @@ fn the_first_registration_raises_the_level_and_each_has_its_epoch() {
     assert_eq!(machine.image().revision(), 3);
 }
 
-/// The log of the metadata has lost its end: the disk knows more logs than it does.
+/// The metadata log has lost its last records, so the disk has logs that the metadata does not
+/// know.
 #[test]
 fn incarnations_of_logs_that_the_metadata_lost_are_never_given_out() {
     let mut machine = Machine::new();
@@ -60,7 +61,7 @@ fn incarnations_of_logs_that_the_metadata_lost_are_never_given_out() {
         newest_log: Some(Incarnation(newest_log)),
         ..registration(1)
     };
-    // Known ones change nothing, nor does a number that no metadata can reach.
+    // Known incarnations have no effect, nor do values beyond the counter's limit.
     for known in [0, next.0 - 1, 1 << 62, u64::MAX] {
         machine.register(with_log(known)).unwrap();
         assert_eq!(machine.image().next_incarnation(), next, "{known}");
@@ -86,7 +87,8 @@ fn producer_id_blocks_never_overlap_even_if_one_is_lost() {
         }))
     };
     assert_eq!(machine.commit(&request), block(0));
-    // Written, but the node dies before it learns of the block: replay has it as given out.
+    // The record is written, but the node dies before using the block. Replay still treats it as
+    // allocated.
     let lost = machine.controller.decide(NOW, &request).unwrap();
     machine.log.push(lost.records[0].encode());
     let mut replayed = Image::empty();
@@ -100,7 +102,7 @@ fn producer_id_blocks_never_overlap_even_if_one_is_lost() {
     );
 }
 
-/// No cluster gets there by giving out ids, so the counter is moved in the bytes of a snapshot.
+/// Allocating this many IDs is impractical, so the test patches the counter in a snapshot.
 #[test]
 fn producer_ids_end_below_two_to_the_63() {
     let mut machine = Machine::new();

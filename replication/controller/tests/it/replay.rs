@@ -1,4 +1,4 @@
-//! Whatever is asked in whatever order: replay and snapshots give the image that deciding gave.
+//! Tests that replay and snapshots reproduce the controller's image for any sequence of requests.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +125,7 @@ fn requests() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// The invariants of an image that can be seen from outside.
+/// Checks the image invariants that are visible through the public interface.
 fn check(image: &Image) {
     let mut lives = BTreeSet::new();
     let mut count = 0;

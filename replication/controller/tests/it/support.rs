@@ -1,4 +1,4 @@
-//! A controller with one broker, and a schema of a few configs.
+//! A test harness around the controller, and a schema with a few configs.
 
 use controller::image::{BrokerEpoch, Configs, Run, Topic};
 use controller::request::{
@@ -13,7 +13,8 @@ use types::{NodeId, TimestampMs, TopicId, TopicName};
 pub(crate) const NODE: NodeId = NodeId(1);
 pub(crate) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-/// `retention.ms` is a number, `cleanup.policy` a list; the same with `log.` for brokers.
+/// A schema in which `retention.ms` is a number and `cleanup.policy` is a list. Broker configs have
+/// the prefix `log.`.
 pub(crate) struct Schema;
 
 impl ConfigSchema for Schema {
@@ -43,7 +44,7 @@ impl ConfigSchema for Schema {
         }
     }
 
-    /// What is deleted is kept for a while.
+    /// Rejects `cleanup.policy=delete` combined with `retention.ms=0`.
     fn check_together(
         &self,
         _: &Image,
@@ -66,7 +67,7 @@ impl ConfigSchema for Schema {
     }
 }
 
-/// A controller, and the log that it wrote: what a driver does, without a disk.
+/// A controller with an in-memory log, which stands in for the driver.
 pub(crate) struct Machine {
     pub(crate) controller: Controller,
     pub(crate) log: Vec<Vec<u8>>,
@@ -80,7 +81,7 @@ impl Machine {
         }
     }
 
-    /// A controller at which broker 1 has registered.
+    /// Creates a controller with broker 1 registered.
     pub(crate) fn new() -> Self {
         Self::with_brokers(Settings::default(), &[1])
     }
@@ -93,7 +94,7 @@ impl Machine {
         machine
     }
 
-    /// Registers a broker as the next process that runs it.
+    /// Registers a broker as the successor of its current process.
     pub(crate) fn register(
         &mut self,
         mut registration: Registration,
@@ -107,7 +108,7 @@ impl Machine {
         }
     }
 
-    /// Decides, writes through bytes, applies.
+    /// Decides a request, round-trips each record through its encoding, and applies it.
     pub(crate) fn commit(&mut self, request: &Request) -> Result<Reply, DecideError> {
         let decision = self.controller.decide(NOW, request)?;
         for record in &decision.records {
@@ -157,7 +158,7 @@ impl Machine {
     }
 }
 
-/// The first registration of a broker, which is active at once.
+/// Builds the first registration of a broker that is active immediately.
 pub(crate) fn registration(node: i32) -> Registration {
     let run = Run {
         generation: 1,
@@ -174,7 +175,7 @@ pub(crate) fn id(number: u8) -> TopicId {
     TopicId([number; 16])
 }
 
-/// A topic of default counts; tests change what they are about.
+/// Builds a topic with the default partition count and replication factor.
 pub(crate) fn topic(number: u8, text: &str) -> NewTopic {
     NewTopic {
         id: id(number),

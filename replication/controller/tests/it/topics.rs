@@ -1,4 +1,4 @@
-//! Creating and deleting topics, case by case as Kafka 4.3 answers.
+//! Tests that creating and deleting topics behaves as in Kafka 4.3.
 
 use controller::request::{DeletedTopic, Mode, NewTopic, TopicReference};
 use controller::{ConfigRefusal, DecideError, Reply, Request, Settings};

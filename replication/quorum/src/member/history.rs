@@ -1,4 +1,4 @@
-//! Detects that the log of this member, or that of its leader, has gone back in time.
+//! Detects that this member's log, or its leader's, has been rolled back.
 
 use raft::eraftpb::{Message, MessageType};
 use types::quorum::EntryId;
@@ -10,9 +10,10 @@ use crate::mutants::{Mutant, is_on};
 use crate::vote_guard::log_end;
 
 impl Member {
-    /// Compares a leader's message with the log.
+    /// Checks a leader's message against the local log.
     ///
-    /// *Errors*: the message must not reach the library, which would stop the process or commit the wrong entries.
+    /// On an error, the message must not reach raft-rs, which would panic or commit the wrong
+    /// entries.
     pub(super) fn check_history(&mut self, message: &Message) -> Result<(), MessageError> {
         let is_from_leader = matches!(
             message.get_msg_type(),
@@ -23,7 +24,8 @@ impl Member {
         }
         let last = self.last().index;
         if self.membership.is_sole_voter(self.id) && message.term > self.raw.raft.term {
-            // No leader is elected without the sole voter, so there are two quorums. The one that is behind gives way.
+            // No leader can be elected without the sole voter, so there must be two quorums. The
+            // one that is behind gives way.
             return Err(if message.commit > last {
                 MessageError::Diverged { index: last }
             } else {
@@ -56,7 +58,7 @@ impl Member {
             index: before.1,
         };
         let differs = |id: &EntryId| {
-            // The library returns term 0 for an entry that a snapshot has replaced.
+            // raft-rs returns term 0 for an entry that a snapshot has replaced.
             let own = log.term(id.index).unwrap_or(0);
             id.term > committed_term || (own != 0 && own != id.term)
         };
@@ -65,8 +67,9 @@ impl Member {
         sent.find(differs).map(|id| id.index)
     }
 
-    /// A heartbeat commits only entries that this member has acknowledged. They are lost if the log is shorter, and
-    /// may be other entries if it has none of the leader's term.
+    /// Returns whether acknowledged entries are missing. A heartbeat commits only entries that this
+    /// member has acknowledged. They are lost if the log is shorter, and may have been replaced if
+    /// the log has no entry from the leader's term.
     fn has_lost_entries(&self, message: &Message) -> bool {
         let last = self.last();
         message.get_msg_type() == MessageType::MsgHeartbeat
@@ -74,9 +77,9 @@ impl Member {
             && (message.commit > last.index || last.term < message.term)
     }
 
-    /// Moves to the next term, which makes the leader step down at its next heartbeat. A leader never sends
-    /// acknowledged entries again, whereas a new one probes every log. It also rules out a second vote in a term
-    /// whose first vote was lost with the entries.
+    /// Moves to the next term, which makes the leader step down at its next heartbeat. A leader
+    /// never resends acknowledged entries, whereas a new leader probes every log. This also
+    /// prevents a second vote in a term whose first vote was lost with the entries.
     fn depose_leader(&mut self, heartbeat: &Message) {
         if is_on(Mutant::LostEntriesNotReported) {
             return;
@@ -88,17 +91,19 @@ impl Member {
         self.raw.raft.become_follower(heartbeat.term + 1, NOBODY);
     }
 
-    /// Keeps a message from electing a candidate that may lack committed entries. Returns `None` to drop it.
+    /// Prevents a message from electing a candidate that may lack committed entries. Returns `None`
+    /// if the message must be dropped.
     pub(super) fn guard_vote(&self, mut message: Message) -> Option<Message> {
         let supports = |last| self.votes.supports(last, self.id, &self.membership);
         match message.get_msg_type() {
-            // The log of this member is gone, with its term and its vote.
+            // This member has lost its log, including its term and its vote.
             MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
                 if self.last().index == 0 =>
             {
                 return None;
             }
-            // The library rejects an empty log, and its response carries the term and the commit index.
+            // Present the candidate's log as empty. raft-rs then rejects it, and its response
+            // carries the term and the commit index.
             MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
                 if !supports(log_end(&message)) =>
             {
@@ -114,8 +119,9 @@ impl Member {
         Some(message)
     }
 
-    /// Adds the last committed entry to a response that only reports a newer term. Otherwise voters that a recovery
-    /// has left behind would adopt that term and elect one of their outdated logs in the next one.
+    /// Adds the last committed entry to a response that only reports a newer term. Otherwise,
+    /// voters excluded by a quorum recovery would adopt that term and elect one of their outdated
+    /// logs in the next one.
     pub(super) fn add_commit(&self, message: &mut Message) {
         let reports_term = match message.get_msg_type() {
             MessageType::MsgRequestPreVoteResponse => message.reject,

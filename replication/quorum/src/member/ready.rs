@@ -1,4 +1,4 @@
-//! What the inputs led to, taken out of the library and put in order.
+//! Turns each raft-rs `Ready` into ordered outputs.
 
 use raft::eraftpb::{self, Entry, Message, MessageType};
 use raft::{Ready, StateRole};
@@ -14,10 +14,10 @@ use crate::message;
 use crate::mutants::{Mutant, is_on};
 use crate::output::{Mark, Output, Write};
 
-/// What one step wrote.
+/// A summary of the write for one `Ready`.
 struct Written {
     is_vote: bool,
-    /// The last entry of a leader's snapshot.
+    /// The last entry of the leader's snapshot, if the write installs one.
     installs: Option<EntryId>,
     entries: Vec<types::quorum::Entry>,
 }
@@ -42,7 +42,8 @@ impl Member {
         let written = self.write(&ready);
         self.raw.advance_append_async(ready);
 
-        // A leader's messages do not wait, unless it elected itself and its vote is not synced yet.
+        // A leader's messages are sent immediately, unless it elected itself and its vote is not
+        // synced yet.
         if written.is_vote || self.is_vote_unsynced() {
             held.extend(at_once);
         } else {
@@ -74,7 +75,7 @@ impl Member {
         self.apply(&committed);
     }
 
-    /// Takes what is to be written into the log here, and gives it out.
+    /// Updates the in-memory log and emits the corresponding write.
     fn write(&mut self, ready: &Ready) -> Written {
         let mark = Mark(ready.number());
         let log = self.raw.mut_store();
@@ -105,8 +106,8 @@ impl Member {
             };
             self.outputs.push(Output::Install(mark, content));
         } else if ready.must_sync() || is_changed {
-            // What is committed is written too, in its place: a member that forgot of a change of the
-            // members could be elected by the former ones.
+            // The commit index is written in order too. A member that forgot about a committed
+            // membership change could be elected by the former voters.
             self.outputs.push(Output::Write(Write {
                 mark,
                 needs_sync: ready.must_sync(),
@@ -150,8 +151,8 @@ impl Member {
             self.outputs.push(Output::Commit(entry_id(entry), data));
         }
         self.raw.advance_apply_to(last.index);
-        // The library would go on as a leader that takes no proposal and keeps others from election. As a
-        // follower it still votes, for those who do not know yet that it is removed.
+        // raft-rs would keep a removed leader in place, rejecting proposals and blocking elections.
+        // As a follower, it can still vote for candidates that have not seen its removal.
         if self.leads_unsynced()
             && !self.membership.votes(self.id)
             && !is_on(Mutant::RemovedLeaderStays)
@@ -162,7 +163,7 @@ impl Member {
     }
 
     fn change_members(&mut self, entry: &Entry) {
-        // A change that cannot be made is none, for all members alike.
+        // An invalid change is a no-op on every member.
         let changed = change_of(entry).and_then(|change| self.raw.apply_conf_change(&change).ok());
         if let Some(members) = changed {
             self.membership = membership_from_library(&members);
@@ -172,8 +173,9 @@ impl Member {
         }
     }
 
-    /// Lets an entry follow a change of the members: a majority that has it on disk knows that the change is
-    /// committed, and asks no removed member for its vote. Returns whether there is one more to write.
+    /// Proposes an empty entry after a membership change. A majority that has stored this entry
+    /// knows that the change is committed, and no longer needs the votes of removed members.
+    /// Returns whether an entry was proposed.
     pub(super) fn confirm_members(&mut self) -> bool {
         let last = self.last().index;
         let is_followed = self.members_told_behind.is_none_or(|behind| last > behind);
@@ -192,9 +194,9 @@ impl Member {
         }
     }
 
-    /// Makes a sole voter the leader: there is nobody to wait for. Returns whether it was not.
+    /// Elects a sole voter immediately. Returns whether it has just become the leader.
     pub(super) fn elect_itself(&mut self) -> bool {
-        // With unsynced entries the library would stop the process.
+        // raft-rs would panic if there were unsynced entries.
         if self.leads_unsynced()
             || !self.unsynced.is_empty()
             || !self.membership.is_sole_voter(self.id)
@@ -205,7 +207,7 @@ impl Member {
         self.leads_unsynced()
     }
 
-    /// Stands for election, and again for a short while until somebody leads.
+    /// Starts an early election, and schedules retries for a short time until there is a leader.
     pub(super) fn stand_early(&mut self) {
         let raft = &self.raw.raft;
         let is_needed =
@@ -216,8 +218,8 @@ impl Member {
         }
     }
 
-    /// Returns whether it leads and its vote is on disk: after a power loss before that it may vote for
-    /// another in the same term.
+    /// Returns whether this member is the leader and its vote is durable. If it lost power before
+    /// that, it could vote for another member in the same term.
     pub(super) fn leads(&self) -> bool {
         self.leads_unsynced() && !self.is_vote_unsynced()
     }
@@ -234,7 +236,7 @@ impl Member {
         self.unsynced.iter().any(|write| write.installs.is_some())
     }
 
-    /// Returns whether it leads on a state that contains all that was written before its term.
+    /// Returns whether this member is the leader and has applied all entries from previous terms.
     pub(super) fn has_applied_former_terms(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let next = log.applied + 1;
@@ -246,7 +248,7 @@ impl Member {
         self.entry_at(self.raw.raft.raft_log.last_index())
     }
 
-    /// Returns the last entry that was given out, or the snapshot's.
+    /// Returns the last applied entry, or the last entry of the snapshot.
     pub(super) fn applied(&self) -> EntryId {
         self.entry_at(self.raw.raft.raft_log.applied)
     }
@@ -257,7 +259,8 @@ impl Member {
         EntryId { term, index }
     }
 
-    /// Returns a number that differs from member to member and from term to term (splitmix64).
+    /// Returns a deterministic pseudo-random number that depends on the member and the term
+    /// (splitmix64).
     pub(super) fn number(&self) -> u64 {
         let mixed = self.id.get() ^ self.raw.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

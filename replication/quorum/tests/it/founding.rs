@@ -1,4 +1,4 @@
-//! How a quorum begins, and how one voter becomes three.
+//! Tests for bootstrapping a quorum and growing it from one voter to three.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use types::quorum::{EntryId, LogContent, Membership};
 
 use crate::support::{Cluster, voter, voters, write};
 
-/// Opens a member and lets it write; returns what its disk holds then.
+/// Persists all of a member's writes to `content`, and returns its other outputs.
 fn write_all(member: &mut Member, content: &mut LogContent) -> Vec<Output> {
     let mut others = Vec::new();
     loop {
@@ -48,7 +48,7 @@ fn a_sole_voter_leads_without_a_tick_and_not_before_its_vote_is_synced() {
     assert_eq!(entries.len(), 1);
     assert_eq!(member.role(), Role::Undecided);
     assert_eq!(member.read(), Err(ProposeError::NotLeader));
-    // What is proposed now is synced with the vote, or lost with it.
+    // An entry proposed now is synced with the vote, or lost with it.
     let proposed = member.propose(b"first".to_vec()).unwrap();
     assert_eq!(proposed, EntryId { term: 2, index: 3 });
     member.persisted(*mark);
@@ -65,7 +65,7 @@ fn a_restart_gives_out_everything_that_a_sole_voter_wrote() {
         member.propose(vec![number]).unwrap();
     }
     write_all(&mut member, &mut content);
-    // It was committed, and nothing says so on disk.
+    // The entries were committed, but the commit index on disk does not show it.
     content.hard_state.commit = 1;
     let mut member = Member::open(founder, content);
     let given_out = member
@@ -139,7 +139,7 @@ fn one_voter_becomes_three_in_one_change_once_the_others_have_its_log() {
     assert_eq!(told.voters, voters([1, 2, 3]));
     assert!(told.outgoing.is_empty() && told.learners.is_empty());
 
-    // The founder goes; another one leads, and knows its log.
+    // The first voter is removed, and another one takes over with its log.
     let leader = cluster.members.get_mut(&founder).unwrap();
     leader.change(&[Change::Remove(founder)]).unwrap();
     cluster.settle(founder);
@@ -173,7 +173,7 @@ fn a_status_names_the_former_voters_until_a_change_is_complete() {
     let member = cluster.members.get_mut(&leader).unwrap();
     member.change(&replace).unwrap();
     cluster.settle(leader);
-    // The entry that completes the change leaves with the next heartbeat.
+    // The entry that completes the change is sent with the next heartbeat.
     let halfway = &cluster.members[&leader];
     assert_eq!(halfway.membership().voters, voters([1, 2, 4]));
     assert_eq!(told(halfway), [voters([1, 2, 3]), voters([4])]);

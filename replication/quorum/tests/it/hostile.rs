@@ -1,4 +1,4 @@
-//! Messages that no member sends: an error each, or nothing, and never the end of the process.
+//! Tests that malformed and invalid messages never cause a panic.
 
 use quorum::{MESSAGE_SIZE_MAX, Member, MessageError, Output, Role, Write};
 use types::VoterId;
@@ -7,7 +7,7 @@ use types::quorum::{LogContent, Membership};
 use crate::support::{Cluster, founded_by, voter, voters};
 use chance::Chance;
 
-/// Where the checksum stands in a message.
+/// The position of the checksum in a message.
 const CRC: std::ops::Range<usize> = 4..8;
 
 fn seal(message: &mut [u8]) {
@@ -23,7 +23,7 @@ fn three_voters() -> Membership {
     }
 }
 
-/// Returns messages of every kind, as three members and a newcomer send them.
+/// Captures messages of every type from a quorum of three voters and a new learner.
 fn messages() -> Vec<(VoterId, VoterId, Vec<u8>)> {
     let mut cluster = Cluster::new(&three_voters());
     cluster.tick(30);
@@ -91,7 +91,7 @@ fn a_message_of_another_version_or_too_large_is_refused() {
     assert_eq!(member.receive(voter(2), &vec![0; size]), Err(large));
 }
 
-/// Changes numbers of a message to others that may be found in one, and puts the right checksum in.
+/// Replaces random fields of a message with edge-case values, and fixes the checksum.
 fn distort(message: &mut Vec<u8>, to: VoterId, chance: &mut Chance) {
     let numbers = message.len() / 8;
     for _ in 0..chance.within(0..4) {
@@ -109,7 +109,8 @@ fn distort(message: &mut Vec<u8>, to: VoterId, chance: &mut Chance) {
     if chance.percent(5) {
         message.truncate(chance.pick_of(8..=message.len()).unwrap());
     }
-    // Another kind, a version that is known, and the right receiver, or nothing is looked at.
+    // Keep the version and the receiver valid, or the message would be rejected immediately.
+    // Sometimes change the type.
     message[0] = 1;
     if chance.percent(30) {
         message[1] = u8::try_from(chance.within(1..11)).unwrap();
@@ -120,7 +121,7 @@ fn distort(message: &mut Vec<u8>, to: VoterId, chance: &mut Chance) {
     seal(message);
 }
 
-/// Carries out what a member wants, but for messages; its disk is slow now and then.
+/// Completes most of a member's writes, to simulate a slow disk, and discards its other outputs.
 fn carry_out(member: &mut Member, chance: &mut Chance) {
     let mut outputs = member.outputs();
     while let Some(output) = outputs.pop() {
@@ -156,7 +157,7 @@ fn no_message_ends_a_member_whatever_it_says() {
             }
             if member.role() == Role::Leader {
                 leaders += 1;
-                // Refused where it cannot be.
+                // The proposal may be rejected.
                 let _proposed = member.propose(vec![1]);
             }
             carry_out(&mut member, &mut chance);

@@ -1,4 +1,4 @@
-//! Elections among members that are far apart.
+//! Tests for elections over a high-latency network.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use types::quorum::Membership;
 
 use crate::support::{founded_by, voters};
 
-/// 100 ms in each direction.
+/// A one-way latency of 100 ms.
 const LATENCY_TICKS: u64 = 4;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Network {
         }
     }
 
-    /// Runs for 10 seconds, and returns the leader after that.
+    /// Runs for 10 seconds and returns the resulting leader.
     fn elect(&mut self) -> Option<VoterId> {
         (0..400).for_each(|_| self.tick());
         let mut members = self.members.iter();

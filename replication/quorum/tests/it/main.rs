@@ -1,4 +1,4 @@
-//! The quorum through its public interface: inputs, outputs, what a disk keeps.
+//! Tests of the quorum through its public interface.
 
 #![expect(
     clippy::unwrap_used,

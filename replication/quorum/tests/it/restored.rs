@@ -1,4 +1,4 @@
-//! Members whose log is an older copy, or gone.
+//! Tests for members whose log was lost or restored from an older copy.
 
 use quorum::{MessageError, Role};
 use types::VoterId;
@@ -6,10 +6,10 @@ use types::quorum::{Entry, EntryId, EntryKind, LogContent, Membership};
 
 use crate::support::{Cluster, voter, voters};
 
-/// Long enough for a start and several elections.
+/// Enough ticks for startup and several elections.
 const SETTLE: usize = 200;
 
-/// Returns three voters and a learner, with the leader and the two other voters.
+/// Starts three voters and a learner. Returns the cluster and the voters, leader first.
 fn started() -> (Cluster, [VoterId; 3]) {
     let mut cluster = Cluster::new(&Membership {
         voters: voters([1, 2, 3]),
@@ -34,7 +34,8 @@ fn has_leader(cluster: &Cluster) -> bool {
     cluster.members.values().any(|it| it.role() == Role::Leader)
 }
 
-/// Commits an entry without the third voter. Returns the second one's disk from before that.
+/// Commits an entry without the third voter. Returns a copy of the second voter's disk from before
+/// the commit.
 fn commit_on_two(cluster: &mut Cluster, [_, restored, lagging]: [VoterId; 3]) -> LogContent {
     let copy = cluster.disks[&restored].clone();
     cluster.members.remove(&lagging);
@@ -53,7 +54,7 @@ fn a_voter_or_learner_with_an_older_log_is_current_only_when_it_has_caught_up() 
         cluster.sent.clear();
         commit(&mut cluster, b"second");
         cluster.start(id, copy);
-        // An append reaches it before the first heartbeat.
+        // An append reaches the member before the first heartbeat.
         let (from, _, append) = cluster.sent.iter().find(|it| it.1 == id).unwrap();
         let member = cluster.members.get_mut(&id).unwrap();
         member.receive(*from, append).unwrap();

@@ -1,4 +1,4 @@
-//! What a member's disk holds, and members whose disks and network never fail.
+//! Test helpers, including a cluster with reliable disks and a reliable network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ pub(crate) fn voters(numbers: impl IntoIterator<Item = u64>) -> BTreeSet<VoterId
     numbers.into_iter().map(voter).collect()
 }
 
-/// Puts a write behind what a log holds.
+/// Applies a write to the content of a log.
 pub(crate) fn write(content: &mut LogContent, write: &Write) {
     content.hard_state = write.hard_state;
     if let Some(first) = write.entries.first() {
@@ -25,23 +25,23 @@ pub(crate) fn write(content: &mut LogContent, write: &Write) {
     }
 }
 
-/// The log that several voters begin with together.
+/// Returns the initial log of a quorum that is bootstrapped with the given membership.
 pub(crate) fn founded_by(members: Membership) -> LogContent {
     let mut content = LogContent::founded_by(*members.voters.first().unwrap());
     content.snapshot.membership = members;
     content
 }
 
-/// Members in one place: whatever they write is synced at once, whatever they send arrives.
+/// An in-process cluster in which writes are synced and messages are delivered immediately.
 pub(crate) struct Cluster {
     pub(crate) members: BTreeMap<VoterId, Member>,
     pub(crate) committed: BTreeMap<VoterId, Vec<Vec<u8>>>,
     pub(crate) disks: BTreeMap<VoterId, LogContent>,
-    /// The messages that were refused, each with its receiver.
+    /// The errors from rejected messages, each with its receiver.
     pub(crate) errors: Vec<(VoterId, MessageError)>,
-    /// The members as their leader told them last.
+    /// The membership that the leader last reported.
     pub(crate) told: Option<Membership>,
-    /// Every message, from and to whom.
+    /// Every message sent, with its sender and receiver.
     pub(crate) sent: Vec<(VoterId, VoterId, Vec<u8>)>,
 }
 
@@ -62,7 +62,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a member on a disk, in place of the one that runs.
+    /// Starts a member on the given disk, replacing the running one.
     pub(crate) fn start(&mut self, id: VoterId, disk: LogContent) {
         self.members.insert(id, Member::open(id, disk.clone()));
         self.disks.insert(id, disk);
@@ -74,7 +74,8 @@ impl Cluster {
         *self.members.iter().find(leads).unwrap().0
     }
 
-    /// Carries out everything that an input to one member leads to, anywhere.
+    /// Executes a member's outputs, and those that they cause on other members, until none are
+    /// left.
     pub(crate) fn settle(&mut self, first: VoterId) {
         let mut queue = VecDeque::from([first]);
         while let Some(id) = queue.pop_front() {

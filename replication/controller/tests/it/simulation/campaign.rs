@@ -1,13 +1,12 @@
-//! Many lives, each from its own seed; and for each mutant as many as it takes to notice it.
+//! Runs the simulation with many seeds, and checks that it detects every mutant.
 
 use crate::simulation::world::World;
 
-/// Seeds that are lived each time.
 const SEEDS: std::ops::Range<u64> = 0..100;
 const STEPS: usize = 2_000;
 
 fn live(seed: u64) -> World {
-    println!("seed {seed}"); // shown if the life fails
+    println!("seed {seed}"); // The test harness shows this only if the run fails.
     let mut world = World::new(seed);
     world.live(STEPS);
     world.heal();
@@ -39,14 +38,14 @@ mod mutants {
 
     use controller::mutants::{Mutant, choose};
 
-    /// A mutant is noticed within this many lives.
+    /// Each mutant must be detected within this many runs.
     const SEEDS_MAX: u64 = 200;
 
-    /// Only the cluster simulator, which has clients and an operator, can notice these.
+    /// Only the cluster simulator, which has clients and an operator, can detect these.
     const OF_CLUSTERS: &[Mutant] = &[Mutant::RecreatedEpochsRestart];
 
     fn notice(mutant: Mutant) {
-        // The mutant is this thread's alone.
+        // The chosen mutant is thread-local, so other tests are not affected.
         choose(Some(mutant));
         let noticed =
             (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| super::live(seed)).is_err());

@@ -1,4 +1,4 @@
-//! Brokers that stop, die and lose data.
+//! Injects broker shutdowns, crashes and data loss.
 
 use types::{Incarnation, TopicPartition};
 
@@ -7,7 +7,7 @@ use crate::simulation::node::Disk;
 use crate::simulation::world::{Mail, World};
 
 impl World {
-    /// Level 1 knows nothing of disks.
+    /// Data loss is injected only above level 1, which does not record disks.
     pub(crate) fn may_lose_data(&self) -> bool {
         self.image()
             .brokers()
@@ -35,7 +35,8 @@ impl World {
         }
     }
 
-    /// A process stops by itself, or the disk of one that is down loses records.
+    /// Starts a controlled shutdown if the broker is running, and otherwise corrupts one of its
+    /// logs.
     pub(crate) fn trouble(&mut self, node: usize) {
         if let Some(process) = &mut self.nodes[node].process {
             process.is_stopping = true;
@@ -53,7 +54,8 @@ impl World {
         }
     }
 
-    /// A leader commits what it can and dies; then all others learn who takes over.
+    /// Lets a leader commit what it can and then kills it. The other brokers then learn of the new
+    /// leader.
     pub(crate) fn strike(&mut self, id: TopicPartition) {
         let leader = self.image().partition(id).and_then(|it| it.leader);
         let Some(node) = self.nodes.iter().position(|it| Some(it.id) == leader) else {
@@ -66,7 +68,7 @@ impl World {
         (0..self.nodes.len()).for_each(|node| self.write(node, id));
     }
 
-    /// A broker loses records of all its logs, and is back at once.
+    /// Crashes a broker, corrupts all of its logs and restarts it immediately.
     pub(crate) fn accident(&mut self, node: usize) {
         if !self.may_lose_data() {
             return;
@@ -81,8 +83,8 @@ impl World {
         (0..4).for_each(|_| self.beat(node));
     }
 
-    /// A broker gets another disk, and then the former one back. While it is down at last, requests come
-    /// that were long on their way.
+    /// Replaces a broker's disk and then restores the original. Finally kills the broker and
+    /// delivers its delayed registrations.
     pub(crate) fn swap_disks(&mut self, node: usize) {
         if !self.may_lose_data() {
             return;
@@ -111,7 +113,8 @@ impl World {
         }
     }
 
-    /// Time passes until a silent broker is fenced; all others say that they run, and learn it.
+    /// Advances time until dead brokers are fenced. Running brokers send heartbeats and catch up
+    /// meanwhile.
     pub(crate) fn wait(&mut self) {
         for _ in 0..3 {
             for node in 0..self.nodes.len() {

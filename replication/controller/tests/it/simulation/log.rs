@@ -2,15 +2,15 @@
 
 use chance::Chance;
 
-/// A record: the epoch in which it was written, and a number that no other record has.
+/// A record, consisting of its leader epoch and a unique number.
 pub(crate) type Written = (i32, u64);
 
 #[derive(Clone, Default)]
 pub(crate) struct Log {
     pub(crate) records: Vec<Written>,
-    /// How many of them a power failure leaves.
+    /// The number of records that survive a power failure.
     pub(crate) durable: usize,
-    /// How many of the durable ones are known to be committed.
+    /// The number of durable records that are known to be committed.
     pub(crate) high_watermark: usize,
 }
 
@@ -19,7 +19,7 @@ impl Log {
         self.durable = self.records.len();
     }
 
-    /// Loses what is not durable, or some of it; then the rest is.
+    /// Drops a random suffix of the unsynced records. The remaining ones become durable.
     pub(crate) fn lose_power(&mut self, chance: &mut Chance) {
         let unsure = self.records.len() - self.durable;
         let kept = self.durable + chance.below(unsure + 1);
@@ -27,7 +27,7 @@ impl Log {
         self.sync();
     }
 
-    /// Loses durable records too.
+    /// Drops a random suffix of the log, which may include durable records.
     pub(crate) fn be_damaged(&mut self, chance: &mut Chance) {
         let kept = chance.below(self.records.len() + 1);
         self.records.truncate(kept);
@@ -35,8 +35,8 @@ impl Log {
         self.sync();
     }
 
-    /// Cuts what the leader does not have, as far as epochs can tell; returns the first record that was
-    /// known to be committed and is cut.
+    /// Truncates the log where its epochs diverge from the leader's. Returns the first truncated
+    /// record that was known to be committed, if any.
     pub(crate) fn agree_with(&mut self, leader: &[Written]) -> Option<Written> {
         let mut length = self.records.len().min(leader.len());
         while length > 0 && self.records[length - 1].0 != leader[length - 1].0 {

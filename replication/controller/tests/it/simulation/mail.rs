@@ -1,4 +1,4 @@
-//! What brokers and the controller tell each other: late, twice or not at all.
+//! Delivers brokers' requests to the controller. Messages may be delayed, duplicated or lost.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::simulation::node::Node;
 use crate::simulation::world::{LEASE, Mail, World};
 
 impl World {
-    /// Delivers a request that is on its way; now and then it comes once more later.
+    /// Delivers a random in-flight request, and sometimes keeps a duplicate for later.
     pub(crate) fn deliver(&mut self) {
         if self.mail.is_empty() {
             return;
@@ -29,7 +29,7 @@ impl World {
         match mail {
             Mail::Proposal(node, epoch, proposal) => self.take_proposal(node, epoch, &proposal),
             Mail::Registration(start, mut registration) => {
-                // A process that stood still asks again by the epoch that it is told.
+                // A stalled process retries with the epoch that the controller returned.
                 let present = self.image().broker(registration.node);
                 if present.is_some_and(|it| it.directories == registration.directories) {
                     registration.replaces = present.map(|it| it.epoch);
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// A leader learns that its proposal was refused.
+    /// Clears a leader's pending proposal after the controller rejected it.
     pub(crate) fn forget(&mut self, leader: NodeId, refused: &IsrProposal) {
         let node = self
             .nodes
@@ -120,7 +120,7 @@ impl World {
         }
         let told = self.take_registration(start, registration.clone());
         if self.chance.percent(20) {
-            return; // the answer is lost
+            return; // The response is lost.
         }
         let Node { disk, process, .. } = &mut self.nodes[node];
         let process = process.as_mut().unwrap();
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// A broker may stop: all others that take part know who leads its partitions.
+    /// Completes a controlled shutdown, checking that all active brokers have seen the new leaders.
     pub(crate) fn stop(&mut self, node: usize) {
         let id = self.nodes[node].id;
         if let Some(revision) = self.replaced.remove(&id) {
@@ -209,7 +209,7 @@ impl World {
                 "broker {node} is fenced after {silence:?}"
             );
             self.commit(&request).unwrap();
-            self.replaced.remove(&node); // it may stop at once if it comes back
+            self.replaced.remove(&node); // A fenced broker may stop immediately.
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Whole lives of a cluster, each from one seed: brokers that write, copy, die, lose power and disks,
-//! come back late and twice; administrators that move partitions and change their minds; controllers
-//! that take over from each other.
+//! A seeded simulation of a cluster. Brokers write, replicate, crash, and lose power and disks.
+//! Their requests are delayed and duplicated, administrators start and cancel reassignments, and
+//! the controller fails over.
 //!
-//! What must hold after every step is in `promises`. Above all, a record that was committed is in the
-//! log of every later leader. That the promises can be broken is shown with mutants:
+//! `invariants` has the checks that run after every request. The main guarantee is that every
+//! committed record is in the log of every later leader. Mutants verify that the checks can fail:
 //! `cargo test -p riverrun-controller --features mutants`.
 
 mod campaign;

@@ -1,4 +1,4 @@
-//! A broker: its disk, and the process that runs it if one does.
+//! A simulated broker with its disk, its logs and its process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub(crate) struct Disk {
     pub(crate) directory: DirectoryId,
     pub(crate) generation: u32,
     pub(crate) logs: BTreeMap<Incarnation, Log>,
-    /// Logs that lost records, until the controller has heard of it.
+    /// Logs that have lost records, until the loss is reported to the controller.
     pub(crate) lost: BTreeSet<Incarnation>,
 }
 
@@ -31,33 +31,32 @@ impl Disk {
     }
 }
 
-/// What a leader knows of one partition.
+/// A leader's state for one partition.
 pub(crate) struct Leading {
     pub(crate) epoch: i32,
     /// The length of the log when the epoch began.
     pub(crate) start: usize,
-    /// The durable ends of the followers' logs, told in this epoch by these registrations. A replica
-    /// that is placed on a broker again has another log.
+    /// The durable end that each follower reported in this epoch, with its broker epoch. The key is
+    /// the incarnation, because a replica that is assigned to a broker again has a new log.
     pub(crate) ends: BTreeMap<Incarnation, (BrokerEpoch, usize)>,
-    /// The last proposal, of which the outcome may not be known.
+    /// The last proposal, whose outcome may be unknown.
     pub(crate) proposal: Option<IsrProposal>,
 }
 
 pub(crate) struct Process {
-    /// Counts the starts of all brokers.
+    /// The sequence number of this start, across all brokers.
     pub(crate) start: u64,
     pub(crate) run: Run,
-    /// The registration that the controller said it replaces.
+    /// The broker epoch to replace, as returned by the controller.
     pub(crate) replaces: Option<BrokerEpoch>,
     pub(crate) epoch: Option<BrokerEpoch>,
-    /// The committed metadata, as far as the process has it.
+    /// The process's copy of the committed metadata, which may be stale.
     view: Image,
     pub(crate) leading: BTreeMap<TopicPartition, Leading>,
     pub(crate) is_stopping: bool,
 }
 
 impl Process {
-    /// Takes later metadata.
     pub(crate) fn catch_up(&mut self, image: &Image) {
         self.view = image.clone();
     }
@@ -110,21 +109,22 @@ impl Node {
         }
     }
 
-    /// Returns the metadata that the process obeys: what was committed from its registration on.
+    /// Returns the process's metadata, once that includes its own registration.
     pub(crate) fn view(&self) -> Option<&Image> {
         let process = self.process.as_ref()?;
         let known = process.view.broker(self.id)?;
         (Some(known.epoch) == process.epoch).then_some(&process.view)
     }
 
-    /// Returns a partition that this broker believes to lead, and its log's incarnation.
+    /// Returns a partition and the incarnation of its log if this broker leads it according to its
+    /// own metadata.
     pub(crate) fn led(&self, id: TopicPartition) -> Option<(&Partition, Incarnation)> {
         let partition = self.view()?.partition(id)?;
         let incarnation = partition.replica(self.id)?.incarnation;
         (partition.leader == Some(self.id)).then_some((partition, incarnation))
     }
 
-    /// Returns the metadata that the process would need to have to stop: see `Brokers`.
+    /// Returns the broker epoch of the running process, if it has registered.
     pub(crate) fn epoch(&self) -> Option<BrokerEpoch> {
         self.process.as_ref()?.epoch
     }

@@ -1,4 +1,4 @@
-//! What administrators ask for.
+//! Simulated admin requests.
 
 use controller::image::{Broker, Partition, ReplicaState};
 use controller::request::{
@@ -113,7 +113,7 @@ impl World {
         drop(self.commit(&request));
     }
 
-    /// Has a replica give up its part, as it does when its disk is damaged.
+    /// Makes a replica resign, as it does when its disk is corrupt.
     fn resign(&mut self) {
         let Some((id, _, partition)) = self.some_partition() else {
             return;
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Orders an election. One outside the eligible replicas loses what only others had.
+    /// Requests an election. An unclean one loses the committed records that the new leader lacks.
     fn elect(&mut self) {
         let Some((id, name, before)) = self.some_partition() else {
             return;

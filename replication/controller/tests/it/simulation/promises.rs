@@ -1,4 +1,4 @@
-//! What must hold after every step, whatever was asked.
+//! The invariants that must hold after every request.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +105,7 @@ fn check_change(
     }
 }
 
-/// The replicas of a new topic are spread over the active brokers.
+/// Checks that the replicas of a new topic are spread evenly over the active brokers.
 pub(crate) fn check_spread(image: &Image, topic: &Topic) {
     let active = image.brokers().filter(|(_, broker)| broker.is_active());
     let active: Vec<_> = active.collect();
@@ -122,7 +122,7 @@ pub(crate) fn check_spread(image: &Image, topic: &Topic) {
         .map(|&rack| active.iter().filter(|(_, it)| it.rack == *rack).count());
     let sizes: BTreeSet<usize> = sizes.collect();
     if sizes.len() > 1 {
-        return; // then racks come before brokers
+        return; // With unequal racks, rack diversity outranks broker balance.
     }
     let held = active.iter().map(|&(node, _)| {
         let partitions = topic.partitions.iter();

@@ -1,4 +1,4 @@
-//! What brokers do for their partitions: write, copy, commit, propose in-sync sets.
+//! Simulated replication: brokers write, fetch, commit and propose ISR changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::simulation::node::Leading;
 use crate::simulation::world::{Mail, World};
 
 impl World {
-    /// A broker does what there is to do for its partitions, or some of it.
+    /// Makes a broker perform a random subset of the work for its partitions.
     pub(crate) fn work(&mut self, node: usize) {
         for id in self.partitions() {
             if self.chance.percent(50) {
@@ -53,7 +53,7 @@ impl World {
         self.advance(node, id);
     }
 
-    /// A leader begins its epoch: it has every committed record.
+    /// Starts a leader's epoch, checking that the leader has every committed record.
     pub(crate) fn begin(
         &mut self,
         node: usize,
@@ -81,7 +81,7 @@ impl World {
         process.leading.insert(id, leading);
     }
 
-    /// A follower tells how far its log is durable, and copies more.
+    /// Makes a follower report its durable end and fetch more records.
     pub(crate) fn fetch(&mut self, node: usize, id: TopicPartition) {
         let follower = &self.nodes[node];
         let Some(partition) = follower.view().and_then(|view| view.partition(id)) else {
@@ -131,7 +131,8 @@ impl World {
         self.advance(leader, id);
     }
 
-    /// Commits what every member of the in-sync set has, and of those that may be in it.
+    /// Advances the high watermark to the lowest durable end among the current and proposed ISR
+    /// members.
     pub(crate) fn advance(&mut self, node: usize, id: TopicPartition) {
         let Some((partition, incarnation)) = self.nodes[node].led(id) else {
             return;
@@ -249,7 +250,7 @@ impl World {
         }
     }
 
-    /// A broker tells how far its logs reach whose partitions have no leader.
+    /// Makes a broker report the log ends of its leaderless partitions.
     pub(crate) fn tell_ends(&mut self, node: usize) {
         self.sync(node);
         for id in self.partitions() {

@@ -1,4 +1,4 @@
-//! One life of a cluster: whatever can happen between brokers and the controller.
+//! The state and main loop of one simulation run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use chance::Chance;
 
 pub(crate) const LEASE: Duration = Duration::from_millis(1_500);
 
-/// A request on its way, which may come late or twice.
+/// An in-flight request, which may be delayed or duplicated.
 #[derive(Clone)]
 #[expect(clippy::large_enum_variant, reason = "few are under way at a time")]
 pub(crate) enum Mail {
@@ -31,22 +31,22 @@ pub(crate) struct World {
     pub(crate) machine: Machine,
     pub(crate) nodes: Vec<Node>,
     pub(crate) ends: LogEnds,
-    /// What was committed in each partition.
+    /// The committed records of each partition.
     pub(crate) committed: BTreeMap<TopicPartition, Vec<Written>>,
     pub(crate) brokers: Brokers,
     pub(crate) now: Monotonic,
-    /// When the present controller took over.
+    /// The time at which the current controller became active.
     pub(crate) since: Monotonic,
     pub(crate) mail: Vec<Mail>,
-    /// No follower lags any more.
+    /// Whether fault injection has ended.
     pub(crate) is_calm: bool,
-    /// How many brokers have started, records were written and disks were bought.
+    /// A source of unique numbers for broker starts, records and disks.
     pub(crate) count: u64,
-    /// The start that each broker registered last.
+    /// The start number of each broker's latest accepted registration.
     pub(crate) accepted: BTreeMap<NodeId, u64>,
-    /// When a heartbeat of each registration came last, and the newest revision that one had.
+    /// The time of each registration's last heartbeat, and the highest revision that it reported.
     pub(crate) heard: BTreeMap<(NodeId, BrokerEpoch), (Monotonic, u64)>,
-    /// The revision by which others lead the partitions of a broker that stops.
+    /// For each stopping broker, the revision in which other brokers lead its partitions.
     pub(crate) replaced: BTreeMap<NodeId, u64>,
 }
 
@@ -98,7 +98,7 @@ impl World {
         world
     }
 
-    /// The first broker founds the cluster, now and then at the level of an old release.
+    /// Registers the first broker, sometimes at the metadata level of an old release.
     fn found(&mut self) {
         let level_max = if self.chance.percent(20) { 1 } else { 2 };
         let start = self.next();
@@ -172,7 +172,8 @@ impl World {
         }
     }
 
-    /// Ends all trouble and gives the cluster time: whatever can be repaired is.
+    /// Ends fault injection, lets the cluster converge, and checks that every partition with a
+    /// leader has recovered.
     pub(crate) fn heal(&mut self) {
         for node in 0..self.nodes.len() {
             self.kill_well(node);
@@ -209,12 +210,12 @@ impl World {
         }
     }
 
-    /// Returns what tells two lives apart.
+    /// Returns a fingerprint for comparing runs.
     pub(crate) fn trace(&self) -> Vec<u8> {
         snapshot::encode(self.image())
     }
 
-    /// Another controller takes over, from a snapshot and the records behind it.
+    /// Fails over to a new controller, which loads a snapshot and replays the records after it.
     fn change_controller(&mut self) {
         let log = &self.machine.log;
         let cut = self.chance.below(log.len() + 1);

@@ -1,9 +1,9 @@
-//! Many lives, each from its own seed; and for each mutant as many as it takes to notice it.
+//! Runs the simulation with many seeds, and checks that it detects every mutant.
 
 use crate::simulation::life::Life;
 use crate::simulation::promises::Promises;
 
-/// Lives quorums of one size, and adds up what they did.
+/// Simulates one quorum size with each seed, and sums the statistics.
 fn live(seeds: std::ops::Range<u64>, voters: u64) -> Promises {
     let mut total = Promises::default();
     for seed in seeds {
@@ -63,17 +63,17 @@ mod mutants {
 
     use crate::simulation::life::Life;
 
-    /// A mutant is noticed within this many lives.
+    /// Each mutant must be detected within this many runs.
     const SEEDS_MAX: u64 = 400;
 
-    /// These need a restored disk, which only the simulator of whole clusters has.
+    /// These require a restored disk, which only the cluster simulator provides.
     const CLUSTER_ONLY: [Mutant; 2] = [
         Mutant::LostEntriesNotReported,
         Mutant::RestoredVoterVotesFreely,
     ];
 
     fn notice(mutant: Mutant) {
-        // The mutant is this thread's alone.
+        // The chosen mutant is thread-local, so other tests are not affected.
         choose(Some(mutant));
         let is_noticed = |&seed: &u64| {
             let voters = if seed.is_multiple_of(2) { 1 } else { 3 };

@@ -1,4 +1,5 @@
-//! A member's disk: writes in order, each whole or absent after a power loss, only the synced ones sure.
+//! A simulated disk. Writes are ordered and atomic, and only synced ones are guaranteed to survive
+//! a power failure.
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use chance::Chance;
 
 enum Unit {
     Write(Write),
-    /// The whole log anew.
+    /// Replaces the whole log.
     Replace(LogContent),
 }
 
@@ -36,7 +37,7 @@ impl Disk {
         self.unsynced.push_back(Unit::Replace(content));
     }
 
-    /// Returns how much a sync that begins now makes sure of.
+    /// Returns the number of writes that a sync starting now would make durable.
     pub(crate) fn unsynced(&self) -> usize {
         self.unsynced.len()
     }
@@ -50,7 +51,8 @@ impl Disk {
         }
     }
 
-    /// Returns what a restart finds: what was synced, and by chance some of what was written behind it.
+    /// Returns the log after a power failure, which has all synced writes and a random prefix of
+    /// the others.
     pub(crate) fn power_loss(&mut self, chance: &mut Chance) -> LogContent {
         let count = u64::try_from(self.unsynced.len()).unwrap();
         let lucky = chance.within(0..count + 1);

@@ -1,4 +1,5 @@
-//! What goes wrong: links, disks, power, processors.
+//! Injects network, disk and power faults and stalls, and simulates an operator who changes the
+//! membership.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use crate::simulation::life::Life;
 use crate::simulation::network::{Event, FAST_SYNC, MILLISECOND, SECOND};
 
 impl Life {
-    /// Replaces all faults by others.
+    /// Replaces the current faults with a new random set.
     pub(crate) fn strike(&mut self) {
         let ids: Vec<VoterId> = self.nodes.keys().copied().collect();
         let network = &mut self.network;
@@ -23,7 +24,7 @@ impl Life {
             .flat_map(|from| ids.iter().map(move |to| (from, to)))
         {
             let is_cut = match kind {
-                // Two halves; links of one direction; links at random.
+                // A symmetric partition, a one-way partition, or random link failures.
                 0..3 => sides[&from] != sides[&to],
                 3 => sides[&from] < sides[&to],
                 4 => network.chance.percent(30),
@@ -60,7 +61,7 @@ impl Life {
         self.network.after(pause, Event::Faults);
     }
 
-    /// Tells the others that a host refuses connections, where it still answers at all.
+    /// In half of all cases, notifies the other members that a host refuses connections.
     fn refuse(&mut self, whom: VoterId) {
         if self.network.chance.percent(50) {
             for &id in self.nodes.keys().filter(|&&id| id != whom) {

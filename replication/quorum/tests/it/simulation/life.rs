@@ -1,4 +1,5 @@
-//! A quorum that lives through its faults: nodes, their clients, and what comes of each output.
+//! The main loop of a simulation run, which drives the nodes and clients and executes their
+//! outputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,10 @@ use crate::simulation::network::{Event, MILLISECOND, Network, SECOND};
 use crate::simulation::promises::{Promises, State};
 use crate::support::{founded_by, voter, voters};
 
-/// So many entries become a snapshot.
+/// The number of applied entries between snapshots.
 const SNAPSHOT_ENTRIES: u64 = 40;
 
-/// A node that runs.
+/// The state of a running node.
 pub(crate) struct Process {
     pub(crate) member: Member,
     disk: Disk,
@@ -22,23 +23,23 @@ pub(crate) struct Process {
     /// The index of the last snapshot.
     snapshot: u64,
     is_syncing: bool,
-    /// Up to where something waits for a sync.
+    /// The latest write that is waiting for a sync.
     wants_sync: Option<Mark>,
     /// A leader's snapshot that is being written.
     installing: Option<(Mark, LogContent)>,
     decided: Option<EntryId>,
-    /// What was acknowledged when each read was asked for.
+    /// The highest acknowledged index at the time that each read started.
     reads: BTreeMap<ReadId, u64>,
-    /// Whom it ever knew as a member.
+    /// Every member that this process has seen in a membership.
     known: BTreeSet<VoterId>,
 }
 
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) process: Option<Process>,
-    /// What its disk holds while it is down.
+    /// The content of the disk while the node is down.
     log: LogContent,
-    /// Counts its processes.
+    /// The number of times that the node has started.
     life: u32,
     pub(crate) stalled_until: u64,
 }
@@ -87,7 +88,7 @@ impl Life {
         life
     }
 
-    /// Lives through faults, and then must come back.
+    /// Runs with fault injection, and then checks that the quorum recovers.
     pub(crate) fn live(&mut self) {
         self.run_until(SECOND / 2);
         self.network.after(0, Event::Faults);
@@ -132,7 +133,7 @@ impl Life {
         }
     }
 
-    /// Returns a node that thinks it leads.
+    /// Returns a node that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<VoterId> {
         let leads = |node: &Node| {
             let process = node.process.as_ref();
@@ -230,7 +231,7 @@ impl Life {
         process.snapshot_if_due();
         process.wants_sync = last.max(process.wants_sync);
         process.sync(id, node.life, &mut self.network);
-        // Whom the leader does not need any more is switched off at once.
+        // Shut down removed members as soon as the leader releases them.
         let is_worst_moment = !gone.is_empty() && self.network.chance.percent(30);
         for id in gone {
             self.promises.removals += u64::from(self.nodes.remove(&id).is_some());
@@ -253,7 +254,7 @@ impl Life {
         }
     }
 
-    /// Ends a process with the power of its host.
+    /// Cuts a node's power and schedules its restart.
     pub(crate) fn power_loss(&mut self, id: VoterId, down_for: u64) {
         let node = self.nodes.get_mut(&id).unwrap();
         if let Some(mut process) = node.process.take() {
@@ -262,7 +263,7 @@ impl Life {
         }
     }
 
-    /// Asks whoever thinks it leads to decide something, and now and then to read.
+    /// Submits a proposal, and sometimes a read, to every node. Only leaders accept them.
     fn clients(&mut self) {
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.nodes[&id].stalled_until > self.network.now {
@@ -292,7 +293,7 @@ impl Process {
         }
     }
 
-    /// One decision at a time, on the state that is applied.
+    /// Proposes one decision at a time, based on the applied state, and sometimes starts a read.
     fn ask(&mut self, bits: u64, acknowledged: u64) {
         let (applied, term) = (self.state.applied, self.member.status().term);
         let is_free = |decided: EntryId| decided.index <= applied || decided.term != term;
@@ -330,7 +331,7 @@ impl Process {
         }
     }
 
-    /// Begins a sync if something waits for one and none is under way.
+    /// Starts a sync if one is needed and none is in progress.
     fn sync(&mut self, id: VoterId, life: u32, network: &mut Network) {
         if !self.is_syncing
             && let Some(mark) = self.wants_sync.take()
@@ -343,7 +344,7 @@ impl Process {
     }
 }
 
-/// The node of a number that was never a member.
+/// Starts an empty node with an ID that has never been a member.
 pub(crate) fn newcomer(life: &mut Life) -> VoterId {
     life.next_node += 1;
     let id = voter(life.next_node);

@@ -1,9 +1,8 @@
-//! Whole lives of a quorum, each from one seed: a network that loses, delays and splits, disks that
-//! lose what was not synced, crashes, stalls, changes of the members, snapshots.
+//! A seeded simulation of a quorum, with message loss, delays, network partitions, power failures,
+//! stalls, membership changes and snapshots.
 //!
-//! A life that breaks a promise is named by its seed, which is the whole bug report. What is promised
-//! is in `promises`; that the promises can be broken is shown with mutants:
-//! `cargo test -p riverrun-quorum --features mutants`.
+//! A failing run prints its seed, which is enough to reproduce it. The checks are in `invariants`,
+//! and mutants verify that they can fail: `cargo test -p riverrun-quorum --features mutants`.
 
 mod campaign;
 mod disk;

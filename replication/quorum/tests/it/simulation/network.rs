@@ -1,4 +1,5 @@
-//! Time in microseconds, what will happen, and a network that loses and delays.
+//! The simulated clock (in microseconds), the event queue, and a network that drops and delays
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,11 +18,11 @@ pub(crate) enum Event {
         to: VoterId,
         message: Vec<u8>,
     },
-    /// The number is that of the process, whose timers end with it.
+    /// Carries the node's generation, so that the timers of a dead process are ignored.
     Tick(VoterId, u32),
     Synced(VoterId, u32, usize, Mark),
     Start(VoterId),
-    /// The first one learns that the second one's host refuses connections.
+    /// The first member learns that the second member's host refuses connections.
     Refused(VoterId, VoterId),
     Clients,
     Operator,
@@ -33,10 +34,10 @@ pub(crate) struct Network {
     sequence: u64,
     events: BTreeMap<(u64, u64), Event>,
     pub(crate) chance: Chance,
-    /// Links that carry nothing, from and to.
+    /// The links that drop all messages, as pairs of sender and receiver.
     pub(crate) cut: BTreeSet<(VoterId, VoterId)>,
     pub(crate) loss_percent: u64,
-    /// How long a sync takes.
+    /// The range of sync latencies.
     pub(crate) sync: Range<u64>,
 }
 
@@ -64,7 +65,8 @@ impl Network {
         self.at(self.now + delay, event);
     }
 
-    /// Moves on to the next event before `end`, or to `end`.
+    /// Advances the clock to the next event and returns it. Stops at `end` if no event is due by
+    /// then.
     pub(crate) fn next(&mut self, end: u64) -> Option<Event> {
         let first = self.events.first_entry();
         let Some(first) = first.filter(|first| first.key().0 <= end) else {
@@ -88,7 +90,7 @@ impl Network {
         self.after(delay, Event::Deliver { from, to, message });
     }
 
-    /// Ends all faults, those to come too.
+    /// Ends all faults and cancels the scheduled ones.
     pub(crate) fn heal(&mut self) {
         let is_fault = |event: &Event| matches!(event, Event::Faults | Event::Operator);
         self.events.retain(|_, event| !is_fault(event));

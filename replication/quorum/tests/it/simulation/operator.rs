@@ -41,7 +41,7 @@ impl Life {
             _ => return,
         };
         self.input(leader, |process| {
-            // Refused, perhaps: then another one comes.
+            // If the change is rejected, the operator tries another one later.
             let _changed = process.member.change(&changes);
         });
     }

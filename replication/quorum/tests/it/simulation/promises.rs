@@ -1,4 +1,4 @@
-//! What must hold in every life, whatever the faults; a breach panics.
+//! The invariants that must hold in every run. A violation panics.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use types::quorum::EntryId;
 
 use chance::mix;
 
-/// A broker's metadata in small: what was applied, as one number, and which decision came last.
+/// A minimal state machine, consisting of a digest of the applied entries and the index of the last
+/// decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) applied: u64,
@@ -16,7 +17,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Reads the state of a snapshot; a quorum that was just founded has none.
+    /// Decodes the state of a snapshot, which is empty in a newly bootstrapped quorum.
     pub(crate) fn decode(last: EntryId, bytes: &[u8]) -> Self {
         let mut numbers = bytes
             .as_chunks::<8>()
@@ -60,10 +61,10 @@ impl State {
 
 #[derive(Default)]
 pub(crate) struct Promises {
-    /// The state after each index, as whoever applied it first has it.
+    /// The state after each index, from the first member that applied it.
     states: BTreeMap<u64, State>,
     leaders: BTreeMap<u64, VoterId>,
-    /// The highest index that a client was told of.
+    /// The highest index acknowledged to a client.
     pub(crate) acknowledged: u64,
     pub(crate) decisions: u64,
     pub(crate) reads: u64,
@@ -72,13 +73,13 @@ pub(crate) struct Promises {
 }
 
 impl Promises {
-    /// Committed entries are the same for all, for ever.
+    /// Checks that all members apply the same entry at each index.
     pub(crate) fn applied(&mut self, who: VoterId, state: State) {
         let first = *self.states.entry(state.applied).or_insert(state);
         assert_eq!(first, state, "{who} applied something else");
     }
 
-    /// There is one leader a term.
+    /// Checks that each term has at most one leader.
     pub(crate) fn leads(&mut self, who: VoterId, term: u64) {
         let first = *self.leaders.entry(term).or_insert(who);
         assert_eq!(first, who, "two lead in term {term}");
@@ -89,7 +90,7 @@ impl Promises {
         self.decisions += 1;
     }
 
-    /// A read shows all that was acknowledged before it was asked for.
+    /// Checks that a read sees everything that was acknowledged before it started.
     pub(crate) fn read(&mut self, state: State, asked_at: u64) {
         assert!(
             state.applied >= asked_at,
@@ -99,7 +100,7 @@ impl Promises {
         self.reads += 1;
     }
 
-    /// Returns how many entries were committed, and the digest of all.
+    /// Returns the state after the last committed entry, as a fingerprint of the run.
     pub(crate) fn trace(&self) -> Option<State> {
         self.states.last_key_value().map(|(_, state)| *state)
     }
