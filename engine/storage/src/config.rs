@@ -1,4 +1,4 @@
-//! What can be chosen: per log ([`LogConfig`]) and per shard ([`StoreOptions`]).
+//! Settings per log ([`LogConfig`]) and per shard ([`StoreOptions`]).
 
 use std::time::Duration;
 
@@ -9,49 +9,48 @@ use types::ByteCount;
 use crate::files::SPARE_FILES;
 use crate::journal;
 
-/// What an acknowledgement of a log promises.
+/// The guarantee that an acknowledgement gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// The bytes are synced: appends of all logs of a shard share one sync per round.
+    /// The bytes are synced. Appends to all logs of a shard share one sync per round.
     #[default]
     Group,
-    /// The bytes are written; the sync follows within 50 ms or 1 MiB.
+    /// The bytes are in the page cache, and a sync follows within 50 ms or 1 MiB.
     Os,
 }
 
-/// When a log is compacted, and what stays.
+/// The compaction settings of a log.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Compaction {
-    /// How much of the log must be new since it was compacted last: from 0 to 1.
+    /// The dirty fraction, from 0 to 1, above which the log is compacted.
     pub dirty_ratio_min: f64,
-    /// How old a record must be before it may go.
+    /// The minimum age of a record before it can be removed.
     pub lag_min: Duration,
-    /// How old a record may become before the log is compacted, whatever its share of new ones.
+    /// The maximum age of a dirty record before the log is compacted regardless of its dirty ratio.
     pub lag_max: Duration,
-    /// How long a tombstone stays from its first compaction on.
+    /// The time for which a tombstone is kept after it is first compacted.
     pub delete_retention: Duration,
 }
 
-/// The settings of one log; may change while it is open.
+/// The settings of one log. They can change while the log is open.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LogConfig {
-    /// A segment is closed before it grows beyond this size.
+    /// A segment is rolled before it exceeds this size.
     pub segment_size_max: ByteCount,
-    /// A segment is closed when its first batch is older than this.
+    /// A segment is rolled when its first batch is older than this.
     pub segment_age_max: Duration,
-    /// How much earlier that may be, by another time for each segment.
+    /// The maximum jitter that is subtracted from `segment_age_max`, differently for each segment.
     pub segment_jitter_max: Duration,
-    /// Old segments are deleted while the log without them is at least this large.
+    /// Old segments are deleted as long as the rest of the log is at least this large.
     pub retention_size: Option<ByteCount>,
     /// Segments whose newest record is older than this are deleted.
     pub retention_age: Option<Duration>,
-    /// Whether and when only the last record of each key is kept.
+    /// The compaction settings, or `None` if the log is not compacted.
     pub compaction: Option<Compaction>,
-    /// One index entry per so many bytes of log.
+    /// The number of log bytes per index entry.
     pub index_interval: ByteCount,
-    /// Whose clock the timestamps are.
+    /// Whether timestamps come from the producer or the broker.
     pub timestamp_type: TimestampType,
-    /// What an acknowledgement promises.
     pub durability: Durability,
 }
 
@@ -71,38 +70,39 @@ impl Default for LogConfig {
     }
 }
 
-/// The bounds of one shard's store.
+/// The resource limits of one shard's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// The size of the first journal files; later ones double up to `journal_file_size_max`.
+    /// The size of the first journal files. Later ones double in size up to
+    /// `journal_file_size_max`.
     pub journal_file_size: ByteCount,
-    /// The size of the largest journal file.
     pub journal_file_size_max: ByteCount,
-    /// What all journal files of the shard may take: bounds what a restart must replay.
+    /// The total size of the shard's journal files, which bounds the replay after a crash.
     pub journal_size_max: ByteCount,
-    /// What the batches not yet in their segments may take in memory.
+    /// The memory for batches that are not yet written to their segments.
     pub tail_size_max: ByteCount,
-    /// How many segment files may be open at a time.
+    /// The maximum number of open segment files.
     pub open_files_max: usize,
-    /// What loaded indexes of segments may take in memory.
+    /// The memory for cached segment indexes.
     pub index_cache_size_max: ByteCount,
     /// The memory for reading and checking segments.
     pub read_buffers_max: ByteCount,
-    /// Space kept back on the disk, for what was accepted to be written out when the disk is full.
+    /// Disk space that is reserved so that accepted batches can be written out when the disk is
+    /// full.
     pub reserve_size: ByteCount,
-    /// An idempotent producer that was silent for so long is forgotten.
+    /// The state of an idempotent producer expires after it has been idle for this long.
     pub producer_expiry: Duration,
-    /// How many idempotent producers the logs remember together; one that is remembered by several
-    /// logs counts for each.
+    /// The maximum number of idempotent producers across all logs. A producer counts once for each
+    /// log that tracks it.
     pub producers_max: usize,
 }
 
 impl StoreOptions {
-    /// Returns how many descriptors the store takes at most: for segment files, for the journal, and for
-    /// indexes, snapshots and directories while they are read or written.
+    /// Returns the maximum number of file descriptors that the store uses: for segments, for the
+    /// journal, and briefly for indexes, snapshots and directories.
     pub fn descriptors_max(&self) -> u64 {
-        /// Logs are written out, checkpointed and loaded by so many tasks at a time that most have a file
-        /// open beside the segment.
+        /// One for each task that writes out, checkpoints or loads a log, since most of them open a
+        /// file besides the segment.
         const SHORT_LIVED: u64 = 24;
         let segments = ByteCount::from(self.open_files_max).0 + SPARE_FILES;
         let journal = journal::file_count_max(self) * (FILE_DESCRIPTORS + 2);

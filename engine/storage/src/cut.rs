@@ -6,7 +6,7 @@ use runtime::{AlignedBuffer, File};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
-/// Cuts a file at a position: zeros up to the block's end, nothing behind; synced.
+/// Truncates a file to `size`, pads the last block with zeros, and syncs it.
 pub(crate) async fn cut_file(file: &File, size: u64) -> io::Result<()> {
     let floor = block_floor(size);
     let kept = ByteCount(size - floor).as_usize();

@@ -1,7 +1,7 @@
-//! Batches that the producer state has dropped in favour of batches that are not committed yet.
+//! Batches that were evicted from the producer state by batches that are not committed yet.
 //!
-//! A truncation that removes the newer ones takes the older ones back from here. They could not always be read
-//! from the log, because retention or compaction may have removed them.
+//! If a truncation removes the newer batches, the older ones are restored from here. They cannot
+//! always be read from the log, because retention or compaction may have removed them.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::producers::{ProducerBatch, Producers};
 
-/// A log keeps at most so many. A truncation reads the others from the log.
+/// The maximum number of displaced batches per log. A truncation reads any others from the log.
 const DISPLACED_MAX: usize = 256;
 
 /// A batch with the producer that wrote it.
@@ -22,13 +22,14 @@ pub(crate) struct Written {
     pub(crate) batch: ProducerBatch,
 }
 
-/// The displaced batches of one log, each with the end of the batch that displaced it, in the order of those.
+/// The displaced batches of one log, each with the end offset of the batch that displaced it, and
+/// sorted by that offset.
 #[derive(Debug, Default)]
 pub(crate) struct Displaced(VecDeque<(Offset, Written)>);
 
 impl Displaced {
-    /// Keeps what a batch that ends at `next` is about to displace, and drops what no truncation above the high
-    /// watermark needs.
+    /// Saves the batches that a batch ending at `next` is about to displace, and drops those that
+    /// no truncation above the high watermark can need.
     pub(crate) fn note(
         &mut self,
         producers: &Producers,
@@ -55,13 +56,13 @@ impl Displaced {
         }
     }
 
-    /// Walks those that were displaced by batches that reach beyond `end`, the newest first.
+    /// Iterates over the batches that were displaced by batches ending after `end`, newest first.
     pub(crate) fn beyond(&self, end: Offset) -> impl Iterator<Item = Written> {
         let beyond = self.0.iter().rev().take_while(move |&&(by, _)| by > end);
         beyond.map(|&(_, written)| written)
     }
 
-    /// Drops those that a truncation to `end` has taken back.
+    /// Drops the batches that a truncation to `end` has restored.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.0.retain(|&(by, _)| by <= end);
     }

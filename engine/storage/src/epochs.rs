@@ -1,40 +1,40 @@
-//! Leader epochs: where each one starts.
+//! The leader epoch cache: the start offset of each epoch.
 
 use types::{LeaderEpoch, Offset};
 
 /// The start offsets of a log's leader epochs, oldest first.
 ///
-/// The last one may have no record: its leader has sent none yet, or they were cut off. It says all the
-/// same that the log has everything that was there when the epoch started.
+/// The last epoch may be empty, because its leader has not written yet or its records were
+/// truncated. It still shows that the log has everything that existed when the epoch started.
 ///
-/// Invariant: epochs and start offsets rise strictly.
+/// Both epochs and start offsets are strictly increasing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     starts: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// The epoch that answers a question, and where it ends.
+/// The result of an epoch lookup: an epoch and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch of the log that is not above the one asked for; the one asked for if all of
-    /// the log's are above it.
+    /// The log's largest epoch at or below the requested one, or the requested epoch if all of the
+    /// log's are higher.
     pub epoch: LeaderEpoch,
-    /// Where the next epoch starts, or the end of the log.
+    /// The start of the next epoch, or the log end offset.
     pub end: Offset,
 }
 
 impl Epochs {
-    /// Begins with the latest epoch; older ones may be noted in front of it later.
+    /// Creates a list with only the latest epoch. Older ones are added when the log is loaded.
     pub(crate) fn of(latest: LeaderEpoch, start: Offset) -> Self {
         Self {
             starts: vec![(latest, start)],
         }
     }
 
-    /// Notes that `epoch` has its first record, or its leader, at `start`.
+    /// Records that `epoch` starts at `start`.
     ///
-    /// Epochs that begin at or behind `start` had no record and are forgotten. A known or older
-    /// epoch changes nothing.
+    /// Epochs that start at or after `start` were empty and are dropped. Does nothing unless
+    /// `epoch` is newer than the latest one.
     pub(crate) fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.starts.last().is_some_and(|&(last, _)| last >= epoch) {
             return;
@@ -43,9 +43,10 @@ impl Epochs {
         self.starts.push((epoch, start));
     }
 
-    /// Notes a batch of `epoch` behind a log that ended at `end`.
+    /// Records a batch of `epoch` that is appended to a log ending at `end`.
     ///
-    /// The epoch may be older than the latest one if that has no record: the log goes on without it.
+    /// The epoch may be older than the latest one if that is empty, in which case the empty epoch
+    /// is dropped.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, first: Offset, end: Offset) {
         if self.latest().0 != epoch {
             self.forget_empty(end);
@@ -53,7 +54,7 @@ impl Epochs {
         }
     }
 
-    /// Takes in batches that were missed: each has an epoch and a first offset.
+    /// Merges in the epochs and base offsets of batches that loading missed.
     pub(crate) fn merge(&mut self, missed: impl Iterator<Item = (LeaderEpoch, Offset)>) {
         let mut all = std::mem::take(&mut self.starts);
         all.extend(missed);
@@ -63,7 +64,7 @@ impl Epochs {
         }
     }
 
-    /// Forgets the latest epoch if it has no record in a log that ends at `end`.
+    /// Drops the latest epoch if it is empty in a log that ends at `end`.
     pub(crate) fn forget_empty(&mut self, end: Offset) {
         self.starts.retain(|&(_, start)| start < end);
     }
@@ -74,17 +75,18 @@ impl Epochs {
         latest.copied().unwrap_or((LeaderEpoch::ZERO, Offset::ZERO))
     }
 
-    /// Returns the epoch of the last record of a log that ends at `end`; `None` if no record is known.
+    /// Returns the epoch of the last record in a log that ends at `end`, or `None` if no record is
+    /// known.
     pub(crate) fn of_last_record(&self, end: Offset) -> Option<LeaderEpoch> {
         let with_record = self.starts.iter().rfind(|&&(_, start)| start < end);
         with_record.map(|&(epoch, _)| epoch)
     }
 
-    /// Returns the largest epoch at or below `epoch` and its end.
+    /// Returns the largest epoch at or below `epoch`, with its end offset.
     ///
-    /// `None` for an epoch above all that the log knows: who asks has seen a leader that this one
-    /// has not. An epoch below all of them ends where the log's first one starts.
-    /// *Source*: OffsetForLeaderEpoch, KIP-101 and KIP-320; the edges are Kafka 4.3's.
+    /// Returns `None` for an epoch above all known ones, since the requester has seen a leader that
+    /// this log has not. An epoch below all known ones ends where the first one starts. This
+    /// implements OffsetForLeaderEpoch (KIP-101 and KIP-320), with the edge cases of Kafka 4.3.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         let above = self.starts.partition_point(|&(known, _)| known <= epoch);
         let known = above.checked_sub(1).and_then(|at| self.starts.get(at));
@@ -99,7 +101,7 @@ impl Epochs {
         }
     }
 
-    /// Forgets the epochs that start behind a cut; one that starts right there has no record any more.
+    /// Drops the epochs that start after `end`. An epoch that starts exactly there becomes empty.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.starts.retain(|&(_, start)| start <= end);
         if self.starts.is_empty() {
@@ -107,7 +109,7 @@ impl Epochs {
         }
     }
 
-    /// Walks the epochs, oldest first.
+    /// Iterates over the epochs and their start offsets, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
         self.starts.iter().copied()
     }
@@ -159,7 +161,7 @@ mod tests {
         epochs.note(epoch(4), offset(9));
         assert_eq!(starts(&epochs), [(0, 0), (1, 5), (4, 9)]);
         assert_eq!(epochs.of_last_record(offset(9)), Some(epoch(1)));
-        // Its own first record may stand behind a gap.
+        // The epoch's first record may come after a gap.
         let mut own = epochs.clone();
         own.append(epoch(4), offset(12), offset(9));
         assert_eq!(starts(&own), [(0, 0), (1, 5), (4, 9)]);
@@ -186,7 +188,7 @@ mod tests {
         assert_eq!(cut(9), [(2, 3), (5, 8)]);
         assert_eq!(cut(8), [(2, 3), (5, 8)]);
         assert_eq!(cut(7), [(2, 3)]);
-        // Nothing is known of what was before.
+        // Earlier epochs are unknown.
         assert_eq!(cut(2), [(0, 2)]);
     }
 }

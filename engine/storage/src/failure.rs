@@ -21,8 +21,8 @@ use crate::health;
 use crate::log_core::LogCore;
 use crate::shared::Shared;
 
-/// Returns whether an error is about a name alone. Reads, writes and syncs of an open file have none of
-/// these.
+/// Returns whether an error concerns only a path. Reads, writes and syncs of an open file never
+/// return these.
 fn is_of_name(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidFilename, IsADirectory, NotFound, PermissionDenied};
     matches!(
@@ -31,13 +31,25 @@ fn is_of_name(error: &io::Error) -> bool {
     )
 }
 
-/// Returns whether the store does without a file that can be made again from its segment.
+/// Returns whether the error can be ignored for a file that can be rebuilt from its segment.
 pub(crate) fn is_dispensable(error: &io::Error) -> bool {
     runtime::is_disk_full(error) || is_of_name(error)
 }
 
 impl Shared {
-    /// Takes out of service what an error of one log's files concerns: the log or the store.
+    /// Handles an error on one of a log's files by taking the log or the whole store offline.
+    ///
+    /// | error | cause | effect |
+    /// |---|---|---|
+    /// | out of descriptors or memory on open | not the disk | none: the runtime waits and retries |
+    /// | no space | the disk is full | appends are rejected until space is freed (`space`) |
+    /// | a segment or log directory is missing | deleted externally | its records count as damaged (`segment::missing`) |
+    /// | a path cannot be opened | changed externally | the log goes offline, unless it is only an index or snapshot |
+    /// | not a directory | the data directory was replaced | the store goes offline |
+    /// | any other, especially of a write or sync | the state of the disk is unknown | the store goes offline |
+    ///
+    /// If only the log goes offline, its acknowledged records are still in the journal, and those
+    /// journal files are kept for the next start (`journal::checkpoint`).
     pub(crate) fn fail_log(&self, core: &LogCore, what: &str, error: &io::Error) -> Offline {
         if !is_of_name(error) {
             return self.fail(what, error);
@@ -49,7 +61,7 @@ impl Shared {
         tracing::debug!(log = %core.id, reason, "the log is offline until the next restart");
         health::note_failure(self, core, reason);
         core.take_offline(Offline::Failed);
-        // The journal has it too.
+        // The journal still has the tail's acknowledged batches.
         let released = core.state.borrow_mut().tail.cut_from(Offset::ZERO);
         self.release_tail(released);
         Offline::Failed

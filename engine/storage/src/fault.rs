@@ -1,28 +1,27 @@
-//! What is wrong with one log, for people: which file, and why.
+//! Log faults as they are reported to operators: the affected file and the cause.
 
 use std::rc::Rc;
 
 use types::Offset;
 
-/// What is wrong with a log.
+/// A fault of one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFault {
-    /// The kind of the cause.
     pub kind: FaultKind,
     /// The file and the cause, in one line.
     pub text: Rc<str>,
 }
 
-/// Kinds of causes. Faults of one kind in one data directory most often have the same cause.
+/// The kind of a fault. Faults of the same kind in one data directory usually have the same cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// The data directory is offline, with every log in it.
+    /// The data directory is offline, and so is every log in it.
     Directory,
-    /// The log is offline: its files belong to somebody else.
+    /// The log is offline, because this process has no permission to use its files.
     Denied,
-    /// The log is offline: one of its files could not be opened or made.
+    /// The log is offline, because one of its files could not be opened or created.
     Failed,
-    /// A part of the log is damaged.
+    /// Part of the log is damaged.
     Damaged,
     /// Segment files of the log were deleted.
     Missing,
@@ -30,28 +29,28 @@ pub enum FaultKind {
     Unreadable,
 }
 
-/// Something that is wrong with a log, as long as it holds.
+/// A fault, and the condition under which it is cleared.
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
     pub(crate) told: LogFault,
     pub(crate) holds: Holds,
 }
 
-/// Records that are missing from the start of a segment on.
+/// A range of records that is missing from the start of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Missing {
-    /// The offset behind them.
+    /// The end offset of the range.
     pub(crate) next: Offset,
     pub(crate) told: LogFault,
 }
 
-/// How long something is wrong.
+/// The condition under which a fault is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holds {
-    /// Until the process ends.
+    /// The fault lasts until the process exits.
     ForEver,
-    /// As long as there is this segment.
+    /// The fault lasts as long as this segment exists.
     WithSegment(Offset),
-    /// Until a read succeeds.
+    /// The fault lasts until a read succeeds.
     UntilRead,
 }

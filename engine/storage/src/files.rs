@@ -1,4 +1,4 @@
-//! Open segment files, least recently used closed first.
+//! An LRU cache of open segment files.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,23 +14,24 @@ use crate::layout::{Layout, segment_name};
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 
-/// Files beyond the bound, for those who read or write while all others are being sent to clients.
+/// Extra files above the limit, so that disk I/O can proceed while all regular files are being sent
+/// to clients.
 pub(crate) const SPARE_FILES: u64 = 16;
 
-/// How long to wait before looking again whether a file is not in use any more.
+/// The interval at which to check again for a file that can be closed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An open segment file.
 #[derive(Debug)]
 pub(crate) struct SegmentFile {
     pub(crate) file: File,
-    /// The file's size in bytes: space is reserved up to here.
+    /// The file's size in bytes, including preallocated space.
     pub(crate) allocated: Cell<u64>,
-    /// Given back with the file.
+    /// Released when the file is closed.
     place: RefCell<Place>,
 }
 
-/// What a file counts against.
+/// A permit to keep one file open, from the regular or the spare pool.
 #[derive(Debug)]
 struct Place {
     is_spare: bool,
@@ -46,15 +47,14 @@ struct State {
     clock: u64,
 }
 
-/// The segment files of a store that are open.
+/// The open segment files of a store.
 ///
-/// 1. A file that somebody uses, or that is being sent to a client, is never closed: it is counted here
-///    until nobody does.
-/// 2. There are never more than the bound and [`SPARE_FILES`], and clients hold none of the spare ones:
-///    however slow they are, the others get on.
+/// 1. A file that is in use, or being sent to a client, is never closed and keeps its permit.
+/// 2. At most the configured number plus [`SPARE_FILES`] are open. Clients never hold spare
+///    permits, so slow clients cannot block disk I/O.
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
-    /// Changes whenever a name may stand for another file than before.
+    /// Incremented whenever a path may refer to a different file than before.
     changes: Cell<u64>,
     regular: Semaphore,
     spare: Semaphore,
@@ -72,8 +72,8 @@ impl OpenFiles {
         }
     }
 
-    /// Returns a reader to send a file from; `None` if so many are on their way to clients that this one
-    /// may be kept open for work on the disk alone.
+    /// Returns a reader for sending the file to a client. Returns `None` if the file has a spare
+    /// permit and no regular one is available.
     pub(crate) fn lend(&self, file: &SegmentFile) -> Option<FileReader> {
         let mut place = file.place.borrow_mut();
         if place.is_spare {
@@ -82,12 +82,11 @@ impl OpenFiles {
         Some(file.file.reader())
     }
 
-    /// Returns how many files are open.
     pub(crate) fn count(&self) -> usize {
         self.state.borrow().files.len()
     }
 
-    /// Closes files that are not in use whenever the process has no descriptor left; never returns.
+    /// Closes idle files whenever the process runs out of descriptors. Never returns.
     pub(crate) async fn give_way(&self) -> std::convert::Infallible {
         loop {
             runtime::descriptors_ran_out().await;
@@ -99,7 +98,7 @@ impl OpenFiles {
         }
     }
 
-    /// Opens a segment that exists.
+    /// Opens an existing segment.
     pub(crate) async fn open(
         &self,
         layout: &Layout,
@@ -114,7 +113,8 @@ impl OpenFiles {
         self.take_in(key, &path, OpenMode::Existing).await
     }
 
-    /// Opens a segment, made with its directory when missing; its name is durable when this returns.
+    /// Opens a segment, creating it and its directory if necessary. The directory entry is durable
+    /// when this returns.
     pub(crate) async fn create(
         &self,
         layout: &Layout,
@@ -135,7 +135,7 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// Opens a file that no segment has yet.
+    /// Opens a file that does not belong to a segment yet.
     pub(crate) async fn open_new(&self, path: &Path) -> io::Result<Rc<SegmentFile>> {
         let place = self.find_place().await;
         let file = open(path, OpenMode::Existing).await?;
@@ -147,15 +147,16 @@ impl OpenFiles {
         }))
     }
 
-    /// Has a segment another file from now on; whoever uses the old one goes on with it.
+    /// Replaces a segment's file. Current users of the old file can keep using it.
     ///
-    /// The caller keeps the file until the segment's name stands for it: so it is not opened by that name.
+    /// The caller must hold on to the new file until it has been renamed, so that it is not evicted
+    /// and the old file reopened by name.
     pub(crate) fn put(&self, incarnation: Incarnation, segment: Offset, file: &Rc<SegmentFile>) {
         self.forget(incarnation, Some(segment));
         self.insert((incarnation, segment), Rc::clone(file));
     }
 
-    /// Returns whether a segment's file is open, and has been deleted or is shorter than `length`.
+    /// Returns whether a segment's file is open and has been deleted or is shorter than `length`.
     pub(crate) fn is_shortened(
         &self,
         incarnation: Incarnation,
@@ -168,7 +169,7 @@ impl OpenFiles {
         size.is_some_and(|size| size.is_none_or(|size| size < length))
     }
 
-    /// Forgets the files of one segment, or of one log.
+    /// Evicts the file of one segment, or all files of a log.
     pub(crate) fn forget(&self, incarnation: Incarnation, segment: Option<Offset>) {
         self.changes.set(self.changes.get() + 1);
         let state = &mut *self.state.borrow_mut();
@@ -197,7 +198,8 @@ impl OpenFiles {
             let changes = self.changes.get();
             let file = open(path, mode).await?;
             let allocated = Cell::new(file.size().await?);
-            // Another task may have opened it meanwhile: one file has one size here.
+            // Another task may have opened the file meanwhile. Share its entry, so that the file
+            // has only one `allocated` size.
             if let Some(known) = self.find(key) {
                 return Ok(known);
             }
@@ -220,7 +222,7 @@ impl OpenFiles {
         state.used.insert(state.clock, key);
     }
 
-    /// Waits until another file may be opened.
+    /// Waits for a permit to open another file.
     async fn find_place(&self) -> Place {
         loop {
             if let Some(place) = self.find_regular() {
@@ -246,7 +248,7 @@ impl OpenFiles {
         })
     }
 
-    /// Closes the file that was not used for longest; `false` if all are in use.
+    /// Closes the least recently used idle file. Returns `false` if all files are in use.
     fn close_oldest(&self) -> bool {
         let state = &mut *self.state.borrow_mut();
         for _ in 0..state.used.len() {
@@ -258,7 +260,7 @@ impl OpenFiles {
                 state.files.remove(&key);
                 return true;
             }
-            // Used until now.
+            // The file is in use, so it counts as recently used.
             state.clock += 1;
             *stamp = state.clock;
             state.used.insert(state.clock, key);

@@ -1,11 +1,11 @@
-//! Files of every format as an earlier release wrote them: they stay readable for ever.
+//! Golden files for every on-disk format, which all future releases must be able to read.
 //!
-//! A test builds the same content and compares. A new version of a format gets a new file; to make
-//! it, run the test once with `RIVERRUN_WRITE_GOLDEN=1`.
+//! A test builds the same content and compares it with the file. Each new format version gets a new
+//! file. To create it, run the test once with `RIVERRUN_WRITE_GOLDEN=1`.
 
 use std::path::Path;
 
-/// Compares what is written today with what was written then; returns the latter, to be read.
+/// Asserts that `written` equals the golden file, and returns the file's content.
 pub(crate) fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -19,7 +19,7 @@ pub(crate) fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     then
 }
 
-/// Returns what an earlier release wrote and none writes any more.
+/// Returns a golden file in a format that is no longer written.
 pub(crate) fn of_earlier_release(name: &str) -> Vec<u8> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     std::fs::read(directory.join(name)).unwrap()

@@ -1,8 +1,8 @@
-//! Finds out and remembers what is wrong with a log.
+//! Detects and tracks the faults of a log.
 //!
-//! A log whose files belong to somebody else is taken out of service before anything is appended to it:
-//! the journal would take what its segments never could. Other faults cost only what they hit; each is
-//! kept as long as it holds.
+//! A log whose files this process may not use goes offline before anything is appended to it,
+//! because the journal would otherwise accept records that can never reach the segments. Other
+//! faults affect only the data concerned, and are tracked for as long as they last.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
@@ -15,16 +15,14 @@ use crate::layout::segment_name;
 use crate::log_core::LogCore;
 use crate::shared::Shared;
 
-/// Makes sure, once a run, that the files of a log may be used.
-///
-/// *Errors*: why the log is out of service.
+/// Checks, once per run, that this process may use the log's files. Takes the log offline if not.
 pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     core.check_online()?;
     if core.state.borrow().is_accessible {
         return Ok(());
     }
     let directory = shared.layout.log(&core.id);
-    // What else keeps files from being read shows when they are.
+    // Other errors surface when the files are read.
     if let Ok(Some(denied)) = runtime::find_denied(&directory).await {
         let cause = &denied.source;
         let text = format!("{denied}: {cause}");
@@ -36,7 +34,8 @@ pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), 
     Ok(())
 }
 
-/// Notes why a read failed, if something is wrong with the log.
+/// Records a read error as the log's fault, unless it is an ordinary error such as an offset out of
+/// range.
 pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
     if core.check_online().is_err() {
         return;
@@ -54,7 +53,7 @@ pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
         }
         ReadError::Io(error) => {
             let text = match error.get_ref() {
-                // It names its file.
+                // The error already includes the path.
                 Some(_) => format!("cannot read {error}"),
                 None => format!("cannot read {}: {error}", directory.display()),
             };
@@ -63,19 +62,19 @@ pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
     }
 }
 
-/// Notes that files can be read.
+/// Clears a read fault after a successful read.
 pub(crate) fn note_success(core: &LogCore) {
     let fault = &mut *core.fault.borrow_mut();
     fault.take_if(|fault| fault.holds == Holds::UntilRead);
 }
 
-/// Notes that a log was emptied: no file is left that may be damaged.
+/// Clears all but permanent faults after a reset, which leaves no file that could be damaged.
 pub(crate) fn note_emptied(core: &LogCore) {
     let fault = &mut *core.fault.borrow_mut();
     fault.take_if(|fault| fault.holds != Holds::ForEver);
 }
 
-/// Notes that a segment is a placeholder for the records up to `next`.
+/// Records that a segment is a placeholder for the records up to `next`.
 pub(crate) fn note_missing(shared: &Shared, core: &LogCore, segment: Offset, next: Offset) {
     let file = shared.layout.log(&core.id).join(segment_name(segment));
     let (file, last) = (file.display(), next.get() - 1);
@@ -92,7 +91,7 @@ pub(crate) fn note_missing(shared: &Shared, core: &LogCore, segment: Offset, nex
     shared.faults.update(|count| *count += 1);
 }
 
-/// Logs and counts a gap when it is first found.
+/// Logs and counts a missing range when it is first detected.
 pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next: Offset) {
     tracing::error!(log = %core.id, %first, %next, "segment files are missing: reads of their records return an error");
     shared
@@ -100,7 +99,7 @@ pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next
         .count(|counters| counters.missing_segments += 1);
 }
 
-/// Returns what is wrong with a log, if something is.
+/// Returns the log's current fault, if it has one.
 pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
     let state = core.state.borrow();
     let fault = core.fault.borrow().clone();
@@ -116,8 +115,8 @@ pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
     }
 }
 
-/// Lists the segments that are known to need a repair: the one in which damage was met last, then those that are
-/// missing, then those with holes.
+/// Lists the segments that are known to need repair: first the one with the most recently detected
+/// damage, then missing segments, then segments with holes.
 pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
     let last = match core.fault.borrow().as_ref().map(|fault| fault.holds) {
@@ -131,7 +130,8 @@ pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     all.filter(|&segment| seen.insert(segment)).collect()
 }
 
-/// Notes that segments were repaired or cut. If damage is left, the next read of it says so.
+/// Clears the fault of segments that were repaired or truncated. The next read detects any
+/// remaining damage.
 pub(crate) fn note_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
     let is_gone =
         |fault: &mut Fault| matches!(fault.holds, Holds::WithSegment(it) if segments.contains(&it));
@@ -139,7 +139,8 @@ pub(crate) fn note_rewritten(shared: &Shared, core: &LogCore, segments: impl Ran
     note_holes(shared, core);
 }
 
-/// Notes the first hole of a log as its fault, so that it is repaired before anybody reads it.
+/// Makes a log's first hole its fault, so that the hole is repaired without waiting for a read to
+/// hit it.
 pub(crate) fn note_holes(shared: &Shared, core: &LogCore) {
     let hole = core.state.borrow().open_holes().next().copied();
     if let Some(hole) = hole {
@@ -147,7 +148,7 @@ pub(crate) fn note_holes(shared: &Shared, core: &LogCore) {
     }
 }
 
-/// Notes that a log went out of service for ever, and why.
+/// Records the reason why a log went offline permanently.
 pub(crate) fn note_failure(shared: &Shared, core: &LogCore, text: String) {
     set(shared, core, FaultKind::Failed, text, Holds::ForEver);
 }

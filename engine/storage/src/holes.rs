@@ -1,7 +1,8 @@
-//! What could not be read when the past of a log was loaded.
+//! Holes: ranges of damaged batches that were skipped when a log was loaded.
 //!
-//! The leader epochs and the producers of those batches are not known. A log that is alone has to do without
-//! them. A replica gets them back with a repair, and until then gives no answer that depends on them.
+//! The leader epochs and producers of those batches are unknown. An unreplicated log has to do
+//! without them. A replica restores them by a repair, and until then rejects requests that depend
+//! on them.
 
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use types::{Monotonic, Offset};
 
 use crate::error::ReadError;
 
-/// So long idempotent producers wait for a repair. After that, no replica is expected to have the batches.
+/// The time for which idempotent producers wait for a repair. After that, no replica is expected to
+/// have the batches.
 const REPAIR_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Damaged batches that follow each other in one segment.
+/// Consecutive damaged batches in one segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hole {
     pub(crate) segment: Offset,
-    /// Where the first of them starts.
+    /// The position of the first damaged batch.
     pub(crate) position: u64,
     pub(crate) first: Offset,
     pub(crate) next: Offset,
@@ -46,7 +48,7 @@ impl Holes {
         self.0.iter()
     }
 
-    /// Notes a hole, which may continue the last one.
+    /// Adds a hole, merging it with the last one if they are adjacent.
     pub(crate) fn note(&mut self, hole: Hole) {
         match self.0.last_mut() {
             Some(last) if (last.segment, last.next) == (hole.segment, hole.first) => {
@@ -56,14 +58,14 @@ impl Holes {
         }
     }
 
-    /// Forgets those of a repaired segment; returns whether it had any.
+    /// Removes the holes of a repaired segment, and returns whether it had any.
     pub(crate) fn fill(&mut self, segment: Offset) -> bool {
         let count = self.0.len();
         self.0.retain(|hole| hole.segment != segment);
         self.0.len() < count
     }
 
-    /// Notes that a missing segment was divided at an offset.
+    /// Splits the hole of a missing segment that was divided at offset `at`.
     pub(crate) fn split(&mut self, segment: Offset, at: Offset) {
         let is_divided = |hole: &Hole| hole.segment == segment && at < hole.next;
         let Some(index) = self.0.iter().position(is_divided) else {
@@ -79,7 +81,7 @@ impl Holes {
             .splice(index..index, [Hole { next: at, ..hole }, rest]);
     }
 
-    /// Forgets what lies behind a cut.
+    /// Removes everything at or after `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.0.retain(|hole| hole.first < end);
         if let Some(last) = self.0.last_mut() {

@@ -1,10 +1,10 @@
-//! Which logs there are, by the metadata, and what a start does with every other one that it finds.
+//! The logs that the metadata lists, and the handling of any other log that is found at startup.
 //!
 //! | incarnation | its log |
 //! |---|---|
-//! | has a partition | is opened |
-//! | was given out, and has none any more | was deleted: what is left of it goes |
-//! | was never given out, as far as the metadata says | is *unknown*: the metadata lost it, not the disk. It is replayed like any other, set aside in `unknown/`, and never deleted |
+//! | belongs to a partition | is opened |
+//! | was allocated, but no longer has a partition | was deleted, and its remaining files are removed |
+//! | was never allocated according to the metadata | is *unknown*, because the metadata lost it. It is replayed like any other log, moved to `unknown/`, and never deleted |
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,29 +14,31 @@ use types::{Incarnation, PartitionIndex, TopicId, TopicPartition};
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};
 
-/// What becomes of a log that a start finds.
+/// The action to take for a log that is found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// The metadata has it.
+    /// The metadata lists the log.
     Kept,
-    /// It was deleted.
+    /// The log was deleted.
     Removed,
-    /// The metadata says nothing of it.
+    /// The metadata has no record of the log.
     SetAside,
 }
 
-/// Every log that the metadata has, and which others may be found. `Send`: shared by all shards.
+/// The logs that the metadata lists, and the unknown logs found on disk. It is `Send`, so that all
+/// shards can share it.
 #[derive(Clone, Debug, Default)]
 pub struct KnownLogs {
     logs: BTreeMap<Incarnation, LogId>,
-    /// Incarnations that were never given out.
+    /// Incarnations that were never allocated.
     unused: Vec<Range<Incarnation>>,
-    /// Logs of those, as their directories are named.
+    /// The unknown logs, identified by their directory names.
     unknown: BTreeMap<Incarnation, LogId>,
 }
 
 impl KnownLogs {
-    /// Takes the logs of the metadata, and the incarnations that it never gave out.
+    /// Creates the set from the logs in the metadata and the incarnations that were never
+    /// allocated.
     pub fn new(logs: impl IntoIterator<Item = LogId>, unused: Vec<Range<Incarnation>>) -> Self {
         let logs = logs.into_iter().map(|id| (id.incarnation, id));
         Self {
@@ -46,23 +48,24 @@ impl KnownLogs {
         }
     }
 
-    /// Notes how an unknown log is named: its journal has the incarnation alone.
+    /// Records the full ID of an unknown log, since the journal has only its incarnation.
     pub(crate) fn note(&mut self, id: LogId) {
         if self.fate(&id) == Fate::SetAside {
             self.unknown.insert(id.incarnation, id);
         }
     }
 
-    /// Returns which log an incarnation is; `None` for one that was deleted.
+    /// Returns the log with this incarnation, or `None` if it was deleted.
     pub(crate) fn find(&self, incarnation: Incarnation) -> Option<LogId> {
         let named = self.logs.get(&incarnation);
         let named = named.or_else(|| self.unknown.get(&incarnation)).copied();
         named.or_else(|| self.is_unused(incarnation).then(|| nameless(incarnation)))
     }
 
-    /// Says what becomes of a log's directory.
+    /// Decides what to do with a log's directory.
     ///
-    /// One whose incarnation another partition has cannot have been given out to it.
+    /// If the incarnation belongs to a different partition, it cannot have been allocated to this
+    /// log, so the log is unknown.
     pub(crate) fn fate(&self, id: &LogId) -> Fate {
         match self.logs.get(&id.incarnation) {
             Some(known) if known == id => Fate::Kept,
@@ -77,7 +80,8 @@ impl KnownLogs {
     }
 }
 
-/// Names a log of which nothing was written out yet, so that no directory tells its partition.
+/// Returns a dummy ID for an unknown log that was never written out, and so has no directory name
+/// to identify its partition.
 fn nameless(incarnation: Incarnation) -> LogId {
     LogId {
         partition: TopicPartition {

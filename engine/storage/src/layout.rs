@@ -1,4 +1,4 @@
-//! Where everything lies in a data directory.
+//! The paths and file names in a data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -7,13 +7,13 @@ use types::{Offset, ShardId};
 use crate::journal::Run;
 use crate::log_id::LogId;
 
-/// Where a data directory keeps the logs that the metadata knew nothing of.
+/// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";
 
-/// The file that keeps space back, in each directory that has one.
+/// The name of the files that reserve disk space.
 pub(crate) const RESERVE_NAME: &str = "reserve";
 
-/// The paths of an open data directory, and this run of the node there. `Send`: one clone per shard.
+/// The paths of an open data directory, and the node's current run on it. Each shard has a clone.
 #[derive(Clone, Debug)]
 pub struct Layout {
     root: PathBuf,
@@ -21,7 +21,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Names the parts of a data directory for one run of the node, and begins it.
+    /// Creates the layout and starts a run with a new secret.
     pub(crate) fn new(root: PathBuf, generation: u32) -> Self {
         let run = Run::begin(generation);
         Self { root, run }
@@ -32,7 +32,7 @@ impl Layout {
         &self.root
     }
 
-    /// Returns this run, which all journals of the directory are written in.
+    /// Returns the current run, which all journals in the directory share.
     pub(crate) fn run(&self) -> Run {
         self.run
     }
@@ -42,17 +42,17 @@ impl Layout {
         self.root.join(format!("shard-{shard}"))
     }
 
-    /// Returns the directory that holds the logs' directories.
+    /// Returns the parent directory of all logs.
     pub(crate) fn logs(&self) -> PathBuf {
         self.root.join("logs")
     }
 
-    /// Returns the directory of logs that the metadata knew nothing of.
+    /// Returns the directory for logs that are missing from the metadata.
     pub(crate) fn unknown(&self) -> PathBuf {
         self.root.join(UNKNOWN_LOGS)
     }
 
-    /// Returns the directory of copies of what truncations removed.
+    /// Returns the directory for copies of truncated or damaged records.
     pub(crate) fn removed(&self) -> PathBuf {
         self.root.join("removed")
     }
@@ -67,7 +67,7 @@ impl Layout {
         self.root.join("metadata")
     }
 
-    /// Returns the file that keeps space back for one shard.
+    /// Returns the file that reserves disk space for one shard.
     pub(crate) fn reserve(&self, shard: ShardId) -> PathBuf {
         self.journal(shard).join(RESERVE_NAME)
     }
@@ -83,19 +83,20 @@ pub(crate) fn index_name(segment: Offset) -> String {
     format!("{:020}.index", segment.get())
 }
 
-/// Returns what compaction names the file that is to take a segment's place. Numbers are never used twice.
+/// Returns the temporary name of a compacted file that will replace a segment. Numbers are never
+/// reused.
 pub(crate) fn compacted_name(segment: Offset, number: u64) -> String {
     format!("{:020}.{number}{COMPACTED_SUFFIX}", segment.get())
 }
 
-/// Returns whether a file is one that compaction made and that has not taken a segment's place.
+/// Returns whether `name` is the temporary name of a compacted file.
 pub(crate) fn is_compacted_name(name: &str) -> bool {
     name.ends_with(COMPACTED_SUFFIX)
 }
 
 const COMPACTED_SUFFIX: &str = ".compacted";
 
-/// Reads the base offset from the name of a segment's file or of its index.
+/// Parses the base offset from the name of a segment file or index file.
 pub(crate) fn any_segment_of(name: &str) -> Option<Offset> {
     let index = name
         .strip_suffix(".index")
@@ -103,19 +104,18 @@ pub(crate) fn any_segment_of(name: &str) -> Option<Offset> {
     segment_of(index.as_deref().unwrap_or(name))
 }
 
-/// Reads the base offset from a segment's file name; `None` if no segment is named so.
+/// Parses the base offset from the name of a segment file. Returns `None` for any other name.
 pub(crate) fn segment_of(name: &str) -> Option<Offset> {
     let digits = name.strip_suffix(".log")?;
     let segment = Offset::new(digits.parse().ok()?)?;
     (segment_name(segment) == name).then_some(segment)
 }
 
-/// Returns the file name of a journal file.
 pub(crate) fn journal_name(index: u64) -> String {
     format!("journal-{index}")
 }
 
-/// Reads the index from a journal file's name; `None` if none is named so.
+/// Parses the index from the name of a journal file. Returns `None` for any other name.
 pub(crate) fn journal_index(name: &str) -> Option<u64> {
     let index = name.strip_prefix("journal-")?.parse().ok()?;
     (journal_name(index) == name).then_some(index)

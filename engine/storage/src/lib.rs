@@ -1,9 +1,8 @@
-//! Storage: one journal per shard, one log per partition.
+//! Storage: one journal per shard, and one log per partition.
 //!
-//! The promise is that an acknowledged record is on disk. One sync per partition file would cost
-//! more the more partitions there are; here one sync per round covers all partitions of a shard: a
-//! small shared journal takes every append, and segments are written lazily, in large aligned
-//! pieces.
+//! An acknowledged record is guaranteed to be on disk. Syncing each partition's file would get more
+//! expensive as partitions are added, so every append goes to a small journal that all partitions
+//! of a shard share, with one sync per round. Segments are written lazily, in large aligned pieces.
 //!
 //! ```text
 //!   append ──copy──► tail ──one chunk, one sync──► journal        (acknowledged)
@@ -13,42 +12,31 @@
 //!                                 file free again ◄───┴──────┘
 //! ```
 //!
-//! # A data directory
+//! Start reading at [`ShardStore`] and [`Log`]. The write path is `log::append`, `journal::round`,
+//! `segment::write` and `journal::checkpoint`.
+//!
+//! # Data directories
 //!
 //! ```text
-//! <data>/LOCK  meta  clean              whose it is, its format, how the last run ended
-//! <data>/shard-N/journal-K  reserve     the journal of a shard; space kept back for a full disk
+//! <data>/LOCK  meta  clean              lock, owner and format, clean shutdown marker
+//! <data>/shard-N/journal-K  reserve     a shard's journal, and space reserved for a full disk
 //! <data>/logs/<topic id>-<partition>-<incarnation>/   segments, indexes, snapshots of one log
 //! <data>/metadata/                      the metadata log and its snapshots
-//! <data>/directories                    which other directories the node has
-//! <data>/unknown/                       logs that the metadata lost; nothing cleans it
+//! <data>/directories                    the node's other data directories
+//! <data>/unknown/                       logs that the metadata lost, never deleted
 //! ```
 //!
-//! A node may have several ([`DataDirs`]). They share nothing: a shard has a store in each, and one
-//! that fails takes its own logs offline.
+//! A node may have several independent data directories ([`DataDirs`]). Each shard has a store in
+//! each of them, and a failed directory takes only its own logs offline.
 //!
-//! # A start
+//! # Startup
 //!
-//! 1. The first shard opens the first [`DataDir`] and its [`MetadataLog`], learns which logs there are,
+//! 1. The first shard opens the first [`DataDir`] and its [`MetadataLog`], learns which logs exist,
 //!    and opens the other directories.
-//! 2. Every journal the last run left is replayed into the segments ([`replay_journals`]), by any
-//!    shard; the results of one directory are merged and written down ([`DataDir::note_replayed`]).
-//! 3. Every shard opens its [`ShardStore`]s with its logs; no log is read for that.
-//! 4. Journals of shards that are no more are retired ([`DataDir::retire_journals`]).
-//!
-//! | module | what |
-//! |---|---|
-//! | `catalog`, `layout`, `known_logs` | the data directories, and what becomes of the logs in them |
-//! | `space`, `start_room` | full disks |
-//! | `store`, `shared` | one shard: tasks, bounds, lists of work |
-//! | `log` | the operations of one log; `log_core` its state, `tail` its newest batches |
-//! | `journal` | chunks, rounds, ring, checkpoints |
-//! | `segment`, `index`, `files` | the files of a log |
-//! | `recovery`, `load`, `holes` | after a start |
-//! | `compaction` | keeping only the last record of each key |
-//! | `failure`, `fault`, `health` | what an error of a file takes out of service, and what is told of it |
-//! | `producers`, `displaced`, `producer_counts`, `epochs`, `snapshot` | what is known of a log besides its batches |
-//! | `metadata_log` | the log of the cluster's metadata |
+//! 2. The shards replay the last run's journals into the segments ([`replay_journals`]). The
+//!    results for each directory are merged and persisted ([`DataDir::persist_ends`]).
+//! 3. Every shard opens its [`ShardStore`]s, without reading any log.
+//! 4. The journals of shards that no longer exist are removed ([`DataDir::retire_journals`]).
 
 #![deny(clippy::indexing_slicing)]
 

@@ -1,7 +1,7 @@
-//! Reading a log's past: which segments there are, epochs, producers, the end of the index.
+//! Loads a log's state from disk: its segments, leader epochs, producers, and the end of its index.
 //!
-//! A log is opened without any I/O; this happens when something asks for the past. What is read is
-//! bounded by the distance to the last snapshot and index entry, not by the size of the log.
+//! Opening a log does no I/O, and the state is loaded when it is first needed. The amount read
+//! depends on the distance to the last snapshot and index entry, not on the size of the log.
 
 use std::rc::Rc;
 
@@ -33,28 +33,27 @@ const INDEX_SIZE_MAX: ByteCount = ByteCount::mib(64);
 const _: () =
     assert!((LOG_PRODUCERS_MAX * (64 + PRODUCER_BATCHES_MAX * 48)) as u64 <= SNAPSHOT_SIZE_MAX.0);
 
-/// What is found of a log's past, before it is taken over.
+/// The state read from disk, before it is installed in the log.
 struct Findings {
     closed: Vec<(Offset, u64)>,
     epochs: Epochs,
     producers: Producers,
-    /// The index entries of the last segment that are in its file.
+    /// The entries in the last segment's index file.
     flushed: Vec<Entry>,
-    /// Those behind.
+    /// The index entries that follow those in the file.
     index: IndexTail,
-    /// What was read of the last segment, and is valid.
+    /// The ranges of the last segment that were read and found valid.
     valid: Ranges,
     holes: Vec<Hole>,
     snapshot: Option<(u64, Offset)>,
-    /// The end of what that knows.
+    /// The end offset of the snapshot.
     known: Offset,
 }
 
-/// Reads the past of a log unless it is known.
+/// Loads a log, unless it is already loaded.
 ///
-/// Damaged batches and missing segments are passed, and leave [`Hole`]s.
-///
-/// *Errors*: [`ReadError`] if files cannot be read; what depends on the past is refused then.
+/// Damaged batches and missing segments are skipped and recorded as [`Hole`]s. Fails if the files
+/// cannot be read, and so do all operations that need the loaded state.
 pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), ReadError> {
     core.check_online()?;
     if core.state.borrow().past == Past::Loaded {
@@ -79,7 +78,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
             let _buffers = shared.reads.reserve_for_load(end.position).await;
             let edition = core.state.borrow().edition;
             let findings = Box::pin(find(shared, core, &end)).await;
-            // Otherwise a placeholder has taken the place of a file that was read.
+            // Retry if a placeholder has replaced one of the files meanwhile.
             if core.state.borrow().edition == edition {
                 break findings?;
             }
@@ -87,7 +86,7 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         take_over(shared, core, &end, findings);
         shared.recount_producers(core);
         note_holes(shared, core);
-        // What was scanned is written behind the index, so that the next load need not.
+        // Write the new index entries, so that the next load does not repeat the scan.
         shared.enlist_write_out(core);
         shared.note_room();
     }
@@ -95,8 +94,8 @@ pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     Ok(())
 }
 
-/// Restores the file of the segment that was the last one at the start, if it is missing, and notes if it is a
-/// placeholder.
+/// Restores the file of the segment that was active at startup if it is missing, and records
+/// whether it is a placeholder.
 async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(), ReadError> {
     if end.position == 0 {
         return Ok(());
@@ -151,7 +150,7 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
     };
     let mut from = (first, end.first_segment, LeaderEpoch::ZERO);
     if let Some(mut snapshot) = snapshot {
-        // The journal knows better whether there is an epoch without a record.
+        // The journal, not the snapshot, determines whether there is an empty epoch.
         snapshot.epochs.forget_empty(snapshot.next);
         let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
         from = behind(&snapshot, &findings.closed, end, is_missing);
@@ -169,7 +168,8 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
     Ok(findings)
 }
 
-/// Returns where to read on behind a snapshot, and which offset and epoch to expect there.
+/// Returns the position at which to resume scanning after a snapshot, with the offset and epoch to
+/// expect there.
 fn behind(
     snapshot: &Snapshot,
     closed: &[(Offset, u64)],
@@ -184,7 +184,7 @@ fn behind(
         return (place, end.segment, LeaderEpoch::ZERO);
     }
     if snapshot.segment != end.segment {
-        // Another file may have its place by now: only the offset still says where it ended.
+        // The segment may have been replaced since, so only the snapshot's offset is still valid.
         let holding = closed.partition_point(|&(segment, _)| segment <= snapshot.next);
         let holding = holding.checked_sub(1).and_then(|index| closed.get(index));
         let segment = holding.map_or(end.first_segment, |&(segment, _)| segment);
@@ -201,7 +201,7 @@ fn behind(
     (place, snapshot.next, snapshot.epochs.latest().0)
 }
 
-/// Reads both snapshot files and returns the newer that describes this log up to its end or less.
+/// Reads both snapshot files, and returns the newer one among those that are valid for this log.
 async fn newest_snapshot(
     shared: &Shared,
     core: &LogCore,
@@ -209,7 +209,7 @@ async fn newest_snapshot(
 ) -> Result<Option<Snapshot>, ReadError> {
     let mut newest: Option<Snapshot> = None;
     if end.first_segment == end.segment && !end.has_producers {
-        // The index has the epochs, and there is nothing else to know.
+        // The index has the epochs, and there is no producer state.
         return Ok(newest);
     }
     for turn in 0..2 {
@@ -238,7 +238,7 @@ async fn newest_snapshot(
     Ok(newest)
 }
 
-/// Reads the entries of the last segment's index that lie below the log's end.
+/// Reads the entries of the last segment's index that are below the log's end.
 async fn index_entries(
     shared: &Shared,
     core: &LogCore,
@@ -249,7 +249,8 @@ async fn index_entries(
     let bytes = match runtime::read_file(&path, INDEX_SIZE_MAX).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        // Earlier releases wrote larger ones with a small index interval. It is made again from the segment.
+        // Earlier releases wrote oversized indexes when the index interval was small. Rebuild it
+        // from the segment.
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Ok(Vec::new()),
         Err(error) => return Err(error.into()),
     };
@@ -259,9 +260,9 @@ async fn index_entries(
     Ok(entries)
 }
 
-/// Reads what the snapshot does not know of the closed segments.
+/// Scans the parts of the closed segments that the snapshot does not cover.
 ///
-/// A log without idempotent producers needs no batch of them, only their epochs: the indexes'.
+/// For a log without idempotent producers, only the leader epochs are collected.
 async fn scan_closed(
     shared: &Shared,
     core: &LogCore,
@@ -304,7 +305,7 @@ async fn scan_closed(
     Ok(())
 }
 
-/// Reads what neither snapshot nor index know of the last segment.
+/// Scans the part of the last segment that the snapshot or the index does not cover.
 async fn scan_last(
     shared: &Shared,
     core: &LogCore,
@@ -364,7 +365,7 @@ async fn scan_last(
     Ok(())
 }
 
-/// Reads the index of a closed segment that ends at `end`; nothing unless it is whole.
+/// Reads the index of a closed segment that ends at `end`. Returns no entries if it is incomplete.
 async fn closed_index(
     shared: &Shared,
     core: &LogCore,
@@ -388,10 +389,10 @@ fn first_behind(entries: &[Entry], position: u64) -> Option<(Offset, u64)> {
 }
 
 impl Findings {
-    /// Finds the next valid batch; `None` at the end.
+    /// Returns the next valid batch, or `None` at the end.
     ///
-    /// `known` returns the first place behind a position at which a batch is known to start, or the end. Damage
-    /// of which it cannot be told where it ends reaches up to there.
+    /// `known` returns the first known batch boundary after a position, or the end of the segment.
+    /// Damage of unknown extent is assumed to reach that far.
     async fn next_valid(
         &mut self,
         scanner: &mut Scanner<'_>,
@@ -432,7 +433,7 @@ impl Findings {
     }
 }
 
-/// Puts what was found in front of what this run noted meanwhile.
+/// Merges the loaded state with the state that this run has added meanwhile.
 fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) {
     let state = &mut *core.state.borrow_mut();
     for (segment, length) in findings.closed {
@@ -452,7 +453,7 @@ fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) 
         state.active.is_damaged |= segment == state.active.place.segment;
         if next > findings.known {
             state.holes.note(hole);
-            // The last epoch may begin in it.
+            // The last epoch may start inside the hole.
             epochs.forget_empty(end.epoch_start);
         }
     }
@@ -461,13 +462,13 @@ fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) 
     }
     state.epochs = epochs;
     if end.has_producers {
-        // Idempotent batches were refused until now.
+        // Idempotent appends were rejected until now, so there is nothing to merge.
         state.producers = findings.producers;
     }
     if let Some(index) = state.indexes.get_mut(&end.segment) {
         index.prepend(ByteCount::from(findings.flushed.len()).0, findings.index);
         index.truncations = end.truncations;
-        // Whoever asked for the past reads on, most often.
+        // The operation that triggered the load usually reads the segment next.
         let incarnation = core.id.incarnation;
         shared
             .indexes
@@ -491,7 +492,7 @@ mod tests {
     use crate::layout::Layout;
     use crate::log_id::LogId;
 
-    /// A log of which nothing was written out.
+    /// Creates a log that has no files.
     fn log(incarnation: u64, has_producers: bool) -> Rc<LogCore> {
         let partition = TopicPartition {
             topic: TopicId([7; 16]),

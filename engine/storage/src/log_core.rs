@@ -1,8 +1,8 @@
-//! The state of one log: its marks, its tail, and what is known of its past.
+//! The in-memory state of one log: its offsets, its tail, and the state loaded from disk.
 //!
-//! No I/O here. `journal/` moves `placed`, `durable` and `acknowledged`; `segment/` moves `written`
-//! and `synced`; `log/` moves `end`, `start` and the high watermark. A mark that moves is checked by
-//! [`LogState::check`] against the invariants of [`crate::Positions`].
+//! This module does no I/O. `journal/` advances `staged`, `durable` and `acknowledged`, `segment/`
+//! advances `written` and `synced`, and `log/` moves `end`, `start` and the high watermark. After
+//! each change, [`LogState::check`] asserts the invariants of [`crate::Positions`].
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,62 +28,62 @@ use crate::recent::Content;
 use crate::snapshot::Snapshot;
 use crate::tail::{Tail, TailBatch, TailSize};
 
-/// One log, shared by all parts of its shard.
+/// One log, shared by all tasks of its shard.
 #[derive(Debug)]
 pub(crate) struct LogCore {
     pub(crate) id: LogId,
-    /// What watchers wait on.
     pub(crate) progress: Watch<Progress>,
-    /// One permit: whoever holds it may write to the log's files.
+    /// A mutex for writing to the log's files.
     ///
-    /// Lazy writes, checkpoints and truncation share the last block of a segment: two of them in
-    /// flight have lost an acknowledged batch before.
+    /// Lazy writes, checkpoints and truncation share the last block of a segment, so two of them in
+    /// flight could lose an acknowledged batch.
     pub(crate) io: Semaphore,
-    /// One permit: whoever holds it syncs the log's segments.
+    /// A mutex for syncing the log's segments.
     pub(crate) syncing: Semaphore,
-    /// One permit: whoever holds it reads the log's past in.
+    /// A mutex for loading the log.
     pub(crate) loading: Semaphore,
-    /// One permit: whoever holds it writes the index of a closed segment that had none.
+    /// A mutex for writing the rebuilt index of a closed segment.
     pub(crate) indexing: Semaphore,
-    /// Deletion and truncation take one permit while they decide which segments there are, compaction all:
-    /// each finds the files as the journal says.
+    /// A read-write lock on the set of segments. Deletion and truncation take one permit and
+    /// compaction takes all, so that each finds the files consistent with the journal.
     pub(crate) reshaping: Semaphore,
     pub(crate) state: RefCell<LogState>,
-    /// What is wrong with the log.
     pub(crate) fault: RefCell<Option<Fault>>,
 }
 
-/// A place in a log's files.
+/// A byte position in one of a log's segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     /// The segment's base offset.
     pub(crate) segment: Offset,
-    /// Bytes from its start.
+    /// The number of bytes from the start of the segment.
     pub(crate) position: u64,
 }
 
-/// Where the last segment's appends go.
+/// The active segment, and the position of the next append in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Active {
     pub(crate) place: Place,
-    /// `None`: the segment is empty, or was begun by an earlier run and not asked yet.
+    /// `None` if the segment is empty, or if it is from an earlier run and its first batch has not
+    /// been read yet.
     pub(crate) began: Option<Began>,
-    /// The next batch begins another segment: behind damage it might not be found, and only closed segments
-    /// are repaired.
+    /// Whether the next batch must start a new segment. A batch after damage might not be found
+    /// again, and only closed segments can be repaired.
     pub(crate) is_damaged: bool,
 }
 
-/// What the age of a segment is counted from.
+/// The time from which a segment's age is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Began {
-    /// The largest timestamp of its first batch.
+    /// The largest timestamp of the segment's first batch.
     Timestamp(TimestampMs),
-    /// The clock, when this run met the first batch: its records have no timestamps.
+    /// The wall clock time at which this run first saw that batch, if its records have no
+    /// timestamps.
     Clock(TimestampMs),
 }
 
 impl Began {
-    /// Says when a segment began whose first batch has this largest timestamp.
+    /// Returns the base for a segment whose first batch has the largest timestamp `newest`.
     pub(crate) fn with(newest: TimestampMs, now: TimestampMs) -> Self {
         if newest > TimestampMs::NONE {
             Self::Timestamp(newest)
@@ -93,48 +93,50 @@ impl Began {
     }
 }
 
-/// Batches that their segment has, synced, while the log's `written` mark still stands before them.
+/// Batches that are synced in their segment, but that the log's `written` offset has not passed
+/// yet.
 #[derive(Debug)]
 pub(crate) struct DirectRun {
     pub(crate) first: Offset,
     pub(crate) batches: Vec<TailBatch>,
-    /// The checksum of their bytes.
+    /// The checksum of the batches.
     pub(crate) crc: u32,
-    /// What stands in the block that they end in.
+    /// The used part of the block in which the batches end.
     pub(crate) partial: Vec<u8>,
 }
 
-/// What is under way of batches that go straight to their segment.
+/// The state of a log's direct writes.
 #[derive(Debug, Default)]
 pub(crate) struct Direct {
-    /// The next ones are being written, or are about to be.
+    /// Whether a direct write is queued or in progress.
     pub(crate) is_writing: bool,
-    /// What stands behind `written_at` already.
+    /// A completed write, which starts at `written_at`.
     pub(crate) written: Option<DirectRun>,
-    /// One was refused for want of room.
+    /// Whether a batch was rejected for lack of memory.
     pub(crate) wants_room: bool,
 }
 
-/// A frame without payload that waits for its round.
+/// A control entry that is waiting for its round.
 #[derive(Debug)]
 pub(crate) struct Control {
     pub(crate) entry: Entry,
-    /// Told when the frame is synced; dropped when it never will be.
+    /// Signalled when the frame is synced, and dropped if it never will be.
     pub(crate) done: Sender<()>,
 }
 
-/// Whether the files' past is known to memory.
+/// Whether a log's state has been loaded from its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Past {
-    /// Only what this run appended: the rest is read when it is asked for.
+    /// Only the appends of this run are known. The rest is loaded on demand.
     Unread,
-    /// The same, and a copy has asked.
+    /// Not loaded yet, and a copy is waiting for the load.
     Wanted,
     Loaded,
 }
 
 impl Past {
-    /// Returns what is known of a log that was just opened: nothing was written to it, or nothing read.
+    /// Returns the state of a log that was just opened. A log that was never written has nothing to
+    /// load.
     fn of(end: &LogEnd) -> Self {
         if end.is_untouched() {
             Self::Loaded
@@ -144,15 +146,15 @@ impl Past {
     }
 }
 
-/// Whether appends are taken.
+/// Whether appends are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Appends {
     Open,
-    /// The log is being truncated.
+    /// The log is being truncated or reset.
     Held,
 }
 
-/// The lists of the shard that a log stands in, each at most once.
+/// The shard's queues that the log is in. It is in each at most once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Listed {
     pub(crate) pending: bool,
@@ -160,33 +162,33 @@ pub(crate) struct Listed {
     pub(crate) oldest: bool,
 }
 
-/// A snapshot that was taken, and may not be written before what it describes is durable.
+/// A snapshot that must not be written until the records that it covers are durable.
 #[derive(Debug)]
 pub(crate) struct WaitingSnapshot {
     pub(crate) snapshot: Snapshot,
-    /// For its producers, of those that the snapshots of all logs may hold.
+    /// The snapshot's share of the store's budget for producers in pending snapshots.
     pub(crate) room: Permit,
 }
 
-/// What is known of a log's snapshots.
+/// The state of a log's snapshots.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
-    /// That of the last one.
+    /// The sequence number of the last snapshot.
     pub(crate) sequence: u64,
-    /// The segment that was the last then.
+    /// The active segment at the time of the last snapshot.
     pub(crate) segment: Offset,
-    /// Bytes appended since.
+    /// The bytes appended since the last snapshot.
     pub(crate) distance: u64,
-    /// The log was truncated since.
+    /// Whether the last snapshot has been invalidated, for example by a truncation.
     pub(crate) is_expired: bool,
-    /// When the last one of this run was taken.
+    /// The time of the last snapshot in this run.
     pub(crate) taken_at: Monotonic,
-    /// One that was taken and is to be written.
+    /// A snapshot that has been taken but not written.
     pub(crate) waiting: Option<WaitingSnapshot>,
 }
 
 impl Snapshots {
-    /// Notes that none is known of a log whose last segment this is.
+    /// Returns the state of a log with no known snapshot, whose active segment is `segment`.
     fn none(segment: Offset) -> Self {
         Self {
             sequence: 0,
@@ -198,7 +200,7 @@ impl Snapshots {
         }
     }
 
-    /// Notes that none holds any more: a new one is due.
+    /// Invalidates all snapshots, which makes a new one due.
     pub(crate) fn expire(&mut self) {
         self.waiting = None;
         self.distance = u64::MAX / 2;
@@ -206,29 +208,30 @@ impl Snapshots {
     }
 }
 
-/// A place to go on reading at, so that a reader in order needs no index.
+/// The position at which a read ended, which saves a sequential reader the index lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
     pub(crate) place: Place,
 }
 
-/// How many readers in order a log remembers.
+/// The maximum number of cursors per log.
 const CURSORS_MAX: usize = 16;
 
-/// How many deletions and truncations of a log may be under way: more than ever are.
+/// The number of permits that locks a log's segments exclusively. It exceeds any possible number of
+/// concurrent deletions and truncations.
 pub(crate) const RESHAPING_MAX: u64 = 1 << 32;
 
-/// All of one log that is in memory.
+/// The mutable in-memory state of one log.
 #[derive(Debug)]
 pub(crate) struct LogState {
     pub(crate) config: LogConfig,
     pub(crate) tail: Tail,
     pub(crate) active: Active,
 
-    /// The start that deletions and truncations go on from.
+    /// The log start offset that deletions and truncations work from. It may not be durable yet.
     pub(crate) start: Offset,
-    /// The start that a restart finds, and that the outside is told.
+    /// The log start offset that survives a restart. Only this one is visible to callers.
     pub(crate) durable_start: Offset,
     pub(crate) first_segment: Offset,
     pub(crate) synced: Offset,
@@ -237,72 +240,77 @@ pub(crate) struct LogState {
     pub(crate) durable: Offset,
     pub(crate) acknowledged: Offset,
     pub(crate) end: Offset,
-    /// The high watermark that the log was told of; `None`: it is `acknowledged`.
+    /// The high watermark of a replicated log. With `None`, the high watermark is `acknowledged`.
     pub(crate) told_watermark: Option<Offset>,
 
-    /// Where `written` stands in the files.
+    /// The file position of `written`.
     pub(crate) written_at: Place,
-    /// The bytes of the block that `written_at` lies in, up to it; `None`: they are on disk alone.
+    /// The used part of the block that contains `written_at`, or `None` if it has to be read from
+    /// disk.
     pub(crate) partial: Option<Vec<u8>>,
     pub(crate) direct: Direct,
     /// Segments written to since their last sync.
     pub(crate) unsynced: BTreeSet<Offset>,
 
-    /// What the last placed frame left: the log's row in the next head's table.
+    /// The log's end as of the last frame that was staged, that is, put into a journal chunk. This
+    /// is its row in the next head.
     pub(crate) placed_end: LogEnd,
     pub(crate) controls: VecDeque<Control>,
-    /// For each journal file with frames of this log: its ordinal, and the end of the last frame.
+    /// The ordinal of each journal file with frames of this log, and the end offset of its last
+    /// frame there.
     pub(crate) journal_files: VecDeque<(u64, Offset)>,
 
-    /// Where leader epochs start: all of them once the past is loaded; the latest is always there.
+    /// The start offsets of leader epochs. Until the log is loaded, only the latest ones are
+    /// present.
     pub(crate) epochs: Epochs,
-    /// The newest epoch that a restart is known to find.
+    /// The newest epoch that is known to survive a restart.
     pub(crate) durable_epoch: LeaderEpoch,
     pub(crate) truncations: u32,
-    /// The lowest end that a truncation has given the log in this run.
+    /// The lowest offset that the log has been truncated to in this run.
     pub(crate) lowest_cut: Option<Offset>,
     pub(crate) has_producers: bool,
 
-    /// Where the log ended when it was opened.
+    /// The log's end when it was opened.
     pub(crate) opened: LogEnd,
     pub(crate) past: Past,
-    /// What of it is damaged.
+    /// The damaged ranges found while loading.
     pub(crate) holes: Holes,
     /// The segments whose files are placeholders.
     pub(crate) missing: BTreeMap<Offset, Missing>,
-    /// Damaged segments that an operator has given up ([`crate::Log::accept_loss`]).
+    /// Damaged segments whose loss an operator has accepted ([`crate::Log::accept_loss`]).
     pub(crate) given_up: BTreeSet<Offset>,
     /// Closed segments and their lengths in bytes.
     pub(crate) closed: BTreeMap<Offset, u64>,
-    /// How often compaction has put another file in the place of some of them, in this run.
+    /// Incremented whenever a segment's file is replaced in this run.
     pub(crate) edition: u64,
-    /// How many of them were repaired in this run.
+    /// The number of segments repaired in this run.
     pub(crate) repairs: u64,
     /// See [`crate::Log::keep_tombstones_from`].
     pub(crate) tombstones_kept_from: Option<Offset>,
-    /// One whose index file is that of the file before.
+    /// A replaced segment whose index file still describes the old file.
     pub(crate) stale_index: Option<Offset>,
     pub(crate) producers: Producers,
     pub(crate) displaced: Displaced,
     /// Index entries not yet in their files, by segment.
     pub(crate) indexes: BTreeMap<Offset, IndexTail>,
-    /// What was checked, or written by this run, by segment.
+    /// The ranges of each segment that this run has validated or written.
     pub(crate) verified: BTreeMap<Offset, Ranges>,
     pub(crate) cursors: VecDeque<Cursor>,
     pub(crate) snapshots: Snapshots,
 
     pub(crate) appends: Appends,
-    /// Whether this run knows that the log's files may be used.
+    /// Whether this run has checked that it may use the log's files.
     pub(crate) is_accessible: bool,
-    /// A truncation or compaction is in the journal and not yet in the files.
+    /// Whether a truncation or compaction is in the journal but not yet applied to the files.
     pub(crate) change_due: bool,
-    /// The tombstone mark of the segments that reads still use, while the journal already has a compaction.
+    /// The value of `tombstones_removed` for the segments that reads still use, while a compaction
+    /// is journaled but not yet applied.
     pub(crate) tombstones_before_commit: Option<Offset>,
     pub(crate) listed: Listed,
 }
 
 impl LogCore {
-    /// Makes a log that ends where its journal says.
+    /// Creates a log with the end that was recovered from the journal.
     pub(crate) fn new(id: LogId, config: LogConfig, end: LogEnd) -> Self {
         let state = LogState::new(config, end);
         Self {
@@ -318,15 +326,14 @@ impl LogCore {
         }
     }
 
-    /// Returns why the log takes part in nothing any more, if so.
+    /// Fails if the log is offline.
     pub(crate) fn check_online(&self) -> Result<(), Offline> {
         self.progress.get().offline.map_or(Ok(()), Err)
     }
 
-    /// Waits until the marks are as wanted.
+    /// Waits until `reached` returns true.
     ///
-    /// *Errors*: why the log is offline, unless they were reached before: a mark that was reached stays
-    /// reached.
+    /// Fails if the log goes offline first. A target that was already reached still succeeds.
     pub(crate) async fn wait(&self, reached: impl Fn(&Progress) -> bool) -> Result<(), Offline> {
         let done = |progress: &Progress| progress.offline.is_some() || reached(progress);
         let progress = self.progress.wait_until(done).await;
@@ -336,9 +343,9 @@ impl LogCore {
         }
     }
 
-    /// Returns the next batch to be placed, and the end of the one before it.
+    /// Returns the next batch to stage, and the end offset of the previous one.
     ///
-    /// *Panics*: if everything is placed.
+    /// Panics if all batches are staged.
     pub(crate) fn next_to_place(&self) -> (TailBatch, Offset) {
         let state = self.state.borrow();
         let next = state.tail.from(state.placed).next();
@@ -346,7 +353,7 @@ impl LogCore {
         (next, state.placed)
     }
 
-    /// Takes the log out of service, once and for ever; those who wait are told.
+    /// Takes the log offline permanently and wakes its waiters.
     pub(crate) fn take_offline(&self, why: Offline) {
         let (controls, snapshot) = {
             let state = &mut *self.state.borrow_mut();
@@ -354,17 +361,18 @@ impl LogCore {
             (controls, state.snapshots.waiting.take())
         };
         drop((controls, snapshot));
-        // The journal is kept for a log that has failed, but not once it is removed.
+        // `Removed` overrides `Failed`, because the journal is kept for a failed log but not for a
+        // removed one.
         if self.progress.get().offline.is_none() || why == Offline::Removed {
             self.progress
                 .update(|progress| progress.offline = Some(why));
         }
     }
 
-    /// Moves `durable` after a sync that covers everything below `end`.
+    /// Advances `durable` after a sync that covers everything below `end`.
     ///
-    /// A sync of before a truncation moves nothing: it says nothing about the bytes that stand
-    /// there now.
+    /// A sync from before a truncation is ignored, because those offsets now hold different
+    /// records.
     pub(crate) fn journal_synced(&self, end: Offset, truncations: u32) {
         let moved = {
             let mut state = self.state.borrow_mut();
@@ -379,7 +387,7 @@ impl LogCore {
         self.publish(moved);
     }
 
-    /// Moves `acknowledged` after a write without a sync.
+    /// Advances `acknowledged` after a write without a sync.
     pub(crate) fn journal_written(&self, end: Offset, truncations: u32) {
         let moved = {
             let mut state = self.state.borrow_mut();
@@ -393,7 +401,7 @@ impl LogCore {
         self.publish(moved);
     }
 
-    /// Tells watchers of the marks, if they moved.
+    /// Wakes the watchers if the progress has changed.
     pub(crate) fn publish(&self, moved: Progress) {
         let known = self.progress.get();
         let moved = Progress {
@@ -407,7 +415,7 @@ impl LogCore {
 }
 
 impl LogState {
-    /// Makes the state of a log that ends where its journal says.
+    /// Creates the state of a log with the end that was recovered from the journal.
     pub(crate) fn new(config: LogConfig, end: LogEnd) -> Self {
         let place = Place {
             segment: end.segment,
@@ -470,7 +478,7 @@ impl LogState {
         state
     }
 
-    /// Asserts the invariants between the marks.
+    /// Asserts the invariants between the offsets.
     pub(crate) fn check(&self) {
         assert!(self.synced <= self.written); // invariant 1
         assert!(self.written <= self.durable); // invariant 1
@@ -483,12 +491,10 @@ impl LogState {
         assert!(self.high_watermark() <= self.end); // invariant 3
     }
 
-    /// Returns the end of what consumers may read.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.told_watermark.unwrap_or(self.acknowledged)
     }
 
-    /// Returns what watchers are told.
     pub(crate) fn progress(&self) -> Progress {
         Progress {
             durable: self.durable,
@@ -498,52 +504,55 @@ impl LogState {
         }
     }
 
-    /// Returns whether the log is empty, and always was since it began at an offset.
+    /// Returns whether the log is empty and has been since it started at `first`.
     pub(crate) fn is_blank_at(&self, first: Offset) -> bool {
         let is_blank = self.active.place.position == 0 && self.first_segment == self.end;
         is_blank && self.start == first && self.end == first
     }
 
-    /// Returns whether nothing below an offset was cut off since the log had been truncated so many times.
+    /// Returns whether no record below `offset` has been truncated since the truncation count was
+    /// `truncations`.
     pub(crate) fn is_uncut_below(&self, offset: Offset, truncations: u32) -> bool {
         let was_here = truncations >= self.opened.truncations;
         let is_below = self.lowest_cut.is_none_or(|cut| offset <= cut);
         truncations == self.truncations || (was_here && is_below)
     }
 
-    /// Returns whether the past is to be read before a batch that depends on it may be stored.
+    /// Returns whether the log must be loaded before it can accept a batch that depends on the
+    /// loaded state.
     pub(crate) fn needs_past(&self) -> bool {
         self.past == Past::Wanted || (self.past == Past::Unread && self.has_producers)
     }
 
-    /// Walks the holes that another replica may fill, oldest first.
+    /// Iterates over the holes that another replica could fill, oldest first.
     pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
         let is_open = |hole: &&Hole| self.told_watermark.is_some() && hole.next > self.start;
         self.holes.iter().filter(is_open)
     }
 
-    /// Walks the segments of which records from `offset` on are missing, oldest first.
+    /// Iterates over the segments that have missing records at or after `offset`, oldest first.
     pub(crate) fn missing_from(&self, offset: Offset) -> impl Iterator<Item = (Offset, &Missing)> {
         let all = self.missing.iter().map(|(&base, missing)| (base, missing));
         all.filter(move |(_, missing)| missing.next > offset)
     }
 
-    /// Returns the hole in which an epoch may end that seems to end at `end`.
+    /// Returns the hole, if any, in which an epoch that appears to end at `end` may really end.
     pub(crate) fn hole_before(&self, end: Offset) -> Option<&Hole> {
-        // The journal knows the last epoch, and where it starts.
+        // The last epoch and its start are known from the journal.
         let known_from = self.opened.epoch_start;
         self.open_holes()
             .find(|hole| hole.first < end && end <= hole.next.min(known_from))
     }
 
-    /// Returns whether a repair is awaited that tells which batches of producers the log has.
+    /// Returns whether the producer state is incomplete and a repair is still expected.
     pub(crate) fn lacks_producers(&self) -> bool {
         self.opened.has_producers && self.open_holes().any(Hole::is_awaited)
     }
 
-    /// Walks the batches from `placed` on that one frame can have: those of one segment and epoch.
+    /// Iterates over the batches from `staged` on that can share one frame, because they have the
+    /// same segment and epoch.
     pub(crate) fn unplaced_run(&self) -> impl Iterator<Item = &TailBatch> {
-        // An entry says that the log has come just so far.
+        // Stop where a pending control entry has to be inserted.
         let needed = self.controls.iter().map(|control| control.entry.needs());
         let ahead = needed.filter(|&needed| needed > self.placed);
         let until = ahead.min().unwrap_or(self.end);
@@ -567,7 +576,7 @@ impl LogState {
     /// Returns the log's row in a head's table.
     pub(crate) fn row(&self) -> LogEnd {
         let end = self.placed_end;
-        // The journal may have the log cut, or begun anew, and memory not yet.
+        // The journal may have a truncation or reset that is not yet applied in memory.
         let told = self.watermark_below(end.next);
         LogEnd {
             told_watermark: told.map(|told| told.max(end.start)),
@@ -575,8 +584,8 @@ impl LogState {
         }
     }
 
-    /// Returns what the journal is told of the high watermark when it has the log up to `end`: a restart
-    /// would take a log that ends below its high watermark for damaged.
+    /// Returns the high watermark to journal along with the log up to `end`. It is capped, because
+    /// recovery would treat a log that ends below its high watermark as damaged.
     pub(crate) fn watermark_below(&self, end: Offset) -> Option<Offset> {
         let told = self.told_watermark;
         told.map(|told| {
@@ -588,12 +597,12 @@ impl LogState {
         })
     }
 
-    /// Returns whether it is to be found out when the last segment began before a batch may follow.
+    /// Returns whether the active segment's age must be read from disk before the next append.
     pub(crate) fn needs_beginning(&self) -> bool {
         self.active.began.is_none() && self.active.place.position > 0
     }
 
-    /// Returns the marks as the outside sees them.
+    /// Returns the offsets that are visible to callers.
     pub(crate) fn positions(&self) -> Positions {
         Positions {
             start: self.durable_start,
@@ -606,29 +615,30 @@ impl LogState {
         }
     }
 
-    /// Moves `written` over batches that end at `next`, and lets them go from the tail; returns their size.
+    /// Advances `written` to `next`, drops the written batches from the tail, and returns their
+    /// size.
     pub(crate) fn release_written(&mut self, next: Offset) -> TailSize {
         let released = self.tail.release_below(next);
-        // Behind the last batch of all there may be a gap that a cut has left.
+        // A truncation may have left a gap after the last batch.
         let is_all = self.tail.start().is_none();
         self.written = if is_all { self.end } else { next };
         self.check();
         released
     }
 
-    /// Notes that `[place, place + length)` holds what it should.
+    /// Marks `length` bytes from `at` on as valid.
     pub(crate) fn note_verified(&mut self, place: Place, length: u64) {
         let ranges = self.verified.entry(place.segment).or_default();
         ranges.add(place.position, place.position + length);
     }
 
-    /// Returns where a reader in order goes on, if one stopped at `offset`.
+    /// Returns the position of `offset`, if a recent read ended there.
     pub(crate) fn cursor(&self, offset: Offset) -> Option<Place> {
         let known = self.cursors.iter().find(|cursor| cursor.offset == offset);
         known.map(|cursor| cursor.place)
     }
 
-    /// Notes where a reader stopped.
+    /// Records the position at which a read ended.
     pub(crate) fn note_cursor(&mut self, offset: Offset, place: Place) {
         self.cursors.retain(|cursor| cursor.offset != offset);
         if self.cursors.len() == CURSORS_MAX {

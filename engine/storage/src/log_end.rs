@@ -1,4 +1,4 @@
-//! Where a log ends: what a journal knows of each of its logs.
+//! The end of a log, as the journal records it.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,12 @@ use crate::journal::{Entry, Extent};
 use crate::layout::segment_name;
 use crate::mutants::{self, Mutant};
 
-/// The state of one log that its journal keeps: enough to go on with the log without reading it.
+/// The state that the journal keeps for each log, which is enough to append to the log without
+/// reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// Which log.
     pub(crate) incarnation: Incarnation,
-    /// The first offset that can be read.
+    /// The log start offset.
     pub(crate) start: Offset,
     /// The base offset of the first segment.
     pub(crate) first_segment: Offset,
@@ -23,27 +23,27 @@ pub struct LogEnd {
     pub(crate) segment: Offset,
     /// The length of the last segment, in bytes.
     pub(crate) position: u64,
-    /// The offset of the next record.
+    /// The log end offset.
     pub(crate) next: Offset,
-    /// The latest leader epoch, with or without a record.
+    /// The latest leader epoch, which may have no records.
     pub(crate) epoch: LeaderEpoch,
-    /// From here on the log is in that epoch, which may have started earlier.
+    /// An offset from which the log is in `epoch`. The epoch may have started earlier.
     pub(crate) epoch_start: Offset,
-    /// How often the log was truncated or begun anew: what was noted before the last time is not believed.
+    /// The number of truncations and resets. State that was saved under a lower count is invalid.
     pub(crate) truncations: u32,
-    /// Whether an idempotent producer ever wrote to it.
+    /// Whether an idempotent producer has ever written to the log.
     pub(crate) has_producers: bool,
-    /// Whether offsets may be missing: compaction removed something, here or where it was copied from.
+    /// Whether the log may have offset gaps, because it or its leader was compacted.
     pub(crate) has_gaps: bool,
-    /// Below it compaction removed tombstones: whoever copies the log has to have all up to there.
+    /// Compaction has removed tombstones below this offset, so a follower must have all records up
+    /// to it.
     pub(crate) tombstones_removed: Offset,
-    /// What the log was told of the high watermark, as far as the journal knows; `None` if the log is the
-    /// only replica.
+    /// The last journaled high watermark, or `None` if the log is the only replica.
     pub(crate) told_watermark: Option<Offset>,
 }
 
 impl LogEnd {
-    /// Returns the end of a log that holds nothing yet.
+    /// Returns the end of a new, empty log.
     pub(crate) fn empty(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
@@ -62,32 +62,31 @@ impl LogEnd {
         }
     }
 
-    /// Returns which log this is.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// Returns the offset of the next record.
+    /// Returns the log end offset.
     pub fn end(&self) -> Offset {
         self.next
     }
 
-    /// Returns the high watermark, which may have moved on since the journal was told.
+    /// Returns the last journaled high watermark, which may lag behind the real one.
     pub fn high_watermark(&self) -> Offset {
         self.told_watermark.unwrap_or(self.next)
     }
 
-    /// Returns whether nothing was ever written: the log has no directory then.
+    /// Returns whether the log has never been written to, in which case it has no directory.
     pub(crate) fn is_untouched(&self) -> bool {
         self.segment == Offset::ZERO && self.position == 0 && self.truncations == 0
     }
 
-    /// Returns whether the log has a segment with something in it once its journal is replayed.
+    /// Returns whether the log has a non-empty segment once its journal is replayed.
     pub(crate) fn has_files(&self) -> bool {
         self.position > 0 || self.segment > self.first_segment
     }
 
-    /// Gives the last segment in a log's directory its exact length, as if another followed.
+    /// Truncates the last segment in `directory` to its exact length, as if it had been rolled.
     pub(crate) async fn close_files(&self, directory: &Path) -> io::Result<()> {
         let path = directory.join(segment_name(self.segment));
         if self.position > 0 && runtime::exists(&path).await? {
@@ -99,9 +98,9 @@ impl LogEnd {
         Ok(())
     }
 
-    /// Moves the end over a journal entry.
+    /// Applies a journal entry.
     ///
-    /// Appending and replay share this, so that both see one log.
+    /// The write path and replay share this function, so that they always agree.
     pub(crate) fn apply(&mut self, entry: &Entry) {
         match *entry {
             Entry::Data(extent) | Entry::Direct { extent, .. } => self.append(&extent),
@@ -119,7 +118,7 @@ impl LogEnd {
                 if epoch > self.epoch || !mutants::is_on(Mutant::OlderEpochDropped) {
                     (self.epoch, self.epoch_start) = (epoch, epoch_start);
                 }
-                // The cut may go through the batch that the start lies in.
+                // The truncation may remove the batch that contains the log start offset.
                 self.start = self.start.min(next);
                 self.told_watermark = self.told_watermark.map(|told| told.min(next));
                 self.tombstones_removed = self.tombstones_removed.min(next);
@@ -142,7 +141,7 @@ impl LogEnd {
                 self.first_segment = segment;
                 self.told_watermark = self.told_watermark.map(|told| told.max(first));
                 if segment > self.segment {
-                    // Every segment was deleted; the next batch begins one.
+                    // Every segment was deleted, and the next batch starts a new one.
                     self.segment = segment;
                     self.position = 0;
                 }
@@ -173,7 +172,7 @@ impl LogEnd {
         self.segment = extent.segment;
         self.position = extent.end();
         self.next = extent.next;
-        // It may be an older one: the latest has no record then.
+        // The batch's epoch may be older if the latest epoch is empty.
         if extent.epoch != self.epoch {
             (self.epoch, self.epoch_start) = (extent.epoch, extent.first);
         }

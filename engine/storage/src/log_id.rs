@@ -1,18 +1,16 @@
-//! What names a log: its partition and which life of it.
+//! The IDs of logs, clusters and data directories.
 
 use std::fmt;
 
 use types::{Incarnation, PartitionIndex, TopicId, TopicPartition};
 
-/// One life of one partition's log on this node.
+/// Identifies one incarnation of a partition's log on this node.
 ///
-/// The incarnation comes from the metadata log, counts up and is never used twice, so that files
-/// and journal frames of a deleted log are never taken for its successor's.
+/// The metadata log allocates incarnations and never reuses them, so the files and journal frames
+/// of a deleted log cannot be mistaken for those of its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {
-    /// Whose log it is.
     pub partition: TopicPartition,
-    /// Which life of it.
     pub incarnation: Incarnation,
 }
 
@@ -24,7 +22,7 @@ impl LogId {
         format!("{topic:032x}-{partition}-{}", self.incarnation)
     }
 
-    /// Reads a directory's name back; `None` if no log is named so.
+    /// Parses the name of a log's directory. Returns `None` for any other name.
     pub fn from_directory_name(name: &str) -> Option<Self> {
         let mut parts = name.splitn(3, '-');
         let topic = u128::from_str_radix(parts.next()?, 16).ok()?;
@@ -37,7 +35,7 @@ impl LogId {
             },
             incarnation,
         };
-        // One log has one name: `+1` or upper case are nobody's.
+        // Accept only the canonical name, not `+1` or upper case.
         (id.directory_name() == name).then_some(id)
     }
 }

@@ -1,39 +1,40 @@
-//! Deliberate faults of storage, each of which the tests must catch.
+//! Deliberate bugs in this crate, each of which the tests must catch.
 
 types::mutants! {
-    /// A rule of storage that can be broken on purpose.
+    /// A storage rule that tests can break on purpose.
     pub enum Mutant {
         /// Appends are acknowledged before the journal's sync.
         AcknowledgeBeforeSync,
         /// A checkpoint frees journal files without syncing the segments.
         CheckpointWithoutSegmentSync,
-        /// A valid chunk that an earlier lap left in a recycled file is taken for the next one.
+        /// A stale but valid chunk in a recycled file is accepted as the next one.
         StaleFrameAccepted,
-        /// Replay writes whole blocks, zeros around the frame's bytes included.
+        /// Replay writes whole blocks, which zeroes the bytes around a frame's payload.
         PaddedRedo,
-        /// A segment sync that began before a truncation moves the durable end after it.
+        /// A segment sync that began before a truncation advances the durable end afterwards.
         StaleSyncMovesDurable,
-        /// New segments' names are not synced.
+        /// The directory entries of new segments are not synced.
         DirectoryNotSynced,
-        /// The journal is read and written as if its secret were not there.
+        /// The journal is read and written without its secret.
         ChecksumsWithoutSecret,
-        /// A journal file whose head is damaged counts as one that was never begun.
+        /// A journal file with a damaged head is treated as unused.
         DamagedHeadPassedOver,
-        /// A frame names a batch in its segment before the segment is synced.
+        /// A direct frame is journaled before its segment is synced.
         DirectFrameBeforeSync,
-        /// A deletion is answered although another one that asked for it is not durable yet.
+        /// A deletion returns while a concurrent deletion to the same offset is not durable yet.
         DeletionToldEarly,
-        /// A log that the metadata does not know is taken for a deleted one.
+        /// A log that is missing from the metadata is treated as deleted.
         UnknownLogRemoved,
-        /// Compaction removes tombstones at once.
+        /// Compaction removes tombstones immediately.
         TombstoneRemovedEarly,
-        /// A file of compaction takes the place of segments before it is synced.
+        /// A compacted file replaces segments before it is synced.
         CompactedBeforeSync,
-        /// A copy gets offsets and an epoch as if it were appended.
+        /// A copied batch is assigned offsets and an epoch as if it were appended.
         CopyRestamped,
-        /// Truncations are ordered by epochs: what has an older one than was there before does not count.
+        /// Truncations are ordered by epoch, so entries with an older epoch than the log's are
+        /// ignored.
         OlderEpochDropped,
-        /// The journal is told of a high watermark above what it has of the log.
+        /// The journal records a high watermark above the journaled end of the log.
         WatermarkAheadOfSync,
         /// Compaction removes tombstones although it has skipped a damaged segment before them.
         TombstoneRemovedPastDamage,

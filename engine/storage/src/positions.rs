@@ -1,92 +1,93 @@
-//! Where a log stands: the marks that move, and what an append took.
+//! The offsets of a log, and the argument and result types of an append.
 
 use types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::error::Offline;
 
-/// The marks of one log.
+/// The offsets of one log.
 ///
 /// Invariants:
-/// 1. `synced <= written <= durable <= end`, each where a batch ends or the log begins.
+/// 1. `synced <= written <= durable <= end`, each at the end of a batch or the beginning of the
+///    log.
 /// 2. `start <= durable`, and `durable <= acknowledged <= end`.
 /// 3. `start <= high_watermark <= end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Positions {
-    /// The first offset that can be read, durably; it may lie inside a batch.
+    /// The durable log start offset. It may be inside a batch.
     pub start: Offset,
-    /// Everything below is in the segment files and synced there.
+    /// Records below this offset are synced in the segment files.
     pub synced: Offset,
-    /// Everything below is in the segment files; above it, in the tail.
+    /// Records below this offset are in the segment files. Later ones are in the tail.
     pub written: Offset,
-    /// Everything below survives a power failure.
+    /// Records below this offset survive a power failure.
     pub durable: Offset,
-    /// Everything below may be acknowledged, by the log's durability.
+    /// Records below this offset can be acknowledged under the log's durability setting.
     pub acknowledged: Offset,
-    /// Below it consumers may read.
+    /// Records below this offset are visible to consumers.
     pub high_watermark: Offset,
-    /// The offset of the next record.
+    /// The log end offset.
     pub end: Offset,
 }
 
-/// What moves a log's high watermark.
+/// The source of a log's high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watermark {
-    /// The log is the only replica: whatever may be acknowledged may be read.
+    /// The log is the only replica, so the high watermark follows the acknowledged offset.
     Own,
-    /// [`crate::Log::advance_high_watermark`] alone.
+    /// Only [`crate::Log::advance_high_watermark`] advances the high watermark.
     Told,
 }
 
-/// What watchers of a log wait on.
+/// The state of a log that tasks can wait on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Everything below survives a power failure.
+    /// Records below this offset survive a power failure.
     pub durable: Offset,
-    /// Everything below may be acknowledged, by the log's durability.
+    /// Records below this offset can be acknowledged under the log's durability setting.
     pub acknowledged: Offset,
-    /// Below it consumers may read.
+    /// Records below this offset are visible to consumers.
     pub high_watermark: Offset,
-    /// Set once and for ever when the log takes part in nothing any more.
+    /// Set when the log goes offline, and never cleared.
     pub offline: Option<Offline>,
 }
 
-/// What the caller says of an append.
+/// The caller's parameters for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendContext {
-    /// The wall clock, for log append time, roll by age and producer expiry.
+    /// The wall clock time, used for log append time, rolling by age and producer expiry.
     pub now: TimestampMs,
-    /// The epoch of the leader that appends; see [`crate::Log::start_epoch`].
+    /// The appending leader's epoch. See [`crate::Log::start_epoch`].
     pub leader_epoch: LeaderEpoch,
     pub first_sequence: FirstSequence,
 }
 
-/// The sequence number with which a producer may begin that the log does not know.
+/// The sequence numbers that are accepted from a producer that the log has no state for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSequence {
-    /// The log may have forgotten it.
+    /// Any sequence is accepted, because the producer's state may have expired.
     Any,
-    /// The caller knows that its first batch is still to come.
+    /// Only zero is accepted, because the caller knows that the producer's first batch is still to
+    /// come.
     Zero,
 }
 
-/// Where a batch stands.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub first: Offset,
-    /// The offset behind its last record.
+    /// The offset after the batch's last record.
     pub end: Offset,
-    /// The time that was stamped, on logs of log append time.
+    /// The assigned timestamp, if the log uses log append time.
     pub log_append_time: Option<TimestampMs>,
-    /// Whether it was there already (an idempotent producer sent it again).
     pub repeated: Repeated,
 }
 
-/// Whether an append found its batch in place.
+/// Whether a batch was an idempotent producer's retry of one that the log already has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeated {
-    /// It was appended now.
+    /// The batch was appended by this call.
     No,
-    /// An earlier attempt had appended it.
+    /// The batch was appended by an earlier attempt.
     Yes,
 }

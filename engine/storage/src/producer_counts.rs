@@ -1,15 +1,16 @@
-//! How many producers each log of a store remembers, and which log remembers the most.
+//! Counts the producers of each log in a store, to find the log with the most.
 //!
-//! The producers themselves are the logs' own: [`crate::producers`].
+//! The producer state itself is in [`crate::producers`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::Incarnation;
 
-/// Counts the producers of the logs of one store.
+/// The producer counts of a store's logs.
 ///
-/// 1. Each log with producers stands in `by_count` once, as `by_log` has it.
+/// Invariants:
+/// 1. Each log with producers appears once in `by_count`, with the same count as in `by_log`.
 /// 2. `total` is the sum of all counts.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerCounts {
@@ -19,14 +20,12 @@ pub(crate) struct ProducerCounts {
     changes: u64,
 }
 
-/// A log's number, and when it changed: of two that are equal the later one is less, so that logs
-/// that remember as many take turns.
+/// A log's producer count, and when it last changed. Of two equal counts the more recently changed
+/// one sorts lower, so that such logs take turns at eviction.
 type Count = (usize, Reverse<u64>);
 
 impl ProducerCounts {
-    /// Notes how many producers a log remembers.
-    ///
-    /// *Cost*: logarithmic in the number of logs with producers.
+    /// Sets a log's producer count, in logarithmic time.
     pub(crate) fn set(&mut self, log: Incarnation, count: usize) {
         let known = self.by_log.get(&log).copied();
         let before = known.map_or(0, |(before, _)| before);
@@ -47,13 +46,12 @@ impl ProducerCounts {
         assert_eq!(self.by_log.len(), self.by_count.len()); // invariant 1
     }
 
-    /// Returns how many there are in all logs.
     pub(crate) fn total(&self) -> usize {
         self.total
     }
 
-    /// Returns the log that remembers the most; of several, the one whose number has been the same for
-    /// longest.
+    /// Returns the log with the most producers. Ties go to the log whose count has been unchanged
+    /// the longest.
     pub(crate) fn largest(&self) -> Option<Incarnation> {
         self.by_count.last().map(|&(_, log)| log)
     }
@@ -82,7 +80,7 @@ mod tests {
             (counts.total(), counts.largest()),
             (8, Some(Incarnation(3)))
         );
-        // To say the same again changes nothing.
+        // Setting the same count again changes nothing.
         counts.set(Incarnation(3), 3);
         assert_eq!(counts.largest(), Some(Incarnation(3)));
         for log in 1..=3 {

@@ -1,6 +1,7 @@
-//! Idempotent producers: the last five batches of each, to tell a repeat from a gap.
+//! The state of idempotent producers: the last five batches of each, used to detect duplicates and
+//! sequence gaps.
 //!
-//! *Source*: KIP-98; Kafka's `ProducerStateEntry` and `ProducerAppendInfo`.
+//! See KIP-98, and Kafka's `ProducerStateEntry` and `ProducerAppendInfo`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +12,7 @@ use types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::error::AppendError;
 use crate::positions::FirstSequence;
 
-/// How many producers one log remembers; beyond, the longest silent ones are forgotten.
+/// The maximum number of producers per log. Beyond it, the least recently active ones are evicted.
 pub(crate) const LOG_PRODUCERS_MAX: usize = 50_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,12 +21,12 @@ pub(crate) struct ProducerBatch {
     pub(crate) last_sequence: Sequence,
     pub(crate) first: Offset,
     pub(crate) next: Offset,
-    /// The timestamp it was stamped with, or the largest of its records.
+    /// The log append time, or the largest record timestamp.
     pub(crate) timestamp: TimestampMs,
 }
 
 impl ProducerBatch {
-    /// Returns what is remembered of a batch with the offsets from `first` to `next`.
+    /// Creates the entry for a batch with the offsets from `first` to `next`.
     pub(crate) fn of(
         producer: &Producer,
         first: Offset,
@@ -44,21 +45,21 @@ impl ProducerBatch {
     }
 }
 
-/// What is known of one producer on one log.
+/// The state of one producer in one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     pub(crate) epoch: ProducerEpoch,
-    /// When it last wrote, by this node's clock (by its records' after a recovery).
+    /// The time of the producer's last append by this node's clock, or its last record timestamp
+    /// after recovery.
     pub(crate) seen: TimestampMs,
-    /// Oldest first, 1 to [`PRODUCER_BATCHES_MAX`].
+    /// Between 1 and [`PRODUCER_BATCHES_MAX`] batches, oldest first.
     pub(crate) batches: VecDeque<ProducerBatch>,
 }
 
-/// A producer that is active on a log, as DescribeProducers shows it.
+/// An active producer of a log, as reported by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
     pub id: ProducerId,
-    /// Its generation.
     pub epoch: ProducerEpoch,
     /// The sequence of its last record.
     pub last_sequence: Sequence,
@@ -66,33 +67,34 @@ pub struct ActiveProducer {
     pub last_timestamp: TimestampMs,
 }
 
-/// What a check found.
+/// The result of checking a batch's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Judgement {
-    /// The batch is the next one.
+    /// The batch is next in sequence.
     New,
-    /// The batch stands here already.
+    /// The log already has this batch.
     Repeat(ProducerBatch),
 }
 
 /// The producers of one log.
 ///
-/// Who fell silent first is told by where the last batches stand, and by no clock: whoever reads the
-/// log again forgets those whom the running log forgot, whatever timestamps the records have.
+/// Producers are evicted in the order of their last offsets, not by time. Reloading the log
+/// therefore evicts the same producers as the running log did, regardless of record timestamps.
 ///
-/// 1. Each producer stands in `silent` once, with the end of its last batch.
-/// 2. There are at most [`LOG_PRODUCERS_MAX`].
+/// Invariants:
+/// 1. Each producer appears once in `by_last_offset`, with the end of its last batch.
+/// 2. There are at most [`LOG_PRODUCERS_MAX`] producers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     states: BTreeMap<ProducerId, ProducerState>,
-    /// The longest silent first.
+    /// The eviction order, least recently active first.
     silent: BTreeSet<(Offset, ProducerId)>,
 }
 
 impl Producers {
-    /// Judges a batch of `count` records before it is appended.
+    /// Checks the epoch and sequence of a batch of `count` records before it is appended.
     ///
-    /// *Errors*: [`AppendError::InvalidProducerEpoch`], [`AppendError::OutOfOrderSequence`].
+    /// Fails with [`AppendError::InvalidProducerEpoch`] or [`AppendError::OutOfOrderSequence`].
     pub(crate) fn check(
         &self,
         producer: &Producer,
@@ -131,9 +133,8 @@ impl Producers {
         expect(producer, want)
     }
 
-    /// Notes a batch that was appended, or that recovery found.
-    ///
-    /// *Cost*: logarithmic in the number of producers, also where one is forgotten for it.
+    /// Records a batch that was appended or found by recovery. This takes logarithmic time, even if
+    /// it evicts a producer.
     pub(crate) fn note(&mut self, producer: &Producer, batch: ProducerBatch, seen: TimestampMs) {
         if let Some(state) = self.states.get_mut(&producer.id) {
             self.silent.remove(&(state.end(), producer.id));
@@ -153,7 +154,7 @@ impl Producers {
         self.restore(producer.id, state);
     }
 
-    /// Takes in batches that were missed, wherever they stand among the known ones.
+    /// Merges in batches that loading missed, at any offsets.
     pub(crate) fn merge(&mut self, missed: Self) {
         for (id, mut state) in missed.states {
             match self.remove(id) {
@@ -174,7 +175,7 @@ impl Producers {
         }
     }
 
-    /// Takes a producer's state as a snapshot has it.
+    /// Sets a producer's state, for example from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState) {
         self.remove(id);
         self.silent.insert((state.end(), id));
@@ -182,27 +183,25 @@ impl Producers {
         assert_eq!(self.silent.len(), self.states.len()); // invariant 1
     }
 
-    /// Forgets the producer that fell silent first.
+    /// Evicts the least recently active producer.
     pub(crate) fn forget_longest_silent(&mut self) {
         if let Some((_, id)) = self.silent.pop_first() {
             self.states.remove(&id);
         }
     }
 
-    /// Forgets producers that were last seen before `oldest`, but none before those that were silent
-    /// for longer.
-    ///
-    /// *Cost*: one look, and one for each that is forgotten.
+    /// Evicts producers that were last seen before `oldest`, in eviction order, and stops at the
+    /// first one that has not expired.
     pub(crate) fn expire(&mut self, oldest: TimestampMs) {
         while self.longest_silent_seen().is_some_and(|seen| seen < oldest) {
             self.forget_longest_silent();
         }
     }
 
-    /// Forgets batches behind a cut.
+    /// Drops the batches that extend beyond `end`.
     ///
-    /// A producer without a batch left is forgotten. The caller restores the batches that the removed ones had
-    /// displaced.
+    /// A producer with no remaining batch is removed. The caller must restore the batches that the
+    /// dropped ones had displaced.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while let Some(&(last, id)) = self.silent.last()
             && last > end
@@ -220,30 +219,29 @@ impl Producers {
         self.states.get(&id)
     }
 
-    /// Walks the producers that have a batch that reaches beyond `end`.
+    /// Iterates over the producers that have a batch extending beyond `end`.
     pub(crate) fn beyond(&self, end: Offset) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
         let latest = self.silent.iter().rev();
         let beyond = latest.take_while(move |&&(last, _)| last > end);
         beyond.filter_map(|&(_, id)| Some((id, self.states.get(&id)?)))
     }
 
-    /// Returns how many there are.
     pub(crate) fn count(&self) -> usize {
         self.states.len()
     }
 
-    /// Walks the producers, by id.
+    /// Iterates over the producers in ID order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
         self.states.iter().map(|(&id, state)| (id, state))
     }
 
-    /// Returns the offset of the last record of each.
+    /// Returns the offset of each producer's last record.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
         let ends = self.silent.iter().map(|(end, _)| end.get());
         ends.filter_map(|end| Offset::new(end - 1))
     }
 
-    /// Lists the producers as DescribeProducers shows them.
+    /// Lists the producers for DescribeProducers.
     pub(crate) fn active(&self) -> Vec<ActiveProducer> {
         let active = |(id, state): (ProducerId, &ProducerState)| {
             let last = state.batches.back()?;
@@ -293,7 +291,7 @@ impl ProducerState {
         self.seen = seen;
     }
 
-    /// Returns the end of its last batch.
+    /// Returns the end offset of the producer's last batch.
     fn end(&self) -> Offset {
         self.batches.back().map_or(Offset::ZERO, |last| last.next)
     }
@@ -397,7 +395,7 @@ mod tests {
         assert_eq!(known.active(), vec![]);
     }
 
-    /// Notes batches of one record each, by producer, from offset 0 on.
+    /// Records one single-record batch for each ID in `ids`, starting at offset 0.
     fn noted(ids: &[i64], seen: impl Fn(i64) -> i64) -> Producers {
         let mut known = Producers::default();
         for (&id, at) in ids.iter().zip(0..) {
@@ -429,7 +427,7 @@ mod tests {
     #[test]
     fn a_full_log_forgets_who_fell_silent_first() {
         let count = i64::try_from(LOG_PRODUCERS_MAX).unwrap();
-        // As many as fit; the first three write again, but for the second; then two more.
+        // Fill the log, let producers 0 and 2 write again, and then add two more.
         let written: Vec<i64> = (0..count).chain([0, 2, count, count + 1]).collect();
         let known = noted(&written, |at| at);
         assert_eq!(known.count(), LOG_PRODUCERS_MAX);
@@ -442,7 +440,7 @@ mod tests {
         let count = i64::try_from(LOG_PRODUCERS_MAX).unwrap();
         let written: Vec<i64> = (0..count + 5).collect();
         let live = noted(&written, |at| 1_000 + at);
-        // What records say of the time has nothing to do with the order in which they came.
+        // Record timestamps are unrelated to the order of arrival.
         let read = noted(&written, |at| 5_000_000 - at);
         assert_eq!(ids(&live), ids(&read));
         assert_eq!(ids(&read).first(), Some(&5));
@@ -457,14 +455,14 @@ mod tests {
         assert_eq!(ids(&known), [1, 2, 3, 4]);
         known.expire(TimestampMs(11));
         assert_eq!(ids(&known), [1, 3, 4]);
-        // The third says that it was there later than the fourth, which wrote after it.
+        // Producer 3 has a later timestamp than producer 4, which wrote after it.
         known.expire(TimestampMs(21));
         assert_eq!(ids(&known), [1, 3, 4]);
         known.expire(TimestampMs(41));
         assert_eq!(ids(&known), [] as [i64; 0]);
     }
 
-    /// Whatever happens, the order of silence is what a walk over all producers finds.
+    /// After any sequence of operations, the eviction order matches the producers' last offsets.
     #[test]
     fn the_order_of_silence_is_that_of_the_last_batches() {
         let mut known = Producers::default();

@@ -1,11 +1,11 @@
 //! Sets of byte ranges.
 
-/// How many separate ranges are kept; beyond, the shortest is forgotten.
+/// The maximum number of ranges. Beyond it, the shortest one is dropped.
 const RANGES_MAX: usize = 64;
 
-/// A set of byte positions, as half-open ranges that neither touch nor overlap, in order.
+/// A set of byte positions, stored as sorted half-open ranges that neither touch nor overlap.
 ///
-/// It may forget: what it holds was added, what was added need not be held.
+/// The set is lossy: it contains only positions that were added, but may drop some of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ranges {
     ranges: Vec<(u64, u64)>,
@@ -33,14 +33,13 @@ impl Ranges {
         }
     }
 
-    /// Adds what another set holds.
     pub(crate) fn add_all(&mut self, others: &Self) {
         for &(start, end) in &others.ranges {
             self.add(start, end);
         }
     }
 
-    /// Returns how far from `start` on everything is held; `start` if it is not.
+    /// Returns the end of the range that contains `start`, or `start` if there is none.
     pub(crate) fn end_from(&self, start: u64) -> u64 {
         let holding = self
             .ranges

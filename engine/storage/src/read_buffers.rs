@@ -1,25 +1,27 @@
-//! The memory for reading and checking segments.
+//! The memory budget for reading and validating segments.
 //!
-//! A read reserves its buffers before it opens a file and holds them only while it waits for the disk, never while
-//! it waits for a client. It holds one reservation at a time, so reads cannot deadlock.
+//! A read reserves its buffers before it opens a file, and holds them only while it waits for the
+//! disk, never for a client. It holds one reservation at a time, so reads cannot deadlock.
 
 use runtime::{Permit, Semaphore};
 use types::ByteCount;
 
-/// The most that one read holds: a piece of a segment, and a copy of it.
+/// The largest reservation: a piece of a segment, and a copy of it.
 const READ_MEMORY_MAX: u64 = 2 * 1024 * 1024;
 
-/// The least: a block of the index, and a short walk from an entry.
+/// The smallest reservation: an index block, and a short scan from an entry.
 const READ_MEMORY_MIN: u64 = 64 * 1024;
 
-/// Each kind of read has its own queue and a third of the memory, so that many of one kind do not delay the others.
+/// Each kind of read has its own queue and a third of the memory, so that many reads of one kind do
+/// not delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadKind {
-    /// Followers, the broker itself, and consumers of batches that need no check.
+    /// Reads by followers and by the broker itself, and consumer reads of batches that are already
+    /// validated.
     Urgent,
-    /// Consumers of batches that have to be read and checked.
+    /// Consumer reads of batches that have to be read and validated.
     Cold,
-    /// Lookups by time, and loading a log.
+    /// Lookups by timestamp, and loading a log.
     Scan,
 }
 
@@ -28,8 +30,8 @@ pub(crate) struct ReadBuffers {
     urgent: Semaphore,
     cold: Semaphore,
     scan: Semaphore,
-    /// Held while something is in memory that can be larger than a reservation: a whole index or batch. It is taken
-    /// after the reservation.
+    /// A mutex for holding something that may exceed a reservation, such as a whole index or batch.
+    /// It must be acquired after the reservation.
     pub(crate) oversize: Semaphore,
 }
 
@@ -44,21 +46,21 @@ impl ReadBuffers {
         }
     }
 
-    /// Waits for the buffers of a read in a segment of `length` bytes.
+    /// Reserves the buffers for a read in a segment of `length` bytes.
     pub(crate) async fn reserve(&self, kind: ReadKind, length: u64) -> Permit {
         let size = (2 * length).clamp(READ_MEMORY_MIN, READ_MEMORY_MAX);
         self.reserve_exactly(kind, size).await
     }
 
-    /// Waits for the buffers to load a log whose last segment has `length` bytes. Its index is read as a whole and
-    /// decoded, and each form has 1/128 of that length at the default interval.
+    /// Reserves the buffers for loading a log whose last segment has `length` bytes. The whole
+    /// index is read and decoded, and at the default interval each form takes 1/128 of that length.
     pub(crate) async fn reserve_for_load(&self, length: u64) -> Permit {
         let scan = length.clamp(READ_MEMORY_MIN, READ_MEMORY_MAX / 2);
         self.reserve_exactly(ReadKind::Scan, scan + length / 64)
             .await
     }
 
-    /// A read that needs more than there is runs alone.
+    /// A read that needs more than the whole budget runs alone.
     async fn reserve_exactly(&self, kind: ReadKind, size: u64) -> Permit {
         let queue = match kind {
             ReadKind::Urgent => &self.urgent,
@@ -68,7 +70,7 @@ impl ReadBuffers {
         queue.acquire(size.min(queue.capacity())).await
     }
 
-    /// Returns the bytes that are reserved.
+    /// Returns the number of reserved bytes.
     pub(crate) fn reserved(&self) -> u64 {
         let queues = [&self.urgent, &self.cold, &self.scan];
         queues.iter().map(|it| it.capacity() - it.available()).sum()

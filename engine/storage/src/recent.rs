@@ -9,7 +9,8 @@ use types::{Incarnation, Offset};
 
 use crate::tail::TailBatch;
 
-/// What a log contains; it changes with each truncation and compaction, so nothing has to be removed here.
+/// Identifies the content of a log. It changes with each truncation and compaction, so stale
+/// entries in [`Recent`] never have to be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) incarnation: Incarnation,
@@ -17,7 +18,11 @@ pub(crate) struct Content {
     pub(crate) edition: u64,
 }
 
-/// Runs of batches of all logs of a store, oldest first.
+/// The most recent directly written batches of a store's logs, oldest first, cached for readers at
+/// the end of a log.
+///
+/// Such batches leave the tail as soon as they are acknowledged, which is before most consumers and
+/// some followers have fetched them.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     runs: VecDeque<(Content, Vec<TailBatch>)>,
@@ -25,7 +30,7 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// Adds a run, and forgets the oldest ones beyond `size_max` bytes.
+    /// Adds a run, and evicts the oldest ones until at most `size_max` bytes remain.
     pub(crate) fn push(&mut self, content: Content, run: Vec<TailBatch>, size_max: u64) {
         self.size += size_of(&run);
         self.runs.push_back((content, run));
@@ -38,7 +43,7 @@ impl Recent {
         self.size
     }
 
-    /// Returns the rest of a run, from the batch that holds `offset` on.
+    /// Returns the rest of the run that contains `offset`, starting with that offset's batch.
     pub(crate) fn from(&self, content: Content, offset: Offset) -> Option<&[TailBatch]> {
         let mut runs = self.runs.iter().filter(|(of, _)| *of == content);
         runs.find_map(|(_, run)| {

@@ -1,4 +1,4 @@
-//! What the parts of one shard's store share: bounds, lists of work, open files, counters.
+//! The state that all tasks of a shard's store share: limits, work queues, open files and counters.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -24,14 +24,15 @@ use crate::space::Space;
 use crate::tail::{TailBatch, TailSize};
 use crate::work_list::WorkList;
 
-/// A log is written out when its tail has so much: one large write costs little more than a small one.
+/// A log is written out once its tail reaches this size, because a large write costs little more
+/// than a small one.
 pub(crate) const WRITE_OUT_SIZE: u64 = 1024 * 1024;
 
-/// How many logs with idempotent producers are loaded at a time: each holds all of a log's producers
-/// twice before they are counted with those of the others.
+/// The number of logs with idempotent producers that are loaded concurrently. Each load holds two
+/// copies of the log's producers before they count towards the store's limit.
 const PRODUCER_LOADS_MAX: u64 = 4;
 
-/// Everything of a shard's store but its tasks and its ring.
+/// The state of a shard's store, except for its tasks and its journal.
 pub(crate) struct Shared {
     pub(crate) layout: Layout,
     pub(crate) shard: ShardId,
@@ -40,40 +41,40 @@ pub(crate) struct Shared {
     pub(crate) files: OpenFiles,
     pub(crate) indexes: IndexCache,
     pub(crate) space: Space,
-    /// Since when a write to the journal is under way.
+    /// The start time of the journal write in flight.
     pub(crate) writing_since: Cell<Option<Monotonic>>,
     pub(crate) long_work: LongWork,
     pub(crate) reads: ReadBuffers,
     pub(crate) recent: RefCell<Recent>,
     producer_counts: RefCell<ProducerCounts>,
-    /// A permit for each load of a log with idempotent producers.
+    /// Limits concurrent loads of logs with idempotent producers.
     pub(crate) producer_loads: Semaphore,
-    /// A permit for each producer in a snapshot that waits to be written.
+    /// One permit for each producer in a pending snapshot.
     pub(crate) snapshot_room: Semaphore,
-    /// Logs with something for the next round.
+    /// Logs with data for the next round.
     pub(crate) pending: WorkList<Rc<LogCore>>,
-    /// What those logs have for it.
+    /// The amount of data waiting for the next round.
     pub(crate) arrivals: Arrivals,
-    /// Logs to be written to their segments.
+    /// Logs to write out to their segments.
     pub(crate) write_outs: WorkList<Rc<LogCore>>,
-    /// Logs whose next batch is to be written straight to its segment.
+    /// Logs whose next batch needs a direct write.
     pub(crate) direct_writes: WorkList<Rc<LogCore>>,
-    /// How many logs stand in that list, or are being written.
+    /// The number of direct writes that are queued or in progress.
     direct_count: Cell<usize>,
-    /// When any of them got on last.
+    /// The last time that any direct write made progress.
     direct_moved_at: Cell<Monotonic>,
-    /// Logs with a tail, by the age of its first batch.
+    /// Logs with a non-empty tail, ordered by the age of its first batch.
     oldest: RefCell<VecDeque<Rc<LogCore>>>,
     logs: RefCell<BTreeMap<Incarnation, Rc<LogCore>>>,
     tail_size: Cell<TailSize>,
-    /// Changes whenever a refused append may succeed.
+    /// Changes whenever an append that failed as busy may succeed.
     pub(crate) room: Watch<u64>,
-    /// Changes whenever something else is wrong with a log, and when the store goes offline.
+    /// Changes whenever a log has a new fault, and when the store goes offline.
     pub(crate) faults: Watch<u64>,
-    /// How many files compaction has made.
+    /// The number of files that compaction has created in this run.
     files_made: Cell<u32>,
     offline: RefCell<Option<(Offline, String)>>,
-    /// Whether that says something.
+    /// Whether `offline` is set.
     has_ended: Watch<bool>,
     is_closing: Cell<bool>,
 }
@@ -87,7 +88,7 @@ impl fmt::Debug for Shared {
 }
 
 impl Shared {
-    /// Makes those of a store that was never in service, and says why.
+    /// Creates the state of a store that is offline from the start.
     pub(crate) fn out_of_service(
         layout: Layout,
         shard: ShardId,
@@ -97,7 +98,7 @@ impl Shared {
         Self {
             offline: RefCell::new(Some((Offline::Failed, reason))),
             has_ended: Watch::new(true),
-            // Its logs are offline: nothing is looked for in them.
+            // Offline logs never run blocking work.
             ..Self::new(layout, shard, options, LongWork::new())
         }
     }
@@ -141,7 +142,7 @@ impl Shared {
         }
     }
 
-    /// Takes a log in; out of service, if the store is.
+    /// Adds a log. If the store is offline, the log goes offline too.
     pub(crate) fn add_log(&self, core: &Rc<LogCore>) {
         let known = self
             .logs
@@ -153,23 +154,21 @@ impl Shared {
         }
     }
 
-    /// Lets a log go.
     pub(crate) fn remove_log(&self, incarnation: Incarnation) -> Option<Rc<LogCore>> {
         self.producer_counts.borrow_mut().set(incarnation, 0);
         self.logs.borrow_mut().remove(&incarnation)
     }
 
-    /// Returns the logs, by incarnation.
+    /// Returns the logs in incarnation order.
     pub(crate) fn logs(&self) -> Vec<Rc<LogCore>> {
         self.logs.borrow().values().map(Rc::clone).collect()
     }
 
-    /// Returns how many logs there are.
     pub(crate) fn log_count(&self) -> usize {
         self.logs.borrow().len()
     }
 
-    /// Returns why the store is out of service, if it is.
+    /// Fails if the store is offline.
     pub(crate) fn check_online(&self) -> Result<(), Offline> {
         match &*self.offline.borrow() {
             Some((why, _)) => Err(*why),
@@ -177,24 +176,24 @@ impl Shared {
         }
     }
 
-    /// Waits until the store is out of service and returns why.
+    /// Waits until the store is offline, and returns the reason.
     pub(crate) async fn ended(&self) -> Offline {
         self.has_ended.wait_until(|&ended| ended).await;
         let why = self.check_online().err();
         why.expect("out of service for ever")
     }
 
-    /// Returns what took the store out of service, for people.
+    /// Returns a human-readable reason why the store is offline.
     pub(crate) fn offline_reason(&self) -> Option<String> {
         let offline = self.offline.borrow();
         offline.as_ref().map(|(_, reason)| reason.clone())
     }
 
-    /// Does a part of writing a log out; waits while the disk is full: what was accepted stands in the
-    /// journal meanwhile.
+    /// Runs file operations for a log, and retries while the disk is full. Accepted batches are
+    /// safe in the journal meanwhile.
     ///
-    /// *Errors*: why the log is offline; the whole store is after any other error, and if there is no room
-    /// before it is closed.
+    /// Fails if the log is offline. Any other error takes the log or the store offline, and so does
+    /// a disk that is still full when the store closes.
     pub(crate) async fn find_room<T>(
         &self,
         core: &LogCore,
@@ -205,7 +204,7 @@ impl Shared {
         self.judge(core, what, done)
     }
 
-    /// Writes a part of a log out, as [`Shared::find_room`].
+    /// Writes to one of a log's segments, retrying like [`Shared::retry_while_full`].
     pub(crate) async fn write(
         &self,
         core: &LogCore,
@@ -220,7 +219,7 @@ impl Shared {
         self.judge(core, "segment write", written.await)
     }
 
-    /// Returns whether nobody waits for room for a log any more.
+    /// Returns whether to stop waiting for disk space for a log.
     fn gives_up(&self, core: &LogCore) -> bool {
         self.is_closing() || core.check_online().is_err()
     }
@@ -232,12 +231,12 @@ impl Shared {
         })
     }
 
-    /// Takes the whole store out of service after a failed write or sync; nothing is ever retried.
+    /// Takes the whole store offline after a failed write or sync, which is never retried.
     pub(crate) fn fail(&self, what: &str, error: &io::Error) -> Offline {
         self.end(Offline::Failed, format!("{what}: {error}"))
     }
 
-    /// Takes the whole store out of service, once and for ever.
+    /// Takes the whole store offline permanently.
     pub(crate) fn end(&self, why: Offline, reason: String) -> Offline {
         if let Err(known) = self.check_online() {
             return known;
@@ -260,7 +259,7 @@ impl Shared {
         why
     }
 
-    /// Refuses appends from now on, and lets the tasks run dry.
+    /// Rejects further appends and lets the tasks drain.
     pub(crate) fn begin_close(&self) {
         self.is_closing.set(true);
         self.pending.wake();
@@ -269,12 +268,11 @@ impl Shared {
         self.note_room();
     }
 
-    /// Returns whether the store is being closed.
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.get()
     }
 
-    /// Puts a log into the list for the next round, with so many bytes more.
+    /// Queues a log for the next round, with `size` more bytes.
     pub(crate) fn enlist_pending(&self, core: &Rc<LogCore>, size: u64) {
         self.arrivals.note(size);
         let listed = std::mem::replace(&mut core.state.borrow_mut().listed.pending, true);
@@ -283,7 +281,7 @@ impl Shared {
         }
     }
 
-    /// Puts a log into the list of those to be written to their segments.
+    /// Queues a log to be written out to its segments.
     pub(crate) fn enlist_write_out(&self, core: &Rc<LogCore>) {
         let listed = std::mem::replace(&mut core.state.borrow_mut().listed.write_out, true);
         if !listed {
@@ -291,7 +289,7 @@ impl Shared {
         }
     }
 
-    /// Puts an entry of a log into the next round; the receiver is told when it is synced.
+    /// Puts a control entry into the next round. The receiver completes when the entry is synced.
     pub(crate) fn enlist_entry(&self, core: &Rc<LogCore>, entry: Entry) -> Receiver<()> {
         let (done, synced) = oneshot();
         let control = Control { entry, done };
@@ -300,7 +298,7 @@ impl Shared {
         synced
     }
 
-    /// Has a log's next batch written straight to its segment.
+    /// Queues a log's next batch for a direct write.
     pub(crate) fn enlist_direct(&self, core: &Rc<LogCore>) {
         let listed = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
         if !listed {
@@ -311,7 +309,7 @@ impl Shared {
         }
     }
 
-    /// Notes that such a write has ended; the next round takes the log's batch in.
+    /// Ends a direct write, and queues the log so that the next round journals it.
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.direct_count.set(self.direct_count.get() - 1);
@@ -323,45 +321,46 @@ impl Shared {
         self.direct_moved_at.set(runtime::now());
     }
 
-    /// Returns since when acknowledgements wait for the disk, without any progress.
+    /// Returns the time since which acknowledgements have been waiting for the disk without
+    /// progress.
     pub(crate) fn waiting_since(&self) -> Option<Monotonic> {
         let direct = (self.direct_count.get() > 0).then(|| self.direct_moved_at.get());
         self.writing_since.get().into_iter().chain(direct).min()
     }
 
-    /// Keeps batches for readers a little longer than their tail does.
+    /// Caches batches for readers after they leave the tail.
     pub(crate) fn keep_recent(&self, content: Content, run: Vec<TailBatch>) {
         let size_max = self.options.tail_size_max.0 / 4;
         self.recent.borrow_mut().push(content, run, size_max);
     }
 
-    /// Returns whether the rounds have come to their end: nothing is taken any more, and nothing is
-    /// left to be placed.
+    /// Returns whether the store is closing and has nothing left to journal.
     pub(crate) fn has_run_dry(&self) -> bool {
         self.is_closing() && self.pending.is_empty() && self.direct_count.get() == 0
     }
 
-    /// Returns whether the tails have room for another batch that goes through the journal.
+    /// Returns whether the tails have memory for another batch that goes through the journal.
     pub(crate) fn has_room(&self) -> bool {
         self.tail_size.get().journalled_memory() < self.options.tail_size_max.0
     }
 
-    /// Returns whether they have room for another that goes straight to its segment.
+    /// Returns whether the tails have memory for another directly written batch.
     pub(crate) fn has_direct_room(&self) -> bool {
         self.tail_size.get().direct < self.options.tail_size_max.0
     }
 
-    /// Returns the bytes of all tails.
+    /// Returns the total size of all tails, in bytes.
     pub(crate) fn tail_size(&self) -> u64 {
         self.tail_size.get().total()
     }
 
-    /// Returns the memory of all tails, and of the batches that are kept for readers.
+    /// Returns the memory of all tails and of the recent batches kept for readers.
     pub(crate) fn tail_memory(&self) -> u64 {
         self.tail_size.get().memory() + self.recent.borrow().memory()
     }
 
-    /// Counts bytes that a log's tail took; a log that is not listed by age yet is now.
+    /// Accounts for a batch added to a log's tail, and adds the log to `oldest` unless it is
+    /// already `queued`.
     pub(crate) fn charge_tail(&self, core: &Rc<LogCore>, size: TailSize, listed: bool) {
         self.tail_size.set(self.tail_size.get().plus(size));
         if !listed {
@@ -369,7 +368,7 @@ impl Shared {
         }
     }
 
-    /// Counts bytes that a log's tail gave back.
+    /// Accounts for batches removed from a log's tail.
     pub(crate) fn release_tail(&self, size: TailSize) {
         let left = self.tail_size.get().minus(size);
         self.tail_size
@@ -377,22 +376,22 @@ impl Shared {
         self.note_room();
     }
 
-    /// Returns a number for a file of compaction that none had before, in this run or an earlier one.
+    /// Returns a number for a compacted file that is unique across all runs.
     pub(crate) fn next_file_number(&self) -> u64 {
         self.files_made.set(self.files_made.get() + 1);
         u64::from(self.layout.run().generation) << 32 | u64::from(self.files_made.get())
     }
 
-    /// Returns how many producers all logs remember.
+    /// Returns the number of producers across all logs.
     pub(crate) fn producer_count(&self) -> usize {
         self.producer_counts.borrow().total()
     }
 
-    /// Counts a log's producers anew. While the store remembers too many, the log with the most of them
-    /// forgets the one that fell silent first.
+    /// Updates a log's producer count. While the store is over its limit, the log with the most
+    /// producers evicts its least recently active one.
     ///
-    /// So whoever makes up producers displaces his own, and those of others only in logs that remember
-    /// no fewer than his (decision 0019).
+    /// A client that floods a log with producer IDs therefore evicts its own, and affects other
+    /// logs only if they have at least as many (decision 0019).
     pub(crate) fn recount_producers(&self, core: &LogCore) {
         let logs = self.logs.borrow();
         if !logs.contains_key(&core.id.incarnation) {
@@ -410,12 +409,12 @@ impl Shared {
         }
     }
 
-    /// Tells those who wait to append to try again.
+    /// Wakes the tasks that are waiting to retry an append.
     pub(crate) fn note_room(&self) {
         self.room.update(|changes| *changes += 1);
     }
 
-    /// Enlists a log to be written out if it has enough for it, or holds what its segment has.
+    /// Queues a log for write-out if its tail is large enough or has a completed direct write.
     pub(crate) fn enlist_by_size(&self, core: &Rc<LogCore>) {
         let is_due = {
             let state = core.state.borrow();
@@ -426,11 +425,11 @@ impl Shared {
         }
     }
 
-    /// Enlists the logs with the oldest tails when the shard's memory is three quarters spent, a
-    /// quarter of it at a time.
+    /// Once three quarters of the tail memory are in use, queues the logs with the oldest tails for
+    /// write-out, a quarter of the memory at a time.
     ///
-    /// Called whenever that could do something: when a round made more of the tails durable, and when
-    /// what was enlisted before is written out, since appends may all be waiting for room by then.
+    /// This is called after each round, which makes more of the tails durable, and after each
+    /// write-out, because all appends may be blocked by then.
     pub(crate) fn relieve_pressure(&self) {
         let spent_max = self.options.tail_size_max.0;
         if self.tail_size.get().journalled_memory() <= spent_max / 4 * 3
@@ -453,7 +452,7 @@ impl Shared {
                 enlisted += size;
                 self.enlist_write_out(&oldest);
             } else if size > 0 {
-                // The next round may change that.
+                // The tail is not durable yet, but may be after the next round.
                 self.oldest.borrow_mut().push_back(oldest);
             } else {
                 oldest.state.borrow_mut().listed.oldest = false;
@@ -464,7 +463,7 @@ impl Shared {
         }
     }
 
-    /// Puts a log that kept some of its tail back into the list by age.
+    /// Puts a log that still has a tail back into `oldest`.
     pub(crate) fn relist_oldest(&self, core: &Rc<LogCore>) {
         let mut state = core.state.borrow_mut();
         if state.tail.size() > 0 && !state.listed.oldest {

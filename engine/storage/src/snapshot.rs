@@ -1,8 +1,10 @@
-//! A log's snapshot: its epochs and producers at one place, so that loading need not read it all.
+//! Snapshots of a log's leader epochs and producer state, which save scanning the whole log when it
+//! is loaded.
 //!
-//! *Layout*: docs/formats/snapshot.md. A header of 32 bytes, then an rkyv archive. Two files take
-//! turns and are not synced: a torn one is not believed, and costs only a longer scan. A snapshot
-//! never describes more than is durable, and none of before a truncation is believed.
+//! A snapshot is a 32-byte header followed by an rkyv archive (docs/formats/snapshot.md). Two files
+//! are written alternately and are not synced, because a torn one is ignored and only costs a
+//! longer scan. A snapshot never covers records that are not durable, and a truncation invalidates
+//! it.
 
 use std::collections::VecDeque;
 
@@ -15,7 +17,6 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::epochs::Epochs;
 use crate::producers::{ProducerBatch, ProducerState, Producers};
 
-/// The version of the snapshot format.
 pub(crate) const SNAPSHOT_VERSION: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"rrsnap\n\0";
@@ -65,26 +66,27 @@ struct BatchBody {
     timestamp: i64,
 }
 
-/// A log's epochs and producers at one place.
+/// A log's leader epochs and producer state at one offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
-    /// Counts the log's snapshots; the higher of two valid ones is newer.
+    /// Incremented for each snapshot of the log. Of two valid snapshots, the one with the higher
+    /// number is newer.
     pub(crate) sequence: u64,
-    /// The log's count of truncations then.
+    /// The log's truncation count when the snapshot was taken.
     pub(crate) truncations: u32,
-    /// The segment that was the last.
+    /// The active segment.
     pub(crate) segment: Offset,
-    /// Its length then, in bytes.
+    /// The length of the active segment, in bytes.
     pub(crate) position: u64,
-    /// The end of the log then.
+    /// The log end offset.
     pub(crate) next: Offset,
-    /// The epochs of all batches below.
+    /// The epochs of all batches below `next`.
     pub(crate) epochs: Epochs,
-    /// The producers of all batches below.
+    /// The producers of all batches below `next`.
     pub(crate) producers: Producers,
 }
 
-/// Returns the name of one of the two files that take turns.
+/// Returns the file name for a snapshot. Two names are used alternately.
 pub(crate) fn file_name(sequence: u64) -> &'static str {
     if sequence.is_multiple_of(2) {
         "snapshot-0"
@@ -94,7 +96,6 @@ pub(crate) fn file_name(sequence: u64) -> &'static str {
 }
 
 impl Snapshot {
-    /// Returns the file's content.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = self.body();
         let archive = rkyv::to_bytes::<rancor::Error>(&body)
@@ -110,7 +111,7 @@ impl Snapshot {
         [raw.as_bytes(), &archive].concat()
     }
 
-    /// Reads a snapshot from a file's content; `None` if it is torn, damaged or of another version.
+    /// Decodes a snapshot. Returns `None` if it is torn, damaged or has another version.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (raw, rest) = RawHeader::read_from_prefix(bytes).ok()?;
         let archive = rest.get(..usize::try_from(raw.length.get()).ok()?)?;

@@ -1,13 +1,13 @@
-//! A full disk: the space kept back for it, and the way out again.
+//! Handles a full disk.
 //!
-//! What was accepted stands in the journal, whose space was taken beforehand; only the room for new
-//! segments can be missing. Then appends are refused, the reserve is given back to the disk so that
-//! what was accepted can be written out, and appends are taken again once the reserve can be
-//! restored. Reads and deletions go on all the while.
+//! Accepted batches are in the journal, whose space is preallocated, so only segments can run out
+//! of space. When that happens, appends are rejected and the reserve is released so that the
+//! accepted batches can be written out. Appends resume once the reserve can be acquired again.
+//! Reads and deletions continue throughout.
 //!
-//! Whoever meets a full disk says so here: [`Space::find_room`] for what must be done and may wait,
-//! [`Space::try_with_reserve`] for what may be left out, `start_room` before any store is open. A quota
-//! that is spent is a full disk.
+//! Use [`Space::retry_while_full`] for required work that can wait, [`Space::try_with_reserve`] for
+//! optional work, and the `reclaim` module before any store is open. An exhausted quota counts as a
+//! full disk.
 
 use std::cell::Cell;
 use std::io;
@@ -18,10 +18,10 @@ use runtime::{AlignedBuffer, File, OpenMode, Synced, Watch, is_disk_full};
 use types::ByteCount;
 use types::size::block_ceil;
 
-/// How long to wait before looking at a full disk again.
+/// The interval between retries on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A file whose only use is the room that it takes.
+/// A file that exists only to reserve disk space.
 #[derive(Debug)]
 pub(crate) struct Reserve {
     path: PathBuf,
@@ -30,7 +30,7 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Names the file that keeps `size` bytes back.
+    /// Describes a reserve of `size` bytes, without allocating it.
     pub(crate) fn new(path: PathBuf, size: ByteCount) -> Self {
         Self {
             path,
@@ -39,12 +39,13 @@ impl Reserve {
         }
     }
 
-    /// Takes the space, unless it is kept already.
+    /// Allocates the space, unless it is already held.
     pub(crate) async fn take(&self) -> io::Result<()> {
         if self.size > 0 && !self.is_kept.get() {
             let file = File::open(&self.path, OpenMode::Create).await?;
             match file.allocate(0, self.size).await {
-                // An earlier run has left it, and XFS needs free space even for a range that is allocated.
+                // The file is left from an earlier run, and XFS needs free space even for a range
+                // that is already allocated.
                 Err(error) if is_disk_full(&error) && file.size().await? > 0 => {
                     file.set_len(0).await?;
                     file.allocate(0, self.size).await?;
@@ -57,9 +58,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Takes the space if there is room for it; returns whether it is kept.
-    ///
-    /// *Errors*: those that do not mean a full disk.
+    /// Allocates the space if possible. Returns `false` if the disk is full.
     pub(crate) async fn keep(&self) -> io::Result<bool> {
         match self.take().await {
             Err(error) if is_disk_full(&error) => Ok(false),
@@ -67,13 +66,13 @@ impl Reserve {
         }
     }
 
-    /// Gives the space back to the disk; returns whether there was any.
+    /// Releases the space, and returns whether any was released.
     pub(crate) async fn give_back(&self) -> io::Result<bool> {
         if !self.is_kept.get() {
             return Ok(false);
         }
         match empty(&self.path).await {
-            // Not every file system frees space without taking some first. It is tried again.
+            // Some file systems need free space in order to free space. A later call tries again.
             Err(error) if is_disk_full(&error) => Ok(false),
             emptied => {
                 emptied?;
@@ -84,7 +83,7 @@ impl Reserve {
     }
 }
 
-/// Gives back what a reserve takes, whoever kept it.
+/// Truncates a reserve file, which may belong to any shard or run.
 pub(crate) async fn empty(reserve: &Path) -> io::Result<()> {
     let file = match File::open(reserve, OpenMode::Existing).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -94,16 +93,16 @@ pub(crate) async fn empty(reserve: &Path) -> io::Result<()> {
     file.close().await
 }
 
-/// The space of one shard's part of the disk.
+/// One shard's reserve and disk-full state.
 #[derive(Debug)]
 pub(crate) struct Space {
     reserve: Reserve,
     is_full: Watch<bool>,
-    /// How many wait for room in [`Space::find_room`].
+    /// The number of tasks waiting in [`Space::retry_while_full`].
     waiting: Cell<usize>,
 }
 
-/// One who waits for room, until it is dropped.
+/// Counts as one task waiting for space until it is dropped.
 struct Waiting<'a>(&'a Cell<usize>);
 
 impl<'a> Waiting<'a> {
@@ -120,7 +119,6 @@ impl Drop for Waiting<'_> {
 }
 
 impl Space {
-    /// Names the file that keeps `size` bytes back.
     pub(crate) fn new(reserve: PathBuf, size: ByteCount) -> Self {
         Self {
             reserve: Reserve::new(reserve, size),
@@ -129,14 +127,13 @@ impl Space {
         }
     }
 
-    /// Returns whether appends are refused for want of space.
+    /// Returns whether appends are being rejected for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.get()
     }
 
-    /// Takes the reserve at start; a disk without room for it counts as full.
-    ///
-    /// *Errors*: those that do not mean a full disk.
+    /// Allocates the reserve at startup. If it does not fit, the disk counts as full and no error
+    /// is returned.
     pub(crate) async fn keep_reserve(&self) -> io::Result<()> {
         if !self.reserve.keep().await? {
             self.refuse_appends();
@@ -151,17 +148,17 @@ impl Space {
         }
     }
 
-    /// Notes that the disk had no room, and gives the reserve back to it; returns whether there was one.
-    ///
-    /// *Errors*: those of giving it back.
+    /// Marks the disk as full and releases the reserve. Returns whether there was a reserve to
+    /// release.
     pub(crate) async fn report_full(&self) -> io::Result<bool> {
         self.refuse_appends();
         self.reserve.give_back().await
     }
 
-    /// Does what has to be done, as soon as there is room for it: the reserve is given back first.
+    /// Runs `work`, and retries while the disk is full, releasing the reserve first.
     ///
-    /// *Errors*: what does not mean a full disk; a full disk too once `gives_up` says so.
+    /// Returns any other error immediately, and the disk-full error once `should_abort` returns
+    /// true.
     pub(crate) async fn find_room<T>(
         &self,
         gives_up: impl Fn() -> bool,
@@ -174,7 +171,8 @@ impl Space {
                 other => return other,
             };
             let is_given_back = self.report_full().await?;
-            // At once the first time, too: work that knows of a full disk may do with less.
+            // The first retry is immediate even without a reserve, because the work may allocate
+            // less once the disk is marked as full.
             if is_given_back || waiting.is_none() {
                 waiting.get_or_insert_with(|| Waiting::new(&self.waiting));
                 continue;
@@ -186,9 +184,9 @@ impl Space {
         }
     }
 
-    /// Writes a buffer as soon as there is room for it, as [`Space::find_room`].
+    /// Writes a buffer, retrying like [`Space::retry_while_full`].
     ///
-    /// Bytes that are written over can need room too: not every file system leaves them in their place.
+    /// Even an overwrite can need space on a copy-on-write file system.
     pub(crate) async fn write(
         &self,
         gives_up: impl Fn() -> bool,
@@ -209,7 +207,7 @@ impl Space {
         self.find_room(gives_up, write).await
     }
 
-    /// Does what can be left out; tries it again if the disk was full and had a reserve to give back.
+    /// Runs optional work. If the disk is full and the reserve can be released, retries once.
     pub(crate) async fn try_with_reserve<T>(
         &self,
         work: impl AsyncFn() -> io::Result<T>,
@@ -220,17 +218,18 @@ impl Space {
         }
     }
 
-    /// Waits until appends are taken.
+    /// Waits until appends are accepted again.
     pub(crate) async fn has_room(&self) {
         self.is_full.wait_until(|is_full| !is_full).await;
     }
 
-    /// Waits until appends are refused.
+    /// Waits until the disk is full.
     pub(crate) async fn until_full(&self) {
         self.is_full.wait_until(|is_full| *is_full).await;
     }
 
-    /// Restores the reserve whenever the disk was full and has room again; never returns.
+    /// Reacquires the reserve and resumes appends whenever a full disk has space again. Returns
+    /// only on an error.
     pub(crate) async fn watch(&self) -> io::Result<std::convert::Infallible> {
         loop {
             self.until_full().await;

@@ -1,11 +1,11 @@
-//! Room for a start, and for the end of a stop, on a full disk.
+//! Reclaims space for startup, and for the last step of shutdown, on a full disk.
 //!
-//! A node that does not start cannot delete anything either. So whatever a start writes is tried again
-//! after each of these gave its room back:
+//! A node that cannot start cannot delete anything either. Each write at startup is therefore
+//! retried after releasing, in turn:
 //!
-//! 1. the reserves, which no store keeps yet;
-//! 2. journal files that no replay needs, but for one of each shard, which its new ring begins with. The
-//!    ring grows again when there is room.
+//! 1. the reserves, which no store holds yet;
+//! 2. the journal files that no replay needs, except for one per shard to start its new ring. The
+//!    ring grows again when there is space.
 
 use std::path::Path;
 
@@ -16,15 +16,15 @@ use crate::layout::{Layout, RESERVE_NAME};
 use crate::recovery::{find_spare_files, list_journals};
 use crate::space::empty;
 
-/// What can be given back, in this order.
+/// The kinds of space that can be reclaimed, in order.
 #[derive(Clone, Copy, Debug)]
 enum Room {
     Reserves,
     SpareJournals,
 }
 
-/// Does a part of a start; on a full disk gives room back and does it again. For the first shard, while no
-/// journal is open.
+/// Runs one step of startup, and on a full disk reclaims space and retries. Only the first shard
+/// may call this, and only while no journal is open.
 pub(crate) async fn with_room<T>(
     root: &Path,
     part: impl AsyncFn() -> Result<T, Error>,
@@ -32,7 +32,8 @@ pub(crate) async fn with_room<T>(
     give_back_for(root, &[Room::Reserves, Room::SpareJournals], part).await
 }
 
-/// The same for any shard at any time of a start: no more than the reserves is given back.
+/// Like [`with_reclaim`], but releases only the reserves, so any shard may call it at any point
+/// during startup.
 pub(crate) async fn with_reserves<T>(
     root: &Path,
     part: impl AsyncFn() -> Result<T, Error>,

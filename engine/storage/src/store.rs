@@ -29,31 +29,30 @@ use crate::segment;
 use crate::shared::Shared;
 use crate::start_room::with_reserves;
 
-/// How many logs are written out at a time, besides the checkpoint's.
+/// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
 
-/// A new ring has so many files of the first size.
+/// The number of files in a new ring, each of the initial size.
 const FIRST_FILES: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLog {
     pub id: LogId,
-    /// Its settings.
     pub config: LogConfig,
-    /// Where replay found its end; `None` for one that no journal knows, which is empty.
+    /// The end found by replay, or `None` if the log is in no journal and therefore empty.
     pub end: Option<LogEnd>,
 }
 
 /// One shard's logs and their journal. Cheap to clone.
 ///
-/// Dropping the last clone stops its tasks where they are, as a crash would; [`ShardStore::close`]
-/// ends them in order.
+/// Dropping the last clone cancels its tasks, as a crash would. Use [`ShardStore::close`] for a
+/// clean shutdown.
 #[derive(Clone)]
 pub struct ShardStore(Rc<Inner>);
 
 struct Inner {
     shared: Rc<Shared>,
-    /// `None`: the store was never in service.
+    /// `None` if the store has been offline from the start.
     journal: Option<Rc<Journal>>,
     logs: RefCell<BTreeMap<Incarnation, Rc<Log>>>,
     rounds: RefCell<Option<Task<Result<(), Offline>>>>,
@@ -69,13 +68,11 @@ impl fmt::Debug for ShardStore {
 }
 
 impl ShardStore {
-    /// Opens a shard's store with all its logs, after every journal was replayed.
+    /// Opens a shard's store with all its logs. Every journal must have been replayed first.
     ///
-    /// The first head of the new journal holds where each log ends; until it is there, `ends` says so
-    /// ([`crate::DataDir::note_replayed`]). No log is read.
-    /// Large batches are decompressed in the turn of `long_work`, one for all stores of a shard.
-    ///
-    /// *Errors*: [`Error::Io`], [`Error::NewerFormat`].
+    /// No log is read. The first head of the new journal records the end of each log, and until it
+    /// is written the `ends` file does ([`crate::DataDir::persist_ends`]). Large batches are
+    /// decompressed through `long_work`, which all stores of a shard share.
     pub async fn open(
         layout: &Layout,
         id: ShardId,
@@ -89,7 +86,7 @@ impl ShardStore {
             created.map_err(Error::io("creation", &directory))
         };
         with_reserves(layout.path(), create).await?;
-        // A run that was killed may have left names that are not durable yet.
+        // A run that was killed may have left directory entries that are not durable yet.
         runtime::sync_dir(&directory)
             .await
             .map_err(Error::io("sync", &directory))?;
@@ -97,7 +94,7 @@ impl ShardStore {
         let handles = add_logs(&shared, logs);
         let open_ring = async || open_ring(&shared).await;
         let journal = Rc::new(with_reserves(layout.path(), open_ring).await?);
-        // What the ring needs comes first.
+        // The ring takes priority over the reserve.
         let kept = shared.space.keep_reserve().await;
         kept.map_err(Error::io("reservation", layout.reserve(id)))?;
         let store = Self::new(shared, Some(Rc::clone(&journal)), handles);
@@ -105,9 +102,8 @@ impl ShardStore {
         Ok(store)
     }
 
-    /// Makes the store of a data directory that cannot be used: all its logs are offline.
-    ///
-    /// *Layout*: `path` is where the directory was to be; nothing is read or written there.
+    /// Creates the store for an unusable data directory, with all its logs offline. Nothing is read
+    /// or written at `path`.
     pub fn out_of_service(
         path: &Path,
         id: ShardId,
@@ -144,16 +140,16 @@ impl ShardStore {
         self.0.logs.borrow().values().map(Rc::clone).collect()
     }
 
-    /// Changes what is told of compaction.
+    /// Updates the compaction metrics.
     pub(crate) fn count_compaction(&self, change: impl FnOnce(&mut CompactionMetrics)) {
         let counters = &self.0.shared.counters;
         counters.count(|counters| change(&mut counters.compaction));
     }
 
-    /// Makes an empty log, without I/O: its files come with its first write-out. It is offline if the
-    /// store is.
+    /// Creates an empty log without any I/O. Its files are created by its first write-out. If the
+    /// store is offline, so is the log.
     ///
-    /// *Panics*: if the incarnation was used before.
+    /// Panics if the incarnation is already in use.
     pub fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
         let end = LogEnd::empty(id.incarnation);
         let log = add_log(&self.0.shared, id, config, end);
@@ -164,11 +160,10 @@ impl ShardStore {
         log
     }
 
-    /// Deletes a log and its files; its deletion must be durable in the metadata before.
+    /// Deletes a log and its files. The deletion must already be durable in the metadata.
     ///
-    /// Whoever waits for the log is told [`Offline::Removed`].
-    ///
-    /// *Errors*: [`Error::Io`]; what is left is removed at the next start.
+    /// The log's waiters fail with [`Offline::Removed`]. After an I/O error, the remaining files
+    /// are removed at the next start.
     pub async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
         let shared = &self.0.shared;
         self.0.logs.borrow_mut().remove(&incarnation);
@@ -176,7 +171,7 @@ impl ShardStore {
             return Ok(());
         };
         core.take_offline(Offline::Removed);
-        // Whatever is under way for it ends first, so that no file comes back.
+        // Wait for operations in progress, so that none of them recreates a file.
         let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
         let loading = core.loading.acquire(1).await;
         let io = core.io.acquire(1).await;
@@ -203,11 +198,10 @@ impl ShardStore {
             .map_err(Error::io("sync", logs))
     }
 
-    /// Writes everything out and notes it, so that the next start replays nothing.
+    /// Checkpoints all logs, so that the next start has nothing to replay.
     ///
-    /// Appends are refused from the start of this call on; those that were taken become durable.
-    ///
-    /// *Errors*: [`Error::Offline`] if the store is, or goes, offline.
+    /// Appends are rejected from the start of this call, and those already accepted become durable.
+    /// Fails if the store is offline or goes offline.
     pub async fn close(&self) -> Result<(), Error> {
         let Inner {
             shared,
@@ -231,7 +225,7 @@ impl ShardStore {
             return Err(fail_stranded(shared).into());
         }
         for core in &cores {
-            // Its last write-out may still be writing index entries.
+            // The log's last write-out may still be writing index entries.
             let permit = core.io.acquire(1).await;
             if core.check_online().is_err() {
                 continue;
@@ -255,33 +249,32 @@ impl ShardStore {
         Ok(())
     }
 
-    /// Returns how many logs there are.
     pub fn log_count(&self) -> usize {
         self.0.shared.log_count()
     }
 
-    /// Returns why the store is offline, if it is.
+    /// Returns the reason why the store is offline, if it is.
     pub fn offline(&self) -> Option<Offline> {
         self.0.shared.check_online().err()
     }
 
-    /// Returns whether the disk is full.
     pub fn is_full(&self) -> bool {
         self.0.shared.space.is_full()
     }
 
-    /// Returns how long a write that acknowledgements wait for has been under way; nothing without one.
+    /// Returns how long acknowledgements have been waiting for the current disk write, or zero if
+    /// there is none.
     pub fn writing_for(&self) -> Duration {
         let since = self.0.shared.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
     }
 
-    /// Waits until something else is wrong with a log, as [`Log::fault`] tells, or the store is offline.
+    /// Waits until a log has a new fault ([`Log::fault`]) or the store goes offline.
     pub fn fault_noted(&self) -> impl Future<Output = u64> {
         self.0.shared.faults.changed()
     }
 
-    /// Returns what the store counts.
+    /// Returns a snapshot of the store's metrics.
     pub fn metrics(&self) -> StoreMetrics {
         let Inner {
             shared, journal, ..
@@ -352,7 +345,7 @@ fn add_log(shared: &Rc<Shared>, id: LogId, config: LogConfig, end: LogEnd) -> Rc
     Rc::new(Log::new(core, Rc::clone(shared)))
 }
 
-/// Writes out the logs that are enlisted for it, one after the other.
+/// Writes out the queued logs, one at a time.
 async fn run_write_outs(shared: Rc<Shared>) {
     loop {
         shared.write_outs.wait().await;
@@ -368,7 +361,7 @@ async fn run_write_outs(shared: Rc<Shared>) {
             state.durable
         };
         if let Err(why) = segment::write_out(&shared, &core, until).await {
-            // Removed meanwhile, or the whole store is offline: the loop sees it.
+            // The log was removed, or the store is offline and the next iteration returns.
             tracing::debug!(log = %core.id, %why, "not written out");
         } else if segment::is_waiting_for_past(&core)
             && let Err(error) = load(&shared, &core).await
@@ -381,9 +374,9 @@ async fn run_write_outs(shared: Rc<Shared>) {
     }
 }
 
-/// Makes the ring of this run out of the files there are, and writes its first head.
+/// Builds this run's ring from the existing files, and writes its first head.
 ///
-/// What they hold means nothing any more: the run has written down where every log ends.
+/// The files' content is obsolete, because the run has already persisted the end of every log.
 async fn open_ring(shared: &Rc<Shared>) -> Result<Journal, Error> {
     let directory = shared.layout.journal(shared.shard);
     let mut found = recovery::find_files(&shared.layout, shared.shard).await?;

@@ -1,4 +1,4 @@
-//! The tail of a log: batches that are not yet in their segment, shared with fetches.
+//! The tail of a log: the batches that are not yet in their segment. Fetches share their memory.
 
 use std::collections::VecDeque;
 
@@ -7,40 +7,39 @@ use types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::index::Indexed;
 
-/// The memory that a batch takes besides its bytes: its place in the tail, its reference count and its index
-/// entry.
+/// The memory overhead of a batch: its slot in the tail, its reference count and its index entry.
 const BATCH_OVERHEAD: u64 = 160;
 
-/// Copies the pieces of one batch into memory of its own: the one copy of a produced byte.
+/// Copies the pieces of one batch into a new allocation. This is the only copy of a produced byte.
 ///
-/// Batches do not share an allocation, because a small one would keep all of it for as long as a quiet log or a
-/// slow consumer holds that batch.
+/// Batches do not share an allocation, because a small batch held by an idle log or a slow consumer
+/// would pin all of it.
 pub(crate) fn copy_batch(head: &[u8], body: &[u8]) -> Bytes {
     [head, body].concat().into()
 }
 
-/// One batch and its place.
+/// A batch in the tail, with its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct TailBatch {
-    /// The batch as it is stored.
+    /// The batch in its stored form.
     pub(crate) bytes: Bytes,
-    /// The base offset of its segment.
+    /// The base offset of the batch's segment.
     pub(crate) segment: Offset,
-    /// Where it starts in the segment, in bytes.
+    /// The position in the segment, in bytes.
     pub(crate) position: u64,
     pub(crate) first: Offset,
-    /// The offset behind its last.
+    /// The offset after the last record.
     pub(crate) next: Offset,
     pub(crate) epoch: LeaderEpoch,
-    /// Its largest timestamp.
     pub(crate) max_timestamp: TimestampMs,
-    /// Whether an idempotent producer wrote it.
+    /// Whether the batch is from an idempotent producer.
     pub(crate) has_producer: bool,
-    /// Whether it is too large for the journal, and goes straight to its segment.
+    /// Whether the batch is too large for the journal, and must be written directly to its segment.
     pub(crate) is_direct: bool,
 }
 
-/// Bytes of batches in memory, by the way they take to the disk: a large one costs the others no room.
+/// The size of batches in memory. Journalled and direct batches are counted separately, so that
+/// large batches cannot starve small ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TailSize {
     pub(crate) journalled: u64,
@@ -49,7 +48,7 @@ pub(crate) struct TailSize {
 }
 
 impl TailSize {
-    /// Returns the bytes of both.
+    /// Returns the size of both kinds of batches, in bytes.
     pub(crate) fn total(self) -> u64 {
         self.journalled + self.direct
     }
@@ -64,7 +63,6 @@ impl TailSize {
         self.journalled_memory() + self.direct
     }
 
-    /// Adds those of another.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             journalled: self.journalled + other.journalled,
@@ -73,7 +71,7 @@ impl TailSize {
         }
     }
 
-    /// Takes away those of another; `None` if there are fewer.
+    /// Subtracts `other`. Returns `None` on underflow.
     pub(crate) fn minus(self, other: Self) -> Option<Self> {
         Some(Self {
             journalled: self.journalled.checked_sub(other.journalled)?,
@@ -84,12 +82,12 @@ impl TailSize {
 }
 
 impl TailBatch {
-    /// Returns its size in bytes.
+    /// Returns the size in bytes.
     pub(crate) fn size(&self) -> u64 {
         u64::try_from(self.bytes.len()).expect("a batch fits memory")
     }
 
-    /// Returns the room it takes.
+    /// Returns the batch's contribution to the tail size.
     pub(crate) fn room(&self) -> TailSize {
         let (journalled, direct) = if self.is_direct {
             (0, self.size())
@@ -113,9 +111,9 @@ impl TailBatch {
     }
 }
 
-/// The batches of one log from its written mark to its end.
+/// The batches of one log from its written end to its log end offset.
 ///
-/// Invariant: each batch starts at the offset where the one before ends, or behind it.
+/// Each batch starts at or after the end of the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     batches: VecDeque<TailBatch>,
@@ -123,7 +121,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Returns the bytes of all batches.
+    /// Returns the total size of the batches, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.size.total()
     }
@@ -133,12 +131,11 @@ impl Tail {
         self.size.memory()
     }
 
-    /// Returns the first offset held; `None` if nothing is.
+    /// Returns the first offset, or `None` if the tail is empty.
     pub(crate) fn start(&self) -> Option<Offset> {
         self.batches.front().map(|batch| batch.first)
     }
 
-    /// Adds a batch at the end.
     pub(crate) fn push(&mut self, batch: TailBatch) {
         if let Some(last) = self.batches.back() {
             assert!(last.next <= batch.first);
@@ -147,13 +144,15 @@ impl Tail {
         self.batches.push_back(batch);
     }
 
-    /// Walks the batches from the one that holds `offset` on, or from the first one behind it.
+    /// Iterates over the batches, starting with the one that contains `offset` or the next one
+    /// after it.
     pub(crate) fn from(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> {
         let index = self.batches.partition_point(|batch| batch.next <= offset);
         self.batches.range(index..)
     }
 
-    /// Moves the batches from `base` on to a new segment that starts there, as far as they were in one segment.
+    /// Moves the batches from `base` to the end of their segment into a new segment that starts at
+    /// `base`.
     pub(crate) fn move_to_segment(&mut self, base: Offset) {
         let index = self.batches.partition_point(|batch| batch.next <= base);
         let Some((segment, position)) = self.batches.get(index).map(|it| (it.segment, it.position))
@@ -166,7 +165,7 @@ impl Tail {
         }
     }
 
-    /// Drops the batches that end at or below `offset`; returns their size.
+    /// Drops the batches that end at or below `offset`, and returns their size.
     pub(crate) fn release_below(&mut self, offset: Offset) -> TailSize {
         let mut released = TailSize::default();
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.next <= offset) {
@@ -175,7 +174,7 @@ impl Tail {
         self.release(released)
     }
 
-    /// Drops the batches that reach beyond `offset`; returns their size.
+    /// Drops the batches that extend beyond `offset`, and returns their size.
     pub(crate) fn cut_from(&mut self, offset: Offset) -> TailSize {
         let mut released = TailSize::default();
         while let Some(batch) = self.batches.pop_back_if(|batch| batch.next > offset) {
@@ -187,7 +186,7 @@ impl Tail {
     fn release(&mut self, released: TailSize) -> TailSize {
         let left = self.size.minus(released);
         self.size = left.expect("the size is that of the batches");
-        // Otherwise every log that was busy once would keep the list of its longest tail.
+        // Otherwise every log that was once busy would keep the capacity of its longest tail.
         if self.batches.len() <= self.batches.capacity() / 4 {
             self.batches.shrink_to(2 * self.batches.len());
         }

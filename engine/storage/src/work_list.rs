@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use runtime::Watch;
 
-/// First in, first out. Its bound is the caller's: a log stands in each list at most once.
+/// A FIFO queue of logs that a task can wait on. It is bounded because callers add each log at most
+/// once.
 #[derive(Debug)]
 pub(crate) struct WorkList<T> {
     items: RefCell<VecDeque<T>>,
@@ -20,19 +21,16 @@ impl<T> WorkList<T> {
         }
     }
 
-    /// Adds an item at the end.
     pub(crate) fn push(&self, item: T) {
         self.items.borrow_mut().push_back(item);
         self.wake();
     }
 
-    /// Puts an item back at the front.
     pub(crate) fn push_front(&self, item: T) {
         self.items.borrow_mut().push_front(item);
         self.wake();
     }
 
-    /// Takes the first item.
     pub(crate) fn take(&self) -> Option<T> {
         let item = self.items.borrow_mut().pop_front();
         if item.is_none() && self.has_work.get() {
@@ -41,12 +39,11 @@ impl<T> WorkList<T> {
         item
     }
 
-    /// Returns whether there is none.
     pub(crate) fn is_empty(&self) -> bool {
         self.items.borrow().is_empty()
     }
 
-    /// Waits until there is an item, or [`WorkList::wake`] was called.
+    /// Waits until the queue has an item or [`WorkQueue::wake`] is called.
     pub(crate) async fn wait(&self) {
         if self.is_empty() {
             self.has_work.set(false);
@@ -54,7 +51,7 @@ impl<T> WorkList<T> {
         }
     }
 
-    /// Lets those who wait look again.
+    /// Wakes the waiters, so that they recheck their conditions.
     pub(crate) fn wake(&self) {
         if !self.has_work.get() {
             self.has_work.set(true);

@@ -1,4 +1,4 @@
-//! One data directory: its lock, its runs, its journals and logs.
+//! A single data directory: its lock, its generation, and its journals and logs.
 
 use std::io;
 use std::num::NonZeroU64;
@@ -16,37 +16,35 @@ use crate::log_id::LogId;
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
 use crate::start_room::{with_reserves, with_room};
 
-/// What to do with logs that were set aside, in one line.
+/// Advice that is appended to messages about logs that were moved to `unknown/`.
 pub const HOW_TO_READ: &str = "no record is lost and nothing deletes these files; print the records \
      with Kafka's kafka-dump-log.sh --print-data-log --files FILE.log";
 
-/// The file with the ID of the run that shut the directory down cleanly.
+/// The name of the file that holds the ID of the last run that shut down cleanly.
 const STOPPED_RUN: &str = "stopped";
 
-/// A locked data directory; the first shard holds it.
+/// A locked data directory, owned by the first shard.
 #[derive(Debug)]
 pub struct DataDir {
     layout: Layout,
     meta: Meta,
     shutdown: Shutdown,
-    /// The boot of the machine that this run is in; zero if unknown.
+    /// The machine's current boot ID, or zero if it is unknown.
     boot: u64,
     _lock: DirLock,
 }
 
 impl DataDir {
-    /// Opens a data directory, or makes one in an empty or missing directory, and starts a new run.
+    /// Opens a data directory and starts a new run. An empty or missing directory is initialized.
     ///
-    /// The marker of a clean shutdown is removed, durably, before this returns.
-    ///
-    /// *Errors*: [`Error::Locked`], [`Error::NewerFormat`], [`Error::ForeignNode`],
-    /// [`Error::NotADataDirectory`], [`Error::Damaged`], [`Error::Io`].
+    /// The clean shutdown marker is durably removed before this returns. Fails if the directory is
+    /// locked, damaged, in a newer format, owned by another node, or not a data directory.
     pub async fn open(path: &Path, node: NodeId) -> Result<Self, Error> {
         Self::open_of(path, node, None).await
     }
 
-    /// The same for a directory of a cluster that is known: another cluster's is
-    /// [`Error::ForeignCluster`].
+    /// Like [`DataDir::open`], but fails with [`Error::ForeignCluster`] if the directory does not
+    /// belong to `cluster`.
     pub(super) async fn open_of(
         path: &Path,
         node: NodeId,
@@ -78,7 +76,8 @@ impl DataDir {
         let take_marker = async || take_clean_marker(path, meta.generation - 1).await;
         let shutdown = with_room(path, take_marker).await?;
         let boot = runtime::boot_id().map_or(0, NonZeroU64::get);
-        // The boot before is the evidence of a power failure until `power_failure_reported`.
+        // The previous boot ID is the evidence of a power failure, so it is kept until
+        // `clear_power_failure` is called.
         let may_forget = shutdown == Shutdown::Clean || found == Found::Nothing;
         let meta = Meta {
             boot: if may_forget { boot } else { meta.boot },
@@ -92,11 +91,12 @@ impl DataDir {
             created.map_err(Error::io("creation", &logs))
         };
         with_room(path, begin_run).await?;
-        // It would show when the first new log is written out, and cost the whole directory.
+        // Check permissions now. Otherwise the error would surface when the first new log is
+        // written out, and take the whole directory offline.
         if let Ok(Some(denied)) = runtime::denied(&logs).await {
             return Err(Error::io("use", logs)(denied.source));
         }
-        // A run that was killed may have left names that are not durable yet.
+        // A run that was killed may have left directory entries that are not durable yet.
         runtime::sync_dir(&logs)
             .await
             .map_err(Error::io("sync", logs))?;
@@ -109,26 +109,24 @@ impl DataDir {
         })
     }
 
-    /// Returns the paths, for every shard.
+    /// Returns the directory's paths, which every shard clones.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Returns whose the data is.
+    /// Returns the node that owns the directory.
     pub fn node(&self) -> NodeId {
         self.meta.node
     }
 
-    /// Returns whose cluster the data is; made up when the directory was.
+    /// Returns the cluster ID, which was generated when the directory was initialized.
     pub fn cluster_id(&self) -> Identity {
         self.meta.cluster
     }
 
-    /// Makes the directory one of another cluster, durably: its node has joined it.
+    /// Durably assigns the directory to the cluster that its node has joined.
     ///
-    /// Call it before other directories are opened, and before there is any log.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Must be called before other directories are opened and before any log exists.
     pub async fn join_cluster(&mut self, cluster: Identity) -> Result<(), Error> {
         if self.meta.cluster == cluster {
             return Ok(());
@@ -143,20 +141,18 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the directory's own identity, another one after it was replaced.
+    /// Returns the directory ID. A replaced disk gets a new one.
     pub fn directory_id(&self) -> Identity {
         self.meta.directory
     }
 
-    /// Returns how often a node has started on the directory, this run included.
+    /// Returns the number of runs on this directory, including the current one.
     pub fn generation(&self) -> u32 {
         self.meta.generation
     }
 
-    /// Counts the runs on from above `generation`, durably: the directory is an older copy, and a later run has
-    /// used that number.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Durably raises the generation above `generation`. This is needed when the directory was
+    /// restored from an older copy, and a later run has already used that number.
     pub(super) async fn skip_generations(&mut self, generation: u32) -> Result<(), Error> {
         let meta = Meta {
             generation: self.meta.generation.max(generation.saturating_add(1)),
@@ -168,36 +164,35 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the ID of the last run that shut the directory down cleanly as one of a cluster; `None` if it is not known.
+    /// Returns the ID of the last run that shut down cleanly as a cluster member, if it is known.
     ///
-    /// The directory has everything that this run wrote. A damaged ID matches no run, so it needs no checksum.
+    /// The directory contains everything that run wrote. The file needs no checksum, because a
+    /// corrupt ID matches no run.
     pub async fn stopped_run(&self) -> Option<[u8; 16]> {
         let path = self.layout.path().join(STOPPED_RUN);
         let content = runtime::read_file(&path, ByteCount::kib(4)).await.ok()?;
         content[..].try_into().ok()
     }
 
-    /// Records the ID of this run, once everything that it wrote is durable.
+    /// Records the ID of this run. Must be called only after all its writes are durable.
     pub(super) async fn note_stopped(&self, run: [u8; 16]) -> Result<(), Error> {
         let path = self.layout.path().join(STOPPED_RUN);
         with_room(self.layout.path(), async || write(&path, &run).await).await
     }
 
-    /// Returns how the last run ended.
+    /// Returns whether the last run shut down cleanly.
     pub fn last_shutdown(&self) -> Shutdown {
         self.shutdown
     }
 
-    /// Returns whether the machine may have lost power while something was written and not synced.
+    /// Returns whether the machine may have lost power while it had unsynced writes.
     ///
-    /// Stays true in later runs until `power_failure_reported`.
+    /// The result stays true across restarts until `clear_power_failure` is called.
     pub fn has_lost_power(&self) -> bool {
         self.boot == 0 || self.meta.boot != self.boot
     }
 
-    /// Forgets a power failure, durably: whoever relied on what was written knows of it.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Durably clears the evidence of a power failure, once it has been reported.
     pub(super) async fn power_failure_reported(&mut self) -> Result<(), Error> {
         if !self.has_lost_power() || self.boot == 0 {
             return Ok(());
@@ -212,41 +207,41 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns whether a run got as far as its journals in the directory at a path.
+    /// Returns whether any run has created journals in the directory at `path`.
     pub(super) async fn is_used(path: &Path) -> bool {
         let layout = Layout::new(path.to_path_buf(), 0);
         let journals = list_journals(&layout).await;
         journals.is_ok_and(|journals| !journals.is_empty())
     }
 
-    /// Lists the shards that left a journal, each to be replayed before any log is opened.
+    /// Lists the shards that have a journal. All of them must be replayed before any log is opened.
     pub async fn journals(&self) -> Result<Vec<ShardId>, Error> {
         list_journals(&self.layout).await
     }
 
-    /// Writes down where every log ends, so that the journals of earlier runs mean nothing any more.
+    /// Persists the end of every log, which makes the journals of earlier runs obsolete.
     ///
-    /// Call it when all of them were replayed and the results merged, before any store of this run
-    /// opens: a log may have moved to another shard, and stores begin their journals one by one.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Must be called after all journals are replayed and the results merged, and before any store
+    /// opens, because a log may have moved to another shard and the stores start their journals
+    /// independently.
     pub async fn note_replayed(&self, replayed: &Replayed) -> Result<(), Error> {
         let write = async || recovery::write_ends(&self.layout, replayed.all().collect()).await;
         with_room(self.layout.path(), write).await
     }
 
-    /// Looks which logs have lost their files, that is, their directory.
+    /// Finds the logs whose directory is missing.
     ///
-    /// One is enough: the deletion of a topic that the metadata has lost.
+    /// Even a single one matters: it may be the deletion of a topic that the metadata has lost.
     pub(super) async fn look_for_lost(&self, replayed: &mut Replayed) -> Result<(), Error> {
         let found = list_logs(&self.layout.logs()).await?;
         replayed.look_for_lost(&found.iter().map(|id| id.incarnation).collect());
         Ok(())
     }
 
-    /// Removes journals of shards from `shards` on.
+    /// Removes the journals of all shards numbered `shards` or higher.
     ///
-    /// Call it when every store of this run is open: their journals know all logs then.
+    /// Must be called after every store of this run is open, because only then do the new journals
+    /// cover all logs.
     pub async fn retire_journals(&self, shards: u16) -> Result<(), Error> {
         let all = self.journals().await?;
         for shard in all.into_iter().filter(|shard| shard.0 >= shards) {
@@ -255,8 +250,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Looks which logs there are that the metadata does not know; returns the newest of all, those that
-    /// were set aside before included.
+    /// Adds logs that are missing from the metadata to `known`. Returns the newest incarnation on
+    /// disk, including logs that were set aside earlier.
     pub async fn look_for_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
         let mut newest = None;
         for directory in [self.layout.logs(), self.layout.unknown()] {
@@ -272,9 +267,10 @@ impl DataDir {
         Ok(newest)
     }
 
-    /// Sets logs aside that the metadata knows nothing of, each as whole as its journal has it.
+    /// Moves logs that are missing from the metadata to `unknown/`, complete with the records
+    /// replayed from the journal.
     ///
-    /// Call it when their ends are written down: from then on no journal is needed for them.
+    /// Must be called after their ends are persisted, so that they no longer need a journal.
     pub async fn set_unknown_aside(
         &self,
         known: &KnownLogs,
@@ -299,7 +295,7 @@ impl DataDir {
         created.map_err(Error::io("creation", &aside))?;
         for id in unknown {
             let from = self.layout.log(id);
-            // A first attempt may have come so far.
+            // An earlier attempt may already have moved it.
             let is_there = runtime::exists(&from).await;
             if !is_there.map_err(Error::io("lookup", &from))? {
                 continue;
@@ -319,7 +315,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Removes the directories of deleted logs: their deletion was cut short.
+    /// Removes the directories of logs whose deletion was interrupted.
     pub async fn remove_deleted_logs(&self, known: &KnownLogs) -> Result<(), Error> {
         for id in list_logs(&self.layout.logs()).await? {
             if known.fate(&id) == Fate::Removed {
@@ -330,7 +326,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Removes a directory, durably. Not every file system does so without room.
+    /// Durably removes a directory. Some file systems need free space for this.
     async fn remove_dir(&self, path: &Path) -> Result<(), Error> {
         let parent = path.parent().expect("it lies in the data directory");
         let remove = async || {
@@ -345,36 +341,35 @@ impl DataDir {
         with_reserves(self.layout.path(), remove).await
     }
 
-    /// Removes what earlier runs left: journals of shards that are no more, logs that were deleted.
+    /// Removes the leftovers of earlier runs: the journals of shards that no longer exist, and
+    /// deleted logs.
     pub(super) async fn tidy(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
         self.retire_journals(shards).await?;
         self.remove_deleted_logs(known).await
     }
 
-    /// Notes that everything was closed in order.
+    /// Writes the clean shutdown marker.
     pub async fn close_clean(self) -> Result<(), Error> {
         let marker = clean_marker(self.meta.generation);
         let path = self.layout.path().join("clean");
         match with_room(self.layout.path(), async || write(&path, &marker).await).await {
-            // Without it the next start replays journals in which there is nothing to do.
+            // Without the marker, the next start merely replays empty journals.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,
         }
     }
 }
 
-/// What stands at a path that is to be a data directory.
+/// The state of a path that is configured as a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// A data directory.
     Ours,
-    /// An empty directory, or none.
+    /// The directory is empty or does not exist.
     Nothing,
 }
 
-/// Looks what stands at a path; writes nothing.
-///
-/// *Errors*: [`Error::NotADataDirectory`], [`Error::Io`].
+/// Determines the state of `path` without writing anything. Fails with [`Error::NotADataDirectory`]
+/// if it contains unrelated files.
 pub(super) async fn look(path: &Path) -> Result<Found, Error> {
     let listed = match runtime::list_dir(path).await {
         Ok(listed) => listed,
@@ -384,7 +379,7 @@ pub(super) async fn look(path: &Path) -> Result<Found, Error> {
     if listed.iter().any(|entry| entry.name == meta::FILE_NAME) {
         return Ok(Found::Ours);
     }
-    // What a first start that was cut short may have left, and what a formatted disk brings.
+    // These entries come from an interrupted first start or from a freshly formatted disk.
     let starting = ["LOCK", "meta.new", "lost+found"];
     let is_of_a_start =
         |name: &str| starting.contains(&name) || name.starts_with(runtime::TRIAL_PREFIX);
@@ -411,7 +406,8 @@ async fn list_logs(directory: &Path) -> Result<Vec<LogId>, Error> {
     Ok(logs)
 }
 
-/// Finds a name for a log that is set aside: somebody may have put one back that was there before.
+/// Finds an unused name in `aside`. The plain name may be taken if an operator has copied a log
+/// back from there.
 async fn free_name(aside: &Path, id: &LogId) -> Result<PathBuf, Error> {
     let name = id.directory_name();
     let mut path = aside.join(&name);
@@ -426,10 +422,11 @@ async fn free_name(aside: &Path, id: &LogId) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// Makes the names that lead to a new directory durable.
+/// Syncs the ancestors of a new directory.
 ///
-/// A first run that was killed may have made them, and then no later run sees that they are new.
-/// Directories that this process may not open are not of its making.
+/// A first run that was killed may have created them, and later runs cannot detect that they are
+/// new. The walk stops at a directory that this process may not open, since it cannot have created
+/// that one.
 async fn sync_names_above(path: &Path) -> Result<(), Error> {
     for above in path.ancestors().skip(1) {
         let here = Path::new(".");
@@ -464,7 +461,8 @@ async fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
         .map_err(Error::io("write", path))
 }
 
-/// The marker names the run that ended, so that one that came back after a crash says nothing.
+/// The marker includes the generation, so that a stale marker that reappears after a crash is
+/// ignored.
 fn clean_marker(generation: u32) -> Vec<u8> {
     format!("clean {generation}\n").into_bytes()
 }

@@ -1,11 +1,12 @@
-//! All data directories of a node: the first holds its metadata log, each of them logs.
+//! All data directories of a node. Each holds partition logs, and the first also holds the metadata
+//! log.
 //!
-//! Directories share nothing: what is wrong with one that is not the first takes it out of service,
-//! and the node runs with the others.
+//! The directories are independent. If any but the first fails, it goes offline and the node keeps
+//! running with the rest.
 //!
 //! Invariants:
-//! 1. A directory is made only while every directory that the node has is there.
-//! 2. A directory is written down in the first one before a log comes into it.
+//! 1. A new directory is initialized only while none of the node's directories is missing.
+//! 2. A directory is listed in the first one before any log is created in it.
 
 use std::path::{Path, PathBuf};
 
@@ -21,17 +22,17 @@ use crate::layout::Layout;
 use crate::recovery::Replayed;
 use crate::start_room::with_room;
 
-/// The data directories of a node, in the order in which the configuration names them.
+/// The data directories of a node, in configuration order.
 #[derive(Debug)]
 pub struct DataDirs {
     first: DataDir,
     others: Vec<Beside>,
     missing: usize,
-    /// The ID with which this run has registered in a cluster.
+    /// The ID under which this run registered with the cluster.
     run: Option<[u8; 16]>,
 }
 
-/// A directory beside the first.
+/// A data directory other than the first.
 #[derive(Debug)]
 struct Beside {
     path: PathBuf,
@@ -39,17 +40,17 @@ struct Beside {
 }
 
 impl DataDirs {
-    /// Opens the directory that is named first, or makes it, once nothing speaks against it.
+    /// Opens or initializes the first directory.
     ///
-    /// *Errors*: those of [`DataDir::open`]; [`Error::NoMetadata`] and [`Error::MetadataBeside`] for
-    /// directories in another order, or without the first: a node that began anew there would take
-    /// every log for a deleted one.
+    /// Fails like [`DataDir::open`]. Also fails with [`Error::NoMetadata`] or
+    /// [`Error::MetadataNotFirst`] if the directories were reordered or the first is missing,
+    /// because a node that started with empty metadata would treat every log as deleted.
     pub async fn open_first(
         path: &Path,
         others: &[PathBuf],
         node: NodeId,
     ) -> Result<DataDir, Error> {
-        // What cannot be looked at is told when it is opened.
+        // Errors are ignored here and reported when the directory is opened.
         let has_metadata = holds_metadata(path).await;
         let mut is_known = has_metadata || DataDir::is_used(path).await;
         for other in others {
@@ -65,10 +66,10 @@ impl DataDirs {
         DataDir::open(path, node).await
     }
 
-    /// Opens the directories beside the first, which has its metadata log by now.
+    /// Opens the remaining directories. The first must already have its metadata log.
     ///
-    /// *Errors*: those of the list in the first directory. What is wrong with another one takes it
-    /// out of service; the log says so.
+    /// Fails only if the directory list in the first one cannot be read or written. An error in any
+    /// other directory takes that directory offline.
     pub async fn open(first: DataDir, others: &[PathBuf]) -> Result<Self, Error> {
         let root = first.layout().path().to_path_buf();
         let listed = directories::read(&root).await?;
@@ -117,7 +118,7 @@ impl DataDirs {
         &self.first
     }
 
-    /// Returns where each one is, and the directory itself, or why it is out of service.
+    /// Returns each directory's path, with the open directory or the reason why it is offline.
     pub fn all(&self) -> impl Iterator<Item = (&Path, Result<&DataDir, &Error>)> {
         let first = (self.first.layout().path(), Ok(&self.first));
         let others = self.others.iter();
@@ -126,9 +127,10 @@ impl DataDirs {
             .chain(others.map(|it| (it.path.as_path(), it.opened.as_ref())))
     }
 
-    /// Looks which logs there are that the metadata does not know; returns the newest of all.
+    /// Adds logs that are missing from the metadata to `known`, and returns the newest incarnation
+    /// on disk.
     ///
-    /// *Errors*: those of the first directory; in another one its replay will meet them.
+    /// Only errors in the first directory are returned. In the others, replay runs into them later.
     pub async fn look_for_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
         let mut newest = self.first.look_for_logs(known).await?;
         for dir in self.others.iter().filter_map(|it| it.opened.as_ref().ok()) {
@@ -137,10 +139,11 @@ impl DataDirs {
         Ok(newest)
     }
 
-    /// Writes down where every log of the directory at a path ends ([`DataDir::note_replayed`]), sets
-    /// logs aside that the metadata does not know, and returns the ends; `None` if it is out of service, as it is after an error in its replay or here.
+    /// Persists the log ends of the directory at `path` ([`DataDir::persist_ends`]), sets aside
+    /// logs that are missing from the metadata, and returns the ends. Returns `None` if the
+    /// directory is offline, which an error during replay or in this function causes.
     ///
-    /// *Errors*: those of the first directory, without which there is no node.
+    /// Only errors in the first directory are returned, because the node cannot run without it.
     pub async fn note_replayed(
         &mut self,
         path: &Path,
@@ -166,9 +169,10 @@ impl DataDirs {
         }
     }
 
-    /// Forgets a power failure that has been reported.
+    /// Clears the evidence of a power failure that has been reported.
     ///
-    /// *Errors*: those of the first directory; of another one it will be reported again.
+    /// Only errors in the first directory are returned. After an error in another one, the power
+    /// failure is reported again at the next start.
     pub async fn power_failure_reported(&mut self) -> Result<(), Error> {
         self.first.power_failure_reported().await?;
         for dir in self
@@ -181,10 +185,11 @@ impl DataDirs {
         Ok(())
     }
 
-    /// Removes what earlier runs left in every directory: journals of shards that are no more, logs
-    /// that were deleted. Call it when every store of this run is open.
+    /// Removes the journals of shards that no longer exist, and deleted logs, from every directory.
+    /// Must be called after every store of this run is open.
     ///
-    /// *Errors*: those of the first directory; in another one the rest stays until the next start.
+    /// Only errors in the first directory are returned. In the others, the leftovers stay until the
+    /// next start.
     pub async fn tidy(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
         self.first.tidy(shards, known).await?;
         for beside in &self.others {
@@ -199,14 +204,13 @@ impl DataDirs {
         Ok(())
     }
 
-    /// Counts the runs of the first directory on from above `generation`, which a later copy of it has reached.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Raises the first directory's generation above `generation`, which a later copy of it has
+    /// already used.
     pub async fn skip_generations(&mut self, generation: u32) -> Result<(), Error> {
         self.first.skip_generations(generation).await
     }
 
-    /// Has a clean shutdown record the ID with which this run has registered ([`DataDir::stopped_run`]).
+    /// Sets the registration ID that a clean shutdown records ([`DataDir::stopped_run`]).
     pub fn note_registered(&mut self, run: [u8; 16]) {
         self.run = Some(run);
     }
@@ -224,9 +228,10 @@ impl DataDirs {
         }
     }
 
-    /// Notes that everything was closed in order, in the directories of which that is true.
+    /// Writes the clean shutdown marker in each directory for which `is_clean` is true.
     ///
-    /// *Errors*: those of the first directory; another one counts as not closed in order.
+    /// Only errors in the first directory are returned. Any other directory that fails is treated
+    /// as unclean at the next start.
     pub async fn close_clean(self, is_clean: &[bool]) -> Result<(), Error> {
         self.note_stopped(is_clean).await;
         let mut is_clean = is_clean.iter().copied();
@@ -246,8 +251,8 @@ impl DataDirs {
         Ok(())
     }
 
-    /// Returns whether every directory of the node is there and in service: a log that none of them
-    /// knows is empty then.
+    /// Returns whether all of the node's directories are present and online. If so, a log that is
+    /// in none of them is empty.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && self.others.iter().all(|it| it.opened.is_ok())
     }
@@ -260,7 +265,7 @@ async fn note(dir: &DataDir, mut replayed: Replayed, known: &KnownLogs) -> Resul
     Ok(replayed)
 }
 
-/// Opens a directory that was made before.
+/// Opens a directory that is already initialized.
 async fn open_known(
     first: &DataDir,
     path: &Path,
@@ -268,14 +273,15 @@ async fn open_known(
 ) -> Result<DataDir, Error> {
     let meta = Meta::read(path, first.node()).await?;
     let is_listed = listed.is_none_or(|listed| listed.contains(&meta.directory));
-    // A start that was cut short may have made it and not written it down; no log came into it.
+    // An interrupted start may have initialized the directory without listing it. In that case it
+    // has no logs.
     if !is_listed && DataDir::is_used(path).await {
         return Err(Error::DirectoryGivenUp { path: path.into() });
     }
     DataDir::open_of(path, first.node(), Some(first.cluster_id())).await
 }
 
-/// Makes a directory where there is none, unless it may be the place of one that is missing.
+/// Initializes a new directory, unless it could be the mount point of a missing one.
 async fn make(first: &DataDir, path: &Path, missing: usize) -> Result<DataDir, Error> {
     if missing > 0 {
         return Err(Error::DirectoryMissing {

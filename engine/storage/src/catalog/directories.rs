@@ -1,9 +1,9 @@
-//! The file `directories` of the first data directory: which others the node has.
+//! The `directories` file in the first data directory, which lists the node's other directories.
 //!
-//! A disk that is not mounted is an empty directory. This file tells it from a new one: while a
-//! directory named here is missing, none is made.
+//! An unmounted disk looks like a new, empty directory. To keep the two apart, no directory is
+//! initialized while one that is listed here is missing.
 //!
-//! *Layout*: docs/formats/data_directory.md.
+//! The format is described in docs/formats/data_directory.md.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ const FILE_NAME: &str = "directories";
 const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"rrdirs\n\0";
 
-/// More than the configuration can name by far.
+/// Far more than the largest configuration needs.
 const FILE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -30,9 +30,8 @@ struct RawHeader {
     count: U32,
 }
 
-/// Reads which others there are; `None` if nobody has written it down, or somebody removed it.
-///
-/// *Errors*: [`Error::Damaged`], [`Error::NewerFormat`], [`Error::Io`].
+/// Reads the IDs of the other directories. Returns `None` if the file was never written or has been
+/// removed.
 pub(super) async fn read(first: &Path) -> Result<Option<Vec<Identity>>, Error> {
     let path = first.join(FILE_NAME);
     let exists = runtime::exists(&path).await;
@@ -45,7 +44,7 @@ pub(super) async fn read(first: &Path) -> Result<Option<Vec<Identity>>, Error> {
     parse(&bytes, &path).map(Some)
 }
 
-/// Writes down which others there are, durably.
+/// Durably writes the IDs of the other directories.
 pub(super) async fn write(first: &Path, others: &[Identity]) -> Result<(), Error> {
     let path = first.join(FILE_NAME);
     runtime::write_file_durably(&path, &to_bytes(others))

@@ -4,7 +4,7 @@ use std::fmt;
 
 use types::TopicId;
 
-/// A random identity of 16 bytes, shown as a topic id is.
+/// A random 16-byte ID of a cluster or data directory, displayed like a topic ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity(pub [u8; 16]);
 

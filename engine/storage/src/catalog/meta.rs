@@ -1,6 +1,6 @@
-//! The file `meta`: whose a data directory is, its format, and how many runs it has seen.
+//! The `meta` file, which holds a data directory's owner, format version and generation.
 //!
-//! *Layout*: docs/formats/data_directory.md.
+//! The format is described in docs/formats/data_directory.md.
 
 use std::path::{Path, PathBuf};
 
@@ -11,10 +11,10 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::identity::Identity;
 use crate::error::Error;
 
-/// The version of the data directory's format: 2 since journals have a secret. The file is as it was.
+/// The format version of the data directory. Version 2 added the journal secret and did not change
+/// this file.
 const DATA_VERSION: u32 = 2;
 
-/// Its name in the directory.
 pub(super) const FILE_NAME: &str = "meta";
 
 const MAGIC: [u8; 8] = *b"rrdata\n\0";
@@ -33,19 +33,20 @@ struct RawMeta {
     crc: U32,
 }
 
-/// What the file says.
+/// The content of the `meta` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Meta {
     pub(super) node: NodeId,
     pub(super) cluster: Identity,
     pub(super) directory: Identity,
     pub(super) generation: u32,
-    /// The boot of the machine in which everything written before it was still there; zero if unknown.
+    /// The ID of a boot during which all earlier writes were still intact, or zero if it is
+    /// unknown.
     pub(super) boot: u64,
 }
 
 impl Meta {
-    /// Makes what a new directory will say once its first run has begun.
+    /// Creates the content for a new directory, before its first run.
     pub(super) fn new(node: NodeId, cluster: Option<Identity>) -> Self {
         Self {
             node,
@@ -56,9 +57,7 @@ impl Meta {
         }
     }
 
-    /// Reads what a directory says.
-    ///
-    /// *Errors*: [`Error::Damaged`], [`Error::NewerFormat`], [`Error::ForeignNode`], [`Error::Io`].
+    /// Reads the file. Fails if it is damaged, has a newer format, or belongs to another node.
     pub(super) async fn read(root: &Path, node: NodeId) -> Result<Self, Error> {
         let path = root.join(FILE_NAME);
         let bytes = runtime::read_file(&path, ByteCount::kib(4))
@@ -75,7 +74,7 @@ impl Meta {
         Ok(meta)
     }
 
-    /// Writes it down, durably.
+    /// Writes the file durably.
     pub(super) async fn write(&self, root: &Path) -> Result<(), Error> {
         let path = root.join(FILE_NAME);
         runtime::write_file_durably(&path, self.to_raw().as_bytes())
@@ -107,7 +106,7 @@ impl RawMeta {
     }
 }
 
-/// The version stands at the same place in every version of the file, and is looked at first.
+/// The version is at the same position in every format version, so it is checked first.
 fn parse(bytes: &[u8], path: PathBuf) -> Result<Meta, Error> {
     let damaged = |position| Error::Damaged {
         path: path.clone(),

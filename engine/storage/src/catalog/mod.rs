@@ -1,6 +1,7 @@
-//! The data directories: whose each is, its format, its lock, and which logs and journals it holds.
+//! Data directories: their ownership, format version and lock, and the logs and journals that they
+//! contain.
 //!
-//! Not here: what the logs hold. The files are described in docs/formats/data_directory.md.
+//! The files are described in docs/formats/data_directory.md.
 
 mod data_dir;
 mod data_dirs;

@@ -1,9 +1,10 @@
-//! The file `sole-leaders`: partitions in which this node has been the only in-sync replica.
+//! The `sole-leaders` file, which lists the partitions for which this node has been the only
+//! in-sync replica.
 //!
-//! It dates the directory. A copy that lists a partition was taken after the other replicas had left the ISR, so it
-//! has every record that was committed with them.
+//! The file dates the directory. A backup that lists a partition was taken after the other replicas
+//! had left the ISR, so it has every record that was committed with them.
 //!
-//! *Layout*: docs/formats/data_directory.md.
+//! The format is described in docs/formats/data_directory.md.
 
 use types::{ByteCount, Incarnation, PartitionEpoch};
 use zerocopy::little_endian::{I32, U32, U64};
@@ -17,7 +18,7 @@ const FILE_NAME: &str = "sole-leaders";
 const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"rrsole\n\0";
 
-/// More than the partitions of a cluster take.
+/// Enough for the maximum number of partitions in a cluster.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -36,10 +37,8 @@ struct RawEntry {
 }
 
 impl Layout {
-    /// Records, durably, the logs that are the only in-sync replica of their partitions, each with the partition
-    /// epoch in which it is.
-    ///
-    /// *Errors*: [`Error::Io`].
+    /// Durably records the logs that are the only in-sync replica of their partition, each with its
+    /// partition epoch.
     pub async fn write_sole_leaders(
         &self,
         logs: &[(Incarnation, PartitionEpoch)],
@@ -49,7 +48,8 @@ impl Layout {
         written.map_err(Error::io("write", path))
     }
 
-    /// Returns what was recorded last. A file that is missing or invalid lists nothing, which is always safe.
+    /// Returns the last recorded list. A missing or invalid file yields an empty list, which is
+    /// always safe.
     pub async fn read_sole_leaders(&self) -> Vec<(Incarnation, PartitionEpoch)> {
         let bytes = runtime::read_file(&self.path().join(FILE_NAME), FILE_SIZE_MAX).await;
         bytes

@@ -1,11 +1,11 @@
-//! The last step of a compaction: one file takes the place of some segments.
+//! The last step of a compaction, in which one file replaces a group of segments.
 //!
-//! | step | a crash behind it |
+//! | step | after a crash at this point |
 //! |---|---|
-//! | 1. the new file is there under a name of its own, synced | finds nothing of it in the journal, and removes it |
-//! | 2. the journal has the entry, synced: the commit point | has the next start do step 4 |
-//! | 3. memory goes on to the new file: whoever is reading the old one reads it to the end | the same |
-//! | 4. the new file gets the segment's name, and the others go | is over: the entry may leave the journal |
+//! | 1. The new file is synced under a temporary name. | It is not in the journal, so it is removed. |
+//! | 2. The journal entry is synced. This is the commit point. | The next start performs step 4. |
+//! | 3. Memory switches to the new file. Reads in progress finish on the old one. | The same. |
+//! | 4. The new file is renamed and the other segments are removed. | Nothing is left to do. |
 
 use std::rc::Rc;
 
@@ -24,33 +24,34 @@ use crate::mutants::{self, Mutant};
 use crate::segment::{put_in_place, write_index};
 use crate::shared::Shared;
 
-/// What compaction made of some segments that follow each other.
+/// The result of compacting a group of consecutive segments.
 pub(super) struct Compacted {
     pub(super) group: Vec<Segment>,
-    /// The number in the file's name.
+    /// The number in the new file's temporary name.
     pub(super) number: u64,
-    /// Its length in bytes.
+    /// The new file's length in bytes.
     pub(super) length: u64,
     pub(super) index: Vec<IndexEntry>,
-    /// Tombstones below it may be gone.
+    /// Tombstones below this offset may have been removed.
     pub(super) tombstones: Offset,
-    /// Whether offsets may be missing from it.
+    /// Whether the new file may have offset gaps.
     pub(super) has_gaps: bool,
-    /// How often the log had been truncated when the segments were read.
+    /// The log's truncation count when the segments were read.
     pub(super) truncations: u32,
     pub(super) cause: Cause,
 }
 
-/// Why segments are replaced, with the state of the log that the new file depends on.
+/// The reason for replacing segments, with the state of the log that the new file depends on.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cause {
-    /// No segment may have been repaired since: the pass has not seen the records that came back.
+    /// Valid only if no segment was repaired meanwhile, because the pass has not seen the restored
+    /// records.
     Compaction { repairs: u64 },
-    /// No segment may have been replaced since.
+    /// Valid only if no segment was replaced meanwhile.
     Repair { edition: u64 },
 }
 
-/// Takes a log out of service if it is left between the journal and the files.
+/// Takes the log offline if the commit is abandoned between the journal entry and the rename.
 struct Commitment<'a> {
     core: &'a LogCore,
     is_over: bool,
@@ -59,7 +60,7 @@ struct Commitment<'a> {
 impl Drop for Commitment<'_> {
     fn drop(&mut self) {
         if !self.is_over {
-            // Memory, journal and files may disagree: a restart will tell.
+            // Memory, journal and files may disagree, and only recovery can reconcile them.
             self.core.take_offline(Offline::Failed);
         }
     }
@@ -74,7 +75,7 @@ impl Compacted {
         self.group.last().map_or(Offset::ZERO, |last| last.next)
     }
 
-    /// Returns whether the log still has just the segments that were read.
+    /// Returns whether the segments are unchanged since they were read.
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
         let is_there = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
@@ -89,15 +90,14 @@ impl Compacted {
             && self.group.iter().all(is_there)
     }
 
-    /// Puts the file in the place of the segments; `false` if the log has others by now.
-    ///
-    /// *Errors*: why the log is offline.
+    /// Replaces the segments with the new file. Returns `false` if they have changed meanwhile, and
+    /// fails if the log is offline.
     pub(super) async fn commit(
         &self,
         shared: &Rc<Shared>,
         core: &Rc<LogCore>,
     ) -> Result<bool, Offline> {
-        // Whoever deletes or cuts has finished, and waits until this has.
+        // Exclude deletion and truncation until the commit has finished.
         let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
         core.check_online()?;
         if !self.is_current(core) || shared.is_closing() {
@@ -107,8 +107,8 @@ impl Compacted {
         if matches!(self.cause, Cause::Repair { .. })
             && !mutants::is_on(Mutant::TombstoneRemovedPastDamage)
         {
-            // The other replica may have records that were compacted away here, so the log is compacted from
-            // its start again before any tombstone is removed.
+            // The other replica may have records that were compacted away here, so the log must be
+            // compacted from its start again before any tombstone is removed.
             let remove = async || Mark::remove(&directory).await;
             shared.find_room(core, "repair", remove).await?;
             core.state.borrow_mut().repairs += 1;
@@ -116,13 +116,13 @@ impl Compacted {
         let path = directory.join(compacted_name(self.first(), self.number));
         let file = match shared.files.open_new(&path).await {
             Ok(file) => file,
-            // Somebody has deleted the log's files.
+            // The log's files were deleted externally.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(shared.fail_log(core, "compaction", &error)),
         };
         core.check_online()?;
         if shared.is_closing() {
-            // No round may come any more.
+            // There may be no further round to commit the entry.
             return Ok(false);
         }
         let mut commitment = Commitment {
@@ -145,7 +145,7 @@ impl Compacted {
             offline.unwrap_or(Offline::Closed)
         })?;
         self.replace(shared, core, &file);
-        // An index of the old file that is being written is written to its end, and no other is begun.
+        // Wait for any write of the old file's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
         let place = async || put_in_place(&directory, self.first(), self.next(), self.number).await;
         shared.find_room(core, "compaction", place).await?;
@@ -157,7 +157,8 @@ impl Compacted {
         Ok(true)
     }
 
-    /// Goes on to the new file, which has its own name still: it stays open until it has the segment's.
+    /// Switches the in-memory state to the new file. The file still has its temporary name, so it
+    /// must stay open until it is renamed.
     fn replace(&self, shared: &Shared, core: &LogCore, file: &Rc<SegmentFile>) {
         let incarnation = core.id.incarnation;
         let (first, next) = (self.first(), self.next());
@@ -188,7 +189,7 @@ impl Compacted {
             .insert(incarnation, first, self.index.clone());
     }
 
-    /// Writes the index, now that the old one is gone.
+    /// Writes the new index. The old one must already be removed.
     async fn keep_index(&self, shared: &Shared, core: &LogCore) -> Result<(), Offline> {
         let key = IndexKey {
             segment: self.first(),

@@ -1,4 +1,4 @@
-//! Choosing the log that is compacted next.
+//! Selects the next log to compact.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,32 +23,34 @@ use crate::mutants::{self, Mutant};
 use crate::segment::{first_timestamp, index_at};
 use crate::store::ShardStore;
 
-/// What compaction may take of one shard.
+/// Resource limits for compaction on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionLimits {
-    /// The memory for the keys of one log, while it is compacted: a key takes 32 bytes.
+    /// The memory for the key map of the log being compacted. Each key takes 32 bytes.
     pub keys_size_max: ByteCount,
-    /// How much is read and written a second; `None`: as the disk allows.
+    /// The limit on bytes read and written per second, or `None` for no limit.
     pub bytes_per_second: Option<u64>,
 }
 
-/// What is remembered of a log from one pass to the next.
+/// The per-log state that is kept between passes.
 #[derive(Clone, Debug, Default)]
 struct Memory {
-    /// Up to where it is compacted, and the count of its truncations then.
+    /// The end of the clean part of the log, with the truncation count at that time.
     mark: Option<Mark>,
-    /// The first segment that a pass has skipped. It was not compacted with all records below the mark.
+    /// The first segment that a pass skipped. It has not been compacted against all records below
+    /// the mark.
     skipped: Option<Offset>,
-    /// How many of the log's segments had been repaired when the mark was set.
+    /// The log's repair count when the mark was set.
     repairs: u64,
-    /// The timestamps that its new segments begin with.
+    /// The first timestamp of each dirty segment.
     first_timestamps: BTreeMap<Offset, TimestampMs>,
     ratio: f64,
     damaged: Vec<Offset>,
 }
 
 impl Memory {
-    /// Moves the mark to where a pass has come, or back to a skipped segment that can be read again.
+    /// Advances the mark to the end of a pass, or moves it back to a skipped segment that has
+    /// become readable.
     fn note_pass(&mut self, mut mark: Mark, damaged: Vec<Offset>) {
         let first_damaged = damaged.iter().copied().min();
         let is_readable = |&skipped: &Offset| first_damaged.is_none_or(|first| first > skipped);
@@ -61,7 +63,8 @@ impl Memory {
         (self.mark, self.damaged) = (Some(mark), damaged);
     }
 
-    /// Returns the mark for the next start, which does not know what was skipped.
+    /// Returns the mark to persist. It stops at the first skipped segment, because `skipped` does
+    /// not survive a restart.
     fn stored_mark(&self) -> Option<Mark> {
         let mark = self.mark?;
         let clean = self.skipped.map_or(mark.clean, |it| it.min(mark.clean));
@@ -69,7 +72,7 @@ impl Memory {
     }
 }
 
-/// A log that is to be compacted.
+/// A log that is due for compaction.
 struct Due {
     log: Rc<Log>,
     outlook: Outlook,
@@ -87,7 +90,6 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    /// Makes one that knows of no log yet.
     pub fn new(store: ShardStore, limits: CompactionLimits) -> Self {
         Self {
             store,
@@ -98,11 +100,10 @@ impl Compactor {
         }
     }
 
-    /// Compacts the log that has the largest share of new records, if one is due; returns which.
+    /// Compacts the due log with the highest dirty ratio, if there is one, and returns its ID.
     ///
-    /// What goes wrong with one log is logged, and the next one is looked for.
-    ///
-    /// *Errors*: [`Offline`], if the store is.
+    /// An error in one log is logged, and the next log is tried. Fails only if the store is
+    /// offline.
     pub async fn run_next(&self, now: TimestampMs) -> Result<Option<LogId>, Offline> {
         let mut due = self.look_for_due(now).await?;
         due.sort_by(|one, other| {
@@ -159,7 +160,7 @@ impl Compactor {
         Ok(due)
     }
 
-    /// Tells the store's metrics what there is to say.
+    /// Updates the store's compaction metrics.
     fn count(&self) {
         let logs = self.logs.borrow();
         let dirty_ratio_max = logs.values().map(|log| log.ratio).fold(0.0, f64::max);
@@ -180,7 +181,7 @@ impl Compactor {
     fn tell(&self, log: &Log, stopped: &Stopped) {
         let log = log.id();
         match stopped {
-            // Whoever caused it says so.
+            // The cause is logged where it occurs.
             Stopped::Offline(_) | Stopped::Changed => {
                 tracing::debug!(%log, %stopped, "compaction stopped");
             }
@@ -196,7 +197,7 @@ impl Compactor {
         }
     }
 
-    /// Finds out what a pass over a log would do; the last segment is closed if it is old.
+    /// Plans a pass over a log, after rolling its active segment if that is old.
     async fn look(
         &self,
         log: &Log,
@@ -234,7 +235,7 @@ impl Compactor {
         Ok(outlook)
     }
 
-    /// Returns up to where a log is compacted.
+    /// Returns the end of the clean part of a log.
     async fn clean_end(&self, log: &Log) -> Result<Offset, Error> {
         let repairs = log.core.state.borrow().repairs;
         let known = self.with(log, |memory| {
@@ -272,21 +273,21 @@ impl Compactor {
             }
         });
         if !is_known && mark.clean > Offset::ZERO {
-            // The next start could not tell that the truncation has left it.
+            // The next start could not determine that the mark survived the truncation.
             self.store_mark(log).await;
         }
         let start = log.core.state.borrow().start;
         Ok(mark.clean.max(start))
     }
 
-    /// Returns the oldest timestamp that a new segment begins with.
+    /// Returns the oldest of the dirty segments' first timestamps.
     async fn oldest(&self, log: &Log, segments: &[Segment], clean: Offset) -> Option<TimestampMs> {
         let known = self.with(log, |memory| std::mem::take(&mut memory.first_timestamps));
         let mut found = BTreeMap::new();
         for segment in segments.iter().filter(|segment| segment.next > clean) {
             let timestamp = match known.get(&segment.base) {
                 Some(&timestamp) => timestamp,
-                // One that cannot be read is met by the pass, if there is one.
+                // An unreadable segment is reported by the pass, if one runs.
                 None => first_timestamp(&log.shared, &log.core, segment.base)
                     .await
                     .unwrap_or(TimestampMs::NONE),
@@ -345,7 +346,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Writes the mark of a log to its file; a log without one is only compacted once more.
+    /// Persists a log's mark. Errors are ignored, because a log without a mark is merely compacted
+    /// again.
     async fn store_mark(&self, log: &Log) {
         let (shared, core) = (&log.shared, &log.core);
         // A repair removes the file while it holds all permits.
@@ -362,14 +364,14 @@ impl Compactor {
     }
 }
 
-/// Lists the closed segments that the journal has gone on from, up to the high watermark: a record that may
-/// be cut off again must take no other's place.
+/// Lists the closed segments that can be compacted. They end at the high watermark, because a
+/// record that may still be truncated must not supersede another.
 pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
     let high_watermark = core.state.borrow().high_watermark();
     closed_below(core, high_watermark)
 }
 
-/// Lists the closed segments that the journal has gone on from, up to an offset.
+/// Lists the closed segments up to `end` whose roll is recorded in the journal.
 pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
     let state = core.state.borrow();
     let bases = state.closed.keys().copied().skip(1);
@@ -380,7 +382,8 @@ pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
     segments.take_while(|segment| segment.next <= end).collect()
 }
 
-/// Returns the offsets whose batches say something that is nowhere else.
+/// Returns the offsets whose batches must be kept, because they carry the start of a leader epoch
+/// or a producer's last sequence.
 fn anchors(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
     let mut anchors: Vec<Offset> = state.epochs.iter().map(|(_, start)| start).collect();

@@ -6,7 +6,10 @@ use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher24};
 
-/// Returns the hash of some bytes under a secret.
+/// Hashes a key with 128-bit SipHash under a secret.
+///
+/// Compaction treats records with equal hashes as having equal keys, so clients must not be able to
+/// construct collisions.
 pub(super) fn hash([first, second]: [u64; 2], bytes: &[u8]) -> [u64; 2] {
     let mut hasher = SipHasher24::new_with_keys(first, second);
     hasher.write(bytes);
@@ -18,8 +21,8 @@ pub(super) fn hash([first, second]: [u64; 2], bytes: &[u8]) -> [u64; 2] {
 mod tests {
     use super::*;
 
-    /// The hash as the reference implementation prints it, for the key `00 01 .. 0f` and the input
-    /// `00 01 ..` of a length.
+    /// Returns the hash in the reference implementation's byte order, for the key `00 01 .. 0f` and
+    /// the input `00 01 ..` of the given length.
     fn reference(length: u8) -> u128 {
         let secret = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];
         let input: Vec<u8> = (0..length).collect();

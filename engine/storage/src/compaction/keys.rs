@@ -1,26 +1,27 @@
-//! The last offset of each key, in a bounded piece of memory.
+//! The key map: the last offset of each key, in bounded memory.
 
 use types::{ByteCount, Offset};
 
 use super::hash::hash;
 
-/// Two words of hash, and the offset plus one: all zero is a free slot.
+/// Two words of hash, and the offset plus one. A slot of zeros is free.
 type Slot = [u64; 3];
 
-/// A full table is replaced by one that is this many times as large. Both exist while the keys are moved.
+/// The factor by which a full table grows. Both tables exist while the keys are moved.
 const GROWTH: usize = 8;
 
 /// The first table has at most this many slots.
 const FIRST_SLOTS_MAX: usize = 64;
 
-/// Returns how many keys fit: a quarter of the slots stays free, so that a search is short.
+/// Returns the number of keys that fit. A quarter of the slots stays free to keep probe sequences
+/// short.
 fn capacity(slots: usize) -> usize {
     slots / 4 * 3
 }
 
-/// The last offset of each key. `Send`: it is filled and asked on a helper thread.
+/// Maps each key to its last offset. It is `Send`, because it is used on a helper thread.
 ///
-/// Keys are known by their hash alone, under a secret that was drawn for this map.
+/// Only the hash of a key is stored, under a secret that is drawn for each map.
 pub(crate) struct KeyMap {
     secret: [u64; 2],
     slots: Vec<Slot>,
@@ -28,14 +29,15 @@ pub(crate) struct KeyMap {
     count: usize,
 }
 
-/// There is no room for another key.
+/// The map has no space for another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
 impl KeyMap {
-    /// Makes an empty map that takes at most `size_max`, or what a few keys need.
+    /// Creates an empty map that grows up to `size_max`, and always fits a few keys.
     ///
-    /// *Cost*: memory is taken as keys come. During the last growth it exceeds `size_max` by an eighth.
+    /// Memory is allocated as keys are added. During the last resize it exceeds `size_max` by an
+    /// eighth.
     pub(crate) fn new(secret: [u64; 2], size_max: ByteCount) -> Self {
         let slots_max = (size_max.as_usize() / size_of::<Slot>()).max(8);
         let first = table_sizes(slots_max).last().unwrap_or(slots_max);
@@ -47,9 +49,9 @@ impl KeyMap {
         }
     }
 
-    /// Notes a record; of one key, offsets ascend.
+    /// Sets the last offset of a key. Offsets must ascend for each key.
     ///
-    /// *Errors*: [`Full`]; a key that is known is always taken.
+    /// Fails if the key is new and the map is full.
     pub(crate) fn note(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let hash = hash(self.secret, key);
         let mut index = self.find(hash);
@@ -82,28 +84,27 @@ impl KeyMap {
         Ok(())
     }
 
-    /// Returns the last offset of a key; `None` if it was not noted.
+    /// Returns the last offset of a key, or `None` if the key is not in the map.
     pub(crate) fn last(&self, key: &[u8]) -> Option<Offset> {
         let index = self.find(hash(self.secret, key));
         let &[_, _, place] = self.slots.get(index)?;
         Offset::new(place.checked_sub(1)?.cast_signed())
     }
 
-    /// Returns the memory that it takes now.
+    /// Returns the memory in use.
     pub(crate) fn size(&self) -> ByteCount {
         ByteCount::from(size_of_val(&self.slots[..]))
     }
 
-    /// Returns how many keys there are.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.count
     }
 
-    /// Returns the slot of a hash, or the free one that it would get.
+    /// Returns the slot that holds a hash, or the free slot where it would be inserted.
     fn find(&self, [low, high]: [u64; 2]) -> usize {
         let slots = self.slots.len();
-        // The remainder fits memory.
+        // The remainder is less than `slots`, so it fits.
         let start = usize::try_from(low % slots as u64).unwrap_or(0);
         let (behind, before) = self.slots.split_at(start);
         let order = before.iter().zip(start..).chain(behind.iter().zip(0..));
@@ -113,7 +114,7 @@ impl KeyMap {
     }
 }
 
-/// Lists the sizes that the table takes as it grows, the largest first.
+/// Lists the sizes that the table grows through, largest first.
 fn table_sizes(slots_max: usize) -> impl Iterator<Item = usize> {
     let smaller = |&size: &usize| (size > FIRST_SLOTS_MAX).then_some(size / GROWTH);
     std::iter::successors(Some(slots_max), smaller)

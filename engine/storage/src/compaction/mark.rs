@@ -1,7 +1,8 @@
-//! Up to where a log was compacted: the file `compacted` beside its segments.
+//! The `compacted` file in a log's directory, which records how far the log has been compacted.
 //!
-//! *Layout*: docs/formats/segment.md. It is never needed: without it the log counts as new and is compacted
-//! once more. So it is not synced, and a torn one is not believed.
+//! The file is optional: without it the whole log counts as dirty and is compacted again. It is
+//! therefore not synced, and a torn file is ignored. The format is described in
+//! docs/formats/segment.md.
 
 use std::io;
 use std::path::Path;
@@ -28,12 +29,13 @@ struct RawMark {
     crc: U32,
 }
 
-/// Up to where a log was compacted.
+/// The end of the clean part of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// The log's count of truncations then: after another one nothing is known.
+    /// The log's truncation count when the mark was set. A later truncation may invalidate the
+    /// mark.
     pub(super) truncations: u32,
-    /// Everything below was compacted together.
+    /// All records below this offset have been compacted against each other.
     pub(super) clean: Offset,
 }
 
@@ -77,7 +79,7 @@ impl Mark {
         sync_if_there(directory).await
     }
 
-    /// Reads the mark of a log; `None` if there is none that holds.
+    /// Reads the mark of a log. Returns `None` if it is missing or invalid.
     pub(super) async fn read(directory: &Path) -> io::Result<Option<Self>> {
         let read = runtime::read_file(&directory.join(FILE_NAME), ByteCount::kib(64)).await;
         match read {

@@ -1,21 +1,13 @@
-//! Compaction: of the records with one key only the last stays, in its place and at its offset.
+//! Log compaction: only the last record of each key is kept, with its original offset.
 //!
 //! ```text
 //!   compactor ── which log, when ──► pass ── pieces of segments ──► work (helper thread) ──► rules
 //!                                      │                                                       │
-//!                                      └──► output: a new file ──► commit: in the journal, then in place
+//!                                      └──► output: a new file ──► commit: journal entry, then rename
 //! ```
 //!
-//! | module | what | I/O |
-//! |---|---|---|
-//! | `rules`, `keys`, `hash` | which records stay | |
-//! | `plan` | whether a log is due, which segments become one | |
-//! | `work` | the rules applied to a piece of a segment | |
-//! | `pass`, `output`, `pace` | reading and writing, no faster than allowed | yes |
-//! | `commit` | the new file takes the place of the old ones, whatever happens | yes |
-//! | `mark` | up to where a log was compacted | yes |
-//! | `compactor` | the log that needs it most | yes |
-//! | `repair`, `rewriting` | a damaged segment is rewritten, with batches of another replica | yes |
+//! `repair` uses the same output and commit steps to rewrite a damaged segment with batches from
+//! another replica.
 
 mod commit;
 mod compactor;

@@ -1,4 +1,5 @@
-//! The rules of compaction against a model: any history of keys, tombstones, codecs and passes.
+//! Tests the compaction rules against a model, with random histories of keys, tombstones, codecs
+//! and passes.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +17,18 @@ const DELETE_RETENTION_MS: i64 = 100;
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// A batch of one of three producers.
+    /// One of three producers appends a batch.
     Append {
         records: Vec<(u8, Option<u8>)>,
         compression: Compression,
         producer: i64,
     },
-    /// Another leader writes.
+    /// A new leader epoch starts.
     NewEpoch,
-    /// The last segment is closed.
+    /// The active segment is rolled.
     Roll,
-    /// All closed segments are compacted into one, so much later, with room for so many keys.
+    /// After `later_ms`, all closed segments are compacted into one, using a key map of `slots`
+    /// slots.
     Pass { later_ms: i64, slots: u64 },
 }
 
@@ -64,11 +66,11 @@ struct Log {
     now: i64,
     sequences: BTreeMap<i64, i32>,
     clean: i64,
-    /// Everything that was ever appended.
+    /// Every record that was ever appended.
     history: Vec<Appended>,
-    /// When tombstones were first compacted.
+    /// The time at which each tombstone was first compacted.
     first_seen: BTreeMap<i64, i64>,
-    /// Where leader epochs start, and the last offset of each producer.
+    /// The start offset of each leader epoch, and the last offset of each producer.
     epoch_starts: BTreeMap<i32, i64>,
     last_of: BTreeMap<i64, i64>,
 }
@@ -136,7 +138,7 @@ impl Log {
         self.segments.last_mut().unwrap().1.extend(bytes);
     }
 
-    /// Compacts as a pass does, all closed segments into one.
+    /// Compacts all closed segments into one, as a pass does.
     fn pass(&mut self, slots: u64) {
         let active = self.segments.pop().unwrap();
         let closed = std::mem::take(&mut self.segments);
@@ -199,7 +201,7 @@ impl Log {
         self.check_closed();
     }
 
-    /// Checks what is left of the closed segments.
+    /// Checks the records that remain in the closed segments.
     fn check_closed(&self) {
         let (left, batches) = read(&self.segments[0].1);
         for record in &left {
@@ -224,7 +226,7 @@ impl Log {
         }
         assert_eq!(batches.last().unwrap().next, end);
         assert!(batches.windows(2).all(|pair| pair[0].next <= pair[1].first));
-        // What recovery reads from batches alone is what it was.
+        // The epochs and producer state that recovery derives from the batches are unchanged.
         for (&epoch, &start) in self.epoch_starts.iter().filter(|it| *it.1 < end) {
             let first = batches.iter().find(|batch| batch.epoch == epoch).unwrap();
             assert_eq!(first.first, start);
@@ -241,7 +243,7 @@ impl Log {
     }
 }
 
-/// Cuts a segment into pieces as a pass reads it, too small for a batch at first.
+/// Splits a segment into pieces as a pass does, starting with a size that is too small for a batch.
 fn in_pieces(segment: &[u8], mut work: impl FnMut(&[u8]) -> Option<Step>) {
     let (mut position, mut size) = (0, 150);
     while position < segment.len() {

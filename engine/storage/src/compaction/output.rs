@@ -1,4 +1,4 @@
-//! The file that takes the place of some segments, while it is written.
+//! Writes the file that will replace a group of segments.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,30 +12,30 @@ use crate::mutants::{self, Mutant};
 use crate::names::remove_if_there;
 use crate::shared::Shared;
 
-/// How much is written at a time.
+/// The size of one write, in bytes.
 const PIECE_SIZE: usize = 1024 * 1024;
 
-/// The free space of the disk is checked again after at most so many bytes, because others write too.
+/// Free space is checked again after at most this many bytes, because the disk has other writers.
 const UNCHECKED_SIZE_MAX: u64 = 4 * 1024 * 1024;
 
-/// A file that is written from its beginning to its end.
+/// A file that is written sequentially.
 ///
-/// Its size is not known in advance, so it grows as long as the disk has room. It leaves as much free as the
-/// store's reserve, so that it does not cause appends to be refused. If they are refused anyway, it may use all
-/// that is left: compaction may be the only way to free space.
+/// Its size is not known in advance, so it grows as long as the disk has space. It leaves as much
+/// free as the store's reserve, so that it does not cause appends to be rejected. If they are being
+/// rejected anyway, it may use all remaining space, because compaction may be the only way to free
+/// some.
 pub(super) struct Output {
     shared: Rc<Shared>,
     /// The file may grow to this size before the free space is checked again.
     allowed: u64,
     path: PathBuf,
     file: File,
-    /// What does not fill a block yet, and where that block begins.
+    /// The bytes of the incomplete last block, which starts at `position`.
     partial: Vec<u8>,
     position: u64,
 }
 
 impl Output {
-    /// Makes the file.
     pub(super) async fn create(shared: &Rc<Shared>, path: PathBuf) -> io::Result<Self> {
         let file = File::open(&path, OpenMode::Create).await?;
         Ok(Self {
@@ -48,7 +48,7 @@ impl Output {
         })
     }
 
-    /// Writes bytes behind those before.
+    /// Appends `bytes` to the file.
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -99,9 +99,8 @@ impl Output {
         Ok(())
     }
 
-    /// Writes the rest and gives the file its exact length; synced.
-    ///
-    /// *Errors*: a full disk, among others; nothing is left of the file then.
+    /// Writes the remaining bytes, sets the exact length and syncs the file. On an error, such as a
+    /// full disk, the file is removed.
     pub(super) async fn finish(mut self) -> io::Result<()> {
         match self.write_end().await {
             Ok(()) => self.file.close().await,
@@ -125,7 +124,7 @@ impl Output {
         Ok(())
     }
 
-    /// Removes the file; a log that begins anew may have done so.
+    /// Removes the file, unless a reset of the log has already done so.
     pub(super) async fn discard(self) -> io::Result<()> {
         self.file.close().await?;
         remove_if_there(&self.path).await

@@ -1,24 +1,26 @@
-//! How fast a pass reads and writes: it leaves most of the time to others, and goes no faster than it may.
+//! Throttles compaction, so that it leaves most of the time to other work and stays within its byte
+//! rate.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use types::Monotonic;
 
-/// After work a pass rests so many times as long: reads, syncs and other shards find a free disk and core.
+/// After each piece of work, a pass sleeps this many times as long, so that reads, syncs and other
+/// shards find the disk and the core idle.
 const REST_FACTOR: u32 = 4;
 
-/// Work never counts for longer than this, whatever held it up.
+/// The longest time that one piece of work is charged for, even if it was stalled.
 const WORK_MAX: Duration = Duration::from_millis(50);
 
-/// The pace of one shard's compaction.
+/// The compaction throttle of one shard.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// In bytes; `None`: what the rests leave.
+    /// The rate limit in bytes per second. With `None`, only the sleeps limit the rate.
     per_second: Option<u64>,
-    /// Until then what was read and written is paid for.
+    /// The time until which past I/O has used up the rate.
     busy_until: Cell<Monotonic>,
-    /// The end of the last rest.
+    /// The end of the last sleep.
     rested_at: Cell<Monotonic>,
 }
 
@@ -31,12 +33,12 @@ impl Pace {
         }
     }
 
-    /// Begins to work: the time since the last pass was none of it.
+    /// Starts a pass. The time since the previous pass does not count as work.
     pub(crate) fn start(&self) {
         self.rested_at.set(runtime::now());
     }
 
-    /// Rests after so many bytes were read or written.
+    /// Sleeps after reading or writing `bytes` bytes.
     pub(crate) async fn spend(&self, bytes: u64) {
         runtime::sleep_until(self.charge(runtime::now(), bytes)).await;
         self.rested_at.set(runtime::now());

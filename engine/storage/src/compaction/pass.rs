@@ -1,13 +1,14 @@
-//! One pass over a log: the keys of what is new go into the map, then every segment is cleaned by it.
+//! One compaction pass over a log: the keys of the dirty segments go into a map, which is then used
+//! to clean all segments.
 //!
 //! ```text
-//!   | compacted before        | new                        | not yet |
+//!   | clean                   | dirty                      | not yet |
 //!   | segment | segment | ... | segment | segment | ...    | active  |
 //!                             └── 1. map ──────────────┘
 //!   └── 2. clean, group by group: each becomes one file ─┘
 //! ```
 //!
-//! If the map is full before the end, the rest is for the next pass.
+//! If the map fills up, the remaining segments are left for the next pass.
 
 use std::io;
 use std::path::Path;
@@ -32,43 +33,43 @@ use crate::log_core::LogCore;
 use crate::names::remove_if_there;
 use crate::shared::Shared;
 
-/// How much is read at a time, unless a batch is larger: whoever else needs the disk waits for no more.
+/// The size of one read, unless a batch is larger. This bounds how long other I/O waits for
+/// compaction.
 const PIECE_SIZE: u64 = 128 * 1024;
 
-/// Why a pass ended before its end. Nothing is lost by it.
+/// The reason why a pass ended early. No data is lost in any of these cases.
 #[derive(Debug, Error)]
 pub(crate) enum Stopped {
-    /// The log or the store takes part in nothing any more.
+    /// The log or the store is offline.
     #[error(transparent)]
     Offline(#[from] Offline),
-    /// The log was truncated, or segments were deleted that the pass had yet to read.
+    /// The log was truncated, or segments were deleted before the pass read them.
     #[error("the log has other segments by now")]
     Changed,
-    /// The new file would take room that others may need.
+    /// The new file would use disk space that appends may need.
     #[error("the disk has no room for what compaction writes")]
     NoRoom,
-    /// A segment could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
 
-/// What a pass has done.
+/// The result of a pass.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    /// Everything below is compacted together now.
+    /// The new end of the clean part of the log.
     pub(crate) clean: Offset,
-    /// Damaged segments, which were left as they are.
+    /// The damaged segments, which were left unchanged.
     pub(crate) damaged: Vec<Offset>,
 }
 
-/// What a pass needs.
+/// The context of a pass.
 pub(super) struct Pass<'a> {
     pub(super) shared: &'a Rc<Shared>,
     pub(super) core: &'a Rc<LogCore>,
     pub(super) pace: &'a Pace,
-    /// How often the log had been truncated when the pass began.
+    /// The log's truncation count when the pass began.
     pub(super) truncations: u32,
-    /// How many of its segments had been repaired then.
+    /// The log's repair count when the pass began.
     pub(super) repairs: u64,
 }
 
@@ -80,19 +81,18 @@ struct Pieces {
     size: u64,
 }
 
-/// What became of a group of segments.
+/// The result of cleaning a group of segments.
 enum Rewritten {
-    /// A new file for them.
+    /// A new file that replaces them.
     New(Compacted),
-    /// Nothing of them goes.
+    /// No record was removed.
     Same,
     Damaged(Offset),
 }
 
 impl Pass<'_> {
-    /// Maps the keys of what is new and cleans all segments.
-    ///
-    /// *Errors*: [`Stopped`]; what was cleaned until then stays so.
+    /// Maps the keys of the dirty segments and cleans all segments. If the pass stops early, the
+    /// groups that it has committed stay compacted.
     pub(super) async fn run(
         &self,
         segments: &[Segment],
@@ -141,7 +141,7 @@ impl Pass<'_> {
         })
     }
 
-    /// Checks that the log is still the one that the pass began with.
+    /// Checks that the log is online, and has not been truncated or repaired since the pass began.
     fn check(&self) -> Result<(), Stopped> {
         self.core.check_online()?;
         if self.shared.is_closing() {
@@ -177,7 +177,7 @@ impl Pass<'_> {
         })
     }
 
-    /// Reads the next piece; `None` at the end.
+    /// Reads the next piece, or returns `None` at the end of the segment.
     async fn read(&self, pieces: &Pieces) -> Result<Option<Bytes>, Stopped> {
         self.check()?;
         let size = pieces.size.min(pieces.length - pieces.position);
@@ -194,12 +194,12 @@ impl Pass<'_> {
             .counters
             .count(|counters| counters.compaction.read_bytes += size);
         self.pace.spend(size).await;
-        // What a truncation does to the file is no damage.
+        // A concurrent truncation must not be mistaken for damage.
         self.check()?;
         Ok(Some(piece))
     }
 
-    /// Notes how far a piece was worked on; returns whether the segment is damaged there.
+    /// Advances past the processed part of a piece. Returns whether the segment is damaged there.
     fn step(&self, segment: &Segment, pieces: &mut Pieces, step: Step) -> bool {
         match step {
             Step::Done(done) => {
@@ -259,7 +259,7 @@ impl Pass<'_> {
         })
     }
 
-    /// Writes what stays of a group of segments into a new file.
+    /// Writes the retained records of a group of segments to a new file.
     async fn rewrite(
         &self,
         group: Vec<Segment>,
@@ -309,9 +309,9 @@ impl Pass<'_> {
         Ok((rules, Rewritten::New(compacted)))
     }
 
-    /// Cleans the segments of a group into a file; returns the one that is damaged, if one is.
+    /// Cleans a group of segments into `output`, and returns the damaged segment if there is one.
     ///
-    /// There is no file as long as all of a single segment stays.
+    /// For a single segment, the file is created only once a batch changes.
     async fn clean(
         &self,
         group: &[Segment],
@@ -359,13 +359,12 @@ impl Pass<'_> {
         Ok((cleaning, None))
     }
 
-    /// Makes the file for what stays of a group.
     async fn create(&self, path: &Path) -> Result<Output, Stopped> {
         let created = Output::create(self.shared, path.to_path_buf()).await;
         created.map_err(|error| self.write_failed(&error))
     }
 
-    /// Copies the beginning of a segment, of which everything stays.
+    /// Copies the unchanged prefix of a segment.
     async fn copy(&self, from: &Pieces, end: u64, to: &mut Output) -> Result<(), Stopped> {
         let mut beginning = Pieces {
             file: Rc::clone(&from.file),
@@ -391,7 +390,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Puts a new file in its place, or removes it if the log has other segments by now.
+    /// Commits a new file, or removes it if the log's segments have changed meanwhile.
     async fn commit(&self, compacted: &Compacted) -> Result<(), Stopped> {
         let size: u64 = compacted.group.iter().map(|segment| segment.length).sum();
         if compacted.commit(self.shared, self.core).await? {
@@ -429,7 +428,7 @@ impl Pass<'_> {
     }
 }
 
-/// The keys of a segment in the map.
+/// The key map after a segment was added to it.
 struct Mapped {
     keys: KeyMap,
     full_at: Option<Offset>,

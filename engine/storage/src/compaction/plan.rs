@@ -1,4 +1,5 @@
-//! What a pass over a log would do: which segments are new, which may be compacted, whether it is time.
+//! Plans a pass over a log: which segments are dirty, which may be compacted, and whether the log
+//! is due.
 
 use types::{Offset, TimestampMs};
 
@@ -9,25 +10,25 @@ use crate::config::Compaction;
 pub(crate) struct Segment {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
-    /// Its size in bytes.
+    /// The size in bytes.
     pub(crate) length: u64,
 }
 
-/// What is known of a log before a pass.
+/// The state of a log before a pass.
 #[derive(Clone, Debug)]
 pub(crate) struct Outlook {
     /// The closed segments that may be compacted, oldest first.
     pub(crate) segments: Vec<Segment>,
-    /// Everything below has been compacted together.
+    /// The end of the clean part of the log.
     pub(crate) clean: Offset,
-    /// The timestamp of the first batch that has not, if it is in a segment that may be.
+    /// The timestamp of the first dirty batch, if it is in one of `segments`.
     pub(crate) oldest: Option<TimestampMs>,
-    /// How often the log had been truncated: after another time none of this holds.
+    /// The log's truncation count. Another truncation invalidates the plan.
     pub(crate) truncations: u32,
 }
 
 impl Outlook {
-    /// Returns the bytes that were compacted, and those that can be now.
+    /// Returns the clean bytes and the dirty bytes.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let (mut old, mut new) = (0, 0);
         for segment in &self.segments {
@@ -40,7 +41,7 @@ impl Outlook {
         (old, new)
     }
 
-    /// Returns how much of the log can be compacted and was not: 0 to 1.
+    /// Returns the dirty fraction of the compactable segments, from 0 to 1.
     pub(crate) fn dirty_ratio(&self) -> f64 {
         let (old, new) = self.sizes();
         if new == 0 {
@@ -49,7 +50,7 @@ impl Outlook {
         as_f64(new) / as_f64(old + new)
     }
 
-    /// Returns whether the log is to be compacted now.
+    /// Returns whether the log should be compacted now.
     pub(crate) fn is_due(&self, rules: &Compaction, now: TimestampMs) -> bool {
         let is_old = self.oldest.is_some_and(|oldest| {
             let age = now.0.saturating_sub(oldest.0);
@@ -60,13 +61,14 @@ impl Outlook {
     }
 }
 
-/// Bytes as a fraction needs them; what is lost beyond 2^53 does not matter there.
+/// Converts a byte count for use in a ratio, where the loss of precision above 2^53 does not
+/// matter.
 #[expect(clippy::cast_precision_loss, reason = "a share of bytes is asked for")]
 fn as_f64(bytes: u64) -> f64 {
     bytes as f64
 }
 
-/// Puts segments together that were not larger than `size_max` before: each group becomes one file.
+/// Groups consecutive segments whose total size is at most `size_max`. Each group becomes one file.
 pub(crate) fn group(segments: &[Segment], size_max: u64) -> Vec<Vec<Segment>> {
     let mut groups: Vec<Vec<Segment>> = Vec::new();
     let mut size = 0;
@@ -97,7 +99,7 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    /// Segments of 100 offsets each.
+    /// Creates segments of 100 offsets each.
     fn segments(lengths: &[u64]) -> Vec<Segment> {
         let segment = |(&length, index): (&u64, i64)| Segment {
             base: offset(index * 100),
@@ -128,7 +130,7 @@ mod tests {
         assert!((log.dirty_ratio() - 0.4).abs() < 1e-9);
         assert!(is_due(&log, 0.39, 0) && !is_due(&log, 0.4, 0));
         assert!(is_due(&log, 1.0, 11_001) && !is_due(&log, 1.0, 11_000));
-        // A segment that was compacted in part counts as new.
+        // A partly compacted segment counts as dirty.
         log.clean = offset(150);
         assert_eq!(log.sizes(), (60, 40));
         log.clean = offset(300);
@@ -144,7 +146,7 @@ mod tests {
         let mut all = segments(&[30, 30, 50, 120, 10, 10]);
         let groups = bases(group(&all, 100));
         assert_eq!(groups, [vec![0, 100], vec![200], vec![300], vec![400, 500]]);
-        // One that is left out stands between others.
+        // A skipped segment separates its neighbours.
         all.remove(1);
         let groups = bases(group(&all, 1_000));
         assert_eq!(groups, [vec![0], vec![200, 300, 400, 500]]);

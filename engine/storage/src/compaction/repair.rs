@@ -1,7 +1,7 @@
-//! Putting back what is damaged in a closed segment, from batches of another replica.
+//! Repairs a damaged closed segment with batches from another replica.
 //!
-//! The segment is written anew: sound batches as they are, and in the place of damaged ones what was found. The
-//! new file takes the place of the old one as that of a compaction does.
+//! The segment is rewritten: valid batches are copied, and damaged ones are replaced with the other
+//! replica's. The new file is committed like the result of a compaction.
 
 use std::io;
 
@@ -23,18 +23,18 @@ use crate::names::remove_if_there;
 use crate::producers::Producers;
 use crate::segment::{Marker, put_placeholder};
 
-/// Why a segment is as it was.
+/// The reason why a segment was not repaired.
 #[derive(Debug, Error)]
 pub enum RepairError {
-    /// It takes appends, or its records are not committed yet.
+    /// The segment is still active, or its records are not committed yet.
     #[error("the segment is still in use")]
     InUse,
-    /// Somebody truncated the log, deleted the segment or compacted it meanwhile.
+    /// The log was truncated, or the segment was deleted or compacted meanwhile.
     #[error("the log has other segments by now")]
     Changed,
     #[error("no other replica has the records from offset {from} on")]
     NotFound { from: Offset },
-    /// What a tombstone deleted here could come back.
+    /// Using the other replica's batches could resurrect a key that a tombstone deleted here.
     #[error("the other replicas have compacted the records from offset {from} on differently")]
     Compacted { from: Offset },
     #[error("the disk is full")]
@@ -67,8 +67,9 @@ impl Log {
         health::damaged_segments(&self.core)
     }
 
-    /// Gives up the records that are known to be damaged or missing now: [`Log::repair`] replaces those that it
-    /// cannot find with empty batches. Returns the number of segments concerned. A restart forgets this.
+    /// Accepts the loss of the records that are currently known to be damaged or missing.
+    /// [`Log::repair`] then replaces those that it cannot find with empty batches. Returns the
+    /// number of affected segments. The decision does not survive a restart.
     pub fn accept_loss(&self) -> usize {
         let damaged = self.damaged_segments();
         self.core.state.borrow_mut().given_up.extend(&damaged);
@@ -76,20 +77,22 @@ impl Log {
         damaged.len()
     }
 
-    /// Returns whether [`Log::accept_loss`] has given up what cannot be found of a segment.
+    /// Returns whether [`Log::accept_loss`] applies to a segment.
     pub fn is_loss_accepted(&self, segment: Offset) -> bool {
         self.core.state.borrow().given_up.contains(&segment)
     }
 
-    /// Writes a damaged segment anew. `find` returns what another replica has from the first offset on, of what
-    /// lies below the second; `None` if none has it.
+    /// Rewrites a damaged segment. `find(from, until)` returns another replica's batches in that
+    /// range, or `None` if no replica has them.
     ///
-    /// A placeholder may stand for many segments. Then one is repaired, and the rest gets a placeholder of its own.
+    /// A placeholder may cover many segments. In that case one segment is repaired, and the
+    /// remainder gets its own placeholder.
     ///
-    /// If the other replica has removed a tombstone from the damaged range, the values that it deleted must go here
-    /// too. So all segments up to the damaged one are replaced with that replica's version, oldest first.
+    /// If the other replica has removed a tombstone from the damaged range, the values that it
+    /// deleted must be removed here too. All segments up to the damaged one are then replaced with
+    /// that replica's version, oldest first.
     ///
-    /// *Errors*: [`RepairError`]; the segment is as it was then.
+    /// On an error the segment is unchanged.
     pub async fn repair<F>(&self, base: Offset, find: F) -> Result<(), RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
@@ -107,7 +110,7 @@ impl Log {
         Ok(())
     }
 
-    /// Rewrites one segment. Returns the offset at which it ends, and the scope for the segment behind it.
+    /// Rewrites one segment. Returns its end offset and the scope for the next segment.
     async fn repair_segment<F>(
         &self,
         base: Offset,
@@ -167,7 +170,8 @@ impl Log {
             length,
             index: index.pending,
             tombstones,
-            // Only if necessary: a log that accepts gaps notices fewer damaged base offsets.
+            // Set only if necessary, because fewer corrupt base offsets are detected in a log that
+            // allows gaps.
             has_gaps: leaves_gaps,
             truncations,
             cause: Cause::Repair { edition },
@@ -181,7 +185,7 @@ impl Log {
         Ok((segment.next, scope))
     }
 
-    /// Writes the new file, but for its last block; nothing is left of it after an error.
+    /// Writes the new file, except for its last block. On an error the file is removed.
     async fn rewrite<F>(
         &self,
         segment: Segment,
@@ -202,7 +206,7 @@ impl Log {
                 .map_err(ReadError::Io)?
                 .is_none()
         {
-            // Somebody has put the file back, which the next start finds.
+            // The original file has been restored externally. The next start picks it up.
             return Err(RepairError::Changed);
         }
         let path = shared
@@ -228,7 +232,8 @@ impl Log {
         Ok(rewriting)
     }
 
-    /// Copies a segment to `removed/` from its first damage on, because its bytes may still be of use to people.
+    /// Copies a segment to `removed/`, starting at its first damage, because an operator may still
+    /// be able to salvage records from it.
     async fn keep_damaged(&self, rewriting: &Rewriting) -> Result<(), RepairError> {
         let directory = self.create_aside().await?;
         let from = rewriting.first_damage.unwrap_or(0);
@@ -237,8 +242,10 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the records of a missing segment from `at` on a placeholder of their own. Returns the new edition of
-    /// the log; the given one if the log has changed since, so that the repair is not committed.
+    /// Creates a separate placeholder for the records of a missing segment from `at` on.
+    ///
+    /// Returns the log's new revision. If the log has changed meanwhile, returns the given
+    /// revision, so that the repair is not committed.
     async fn split(
         &self,
         segment: Segment,
@@ -266,7 +273,7 @@ impl Log {
             state.given_up.insert(at);
         }
         state.edition += 1;
-        // One step, so that any other change meanwhile still shows.
+        // Add exactly one, so that any concurrent change is still detected.
         Ok(edition + 1)
     }
 
@@ -279,7 +286,8 @@ impl Log {
         }
     }
 
-    /// Takes in the epochs and the producers of a repaired segment, if some were missed when the past was loaded.
+    /// Merges the epochs and producers of a repaired segment into the log's state, if loading
+    /// missed them.
     fn note_repaired(&self, segment: Segment, index: &[Entry], producers: Producers, lost: u64) {
         let (shared, core) = (&self.shared, &self.core);
         {

@@ -1,4 +1,5 @@
-//! The new file of a segment under repair: its sound batches, and replacements for the others.
+//! Builds the new file for a segment under repair from its valid batches and replacements for the
+//! damaged ones.
 
 use std::io;
 
@@ -17,32 +18,32 @@ use crate::log_core::LogState;
 use crate::producers::{ProducerBatch, Producers};
 use crate::segment::{ScanError, Scanner, Succession};
 
-/// Missing segments of a compacted log come back in files of this size. Whether another replica's version of them
-/// may be used is decided for each file, and more often allowed for the first.
+/// Missing segments of a compacted log are restored in files of up to this size. Whether another
+/// replica's version may be used is decided per file, and is more often allowed for the first one.
 const COMPACTED_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
 /// The batches that another replica has from some offset on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundBatches {
-    /// Whole batches in offset order, as they are stored.
+    /// Whole batches in offset order, exactly as stored.
     pub batches: Bytes,
-    /// Batches that begin below it are all there, unless compaction has removed them.
+    /// Every batch that starts below this offset is included, unless compaction has removed it.
     pub next: Offset,
-    /// Below it compaction may have removed tombstones.
+    /// Compaction may have removed tombstones below this offset.
     pub tombstones_removed: Offset,
 }
 
-/// What is taken from other replicas.
+/// The batches to take from other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The damaged batches.
+    /// Only the damaged batches.
     Damage,
-    /// All batches, as for every segment before this one. What was taken so far has no record that a tombstone below
-    /// `cleared` deleted; `None` if nothing was taken yet.
+    /// All batches, as for every earlier segment. The batches taken so far have no record that a
+    /// tombstone below `cleared` deleted. `cleared` is `None` until the first batch is taken.
     Whole { cleared: Option<Offset> },
 }
 
-/// Why a new file was not finished.
+/// The reason why a new file was not finished.
 pub(super) enum Stop {
     Write(io::Error),
     Read(io::Error),
@@ -59,36 +60,36 @@ impl From<ScanError> for Stop {
     }
 }
 
-/// What the log was like when the repair began.
+/// The state of the log when the repair began.
 struct Origin {
     start: Offset,
     has_gaps: bool,
     tombstones_removed: Offset,
     epochs: Epochs,
     interval: u64,
-    /// Where the file is ended if the whole segment is missing.
+    /// The size at which to end the file, if the whole segment is missing.
     size_max: Option<u64>,
     is_loss_accepted: bool,
 }
 
-/// The new file of a segment while it is written.
+/// Writes the new file for a segment.
 pub(super) struct Rewriting {
     pub(super) segment: Segment,
     pub(super) scope: Scope,
     origin: Origin,
-    /// Whether batches of others may be missing.
+    /// Whether the other replica's batches may have offset gaps.
     may_have_gaps: bool,
     pub(super) output: Output,
     pub(super) index: IndexTail,
     pub(super) length: u64,
-    /// Whether offsets are left out.
+    /// Whether the new file has offset gaps.
     pub(super) leaves_gaps: bool,
-    /// Tombstones below it may be missing from the file.
+    /// Tombstones below this offset may be missing from the file.
     pub(super) tombstones: Offset,
-    /// How many offsets were given up.
+    /// The number of offsets whose records are lost.
     pub(super) lost: u64,
     pub(super) first_damage: Option<u64>,
-    /// The offset at which the file ends: that of the segment, or an earlier one if the rest stays missing.
+    /// The file's end offset. It is below the segment's if the remainder stays missing.
     pub(super) end: Offset,
     next: Offset,
     epoch: LeaderEpoch,
@@ -167,22 +168,22 @@ impl Rewriting {
                     let former = former.filter(|_| size.is_some());
                     self.replace(from, until, former, find).await?;
                     if size.is_none() {
-                        // Where the next sound batch starts cannot be told.
+                        // The start of the next valid batch is unknown.
                         break;
                     }
                 }
             }
         }
         if !Succession::below(self.end, self.may_have_gaps).reaches(self.next, self.end) {
-            // The file was shortened behind a batch.
+            // The file was truncated at a batch boundary.
             self.replace(self.next, self.end, None, find).await?;
         }
-        // As after compaction, a reader of the file can go on at its end.
+        // Fill up to the end offset, as compaction does, so that a reader can continue there.
         self.fill(self.end).await
     }
 
-    /// Writes what is found of the offsets from `from` to `until`. `former` is the checksum of the batch that was
-    /// there, if it is one batch.
+    /// Writes another replica's batches for the offsets from `from` to `until`. If the damage is a
+    /// single batch, `former` is the checksum in its header.
     async fn replace<F>(
         &mut self,
         from: Offset,
@@ -193,7 +194,7 @@ impl Rewriting {
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
-        // The other replicas do not have what was deleted.
+        // The other replicas no longer have records below the log start offset.
         let mut wanted = from.max(self.origin.start);
         let mut is_behind_gap = wanted > from;
         while wanted < until {
@@ -228,7 +229,8 @@ impl Rewriting {
         Ok(())
     }
 
-    /// Writes the batches that another replica has from `wanted` on, for damage from `from` to `until`.
+    /// Writes the batches that another replica returned from `wanted` on, for the damaged range
+    /// from `from` to `until`.
     async fn take(
         &mut self,
         found: &FoundBatches,
@@ -242,7 +244,7 @@ impl Rewriting {
             let theirs = found.tombstones_removed;
             *cleared = Some(cleared.map_or(theirs, |it| it.min(theirs)));
         }
-        // An earlier response may have had the batch.
+        // An earlier response may have contained the batch.
         let mut is_same = former.is_some() && self.next > from;
         let mut is_behind_gap = is_behind_gap;
         for batch in Batches::new(&found.batches) {
@@ -272,7 +274,8 @@ impl Rewriting {
             self.put(checked.bytes(), indexed, next).await?;
         }
         if !is_usable && !is_same {
-            // All of it was compacted away there, perhaps with a tombstone that is needed here.
+            // The other replica has compacted away the whole range, perhaps including a tombstone
+            // that is needed here.
             return Err(Stop::Compacted(from));
         }
         if !is_same && found.tombstones_removed > from {
@@ -285,8 +288,10 @@ impl Rewriting {
         }
     }
 
-    /// Returns whether no deleted key comes back with the batches of a replica that has removed the tombstones below
-    /// `theirs`. A log that has removed a tombstone has removed all records that it deleted.
+    /// Returns whether the batches of a replica that has removed the tombstones below `theirs` can
+    /// be used without resurrecting a deleted key.
+    ///
+    /// A log that has removed a tombstone has also removed all records that the tombstone deleted.
     fn may_use(&self, theirs: Offset, from: Offset, until: Offset) -> bool {
         let ours = self.origin.tombstones_removed;
         let has_no_deleted_values = ours <= from || ours <= theirs;
@@ -299,8 +304,8 @@ impl Rewriting {
         (has_no_deleted_values && lacks_no_needed_tombstones) || self.origin.is_loss_accepted
     }
 
-    /// Fills the offsets up to `until` with empty batches, which consumers and followers pass as they do those that
-    /// compaction leaves.
+    /// Fills the offsets up to `until` with empty batches. Consumers and followers skip them, like
+    /// those that compaction leaves.
     async fn fill(&mut self, until: Offset) -> Result<(), Stop> {
         while self.next < until {
             let first = self.next;
@@ -343,13 +348,14 @@ impl Rewriting {
     }
 }
 
-/// Returns the lowest offset behind `missing` from which on another replica has the records up to `until`.
+/// Returns the lowest offset after `missing` from which another replica has the records up to
+/// `until`.
 async fn first_available<F>(mut missing: Offset, until: Offset, find: &F) -> Offset
 where
     F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
 {
     let mut available = until;
-    // The last offset first: most often no replica has anything.
+    // Probe the last offset first, because usually no replica has any of the range.
     let mut probe = Offset::new(until.get() - 1);
     while let Some(offset) = probe.filter(|&offset| offset > missing) {
         if find(offset, until).await.is_some() {
@@ -362,7 +368,7 @@ where
     available
 }
 
-/// Returns the checksum that the batch at a position should have, by its header.
+/// Returns the checksum in the header of the batch at `position`.
 async fn checksum_at(file: &File, position: u64) -> Result<Option<u32>, Stop> {
     let read = file.read_at(position, BATCH_HEADER_SIZE).await;
     let read = read.map_err(Stop::Read)?;

@@ -1,15 +1,17 @@
-//! Which records stay: the rules of compaction, without I/O and without a clock.
+//! The compaction rules, free of I/O and clocks.
 //!
-//! Of the records that were mapped, the last one of each key stays. A tombstone stays until the time that
-//! its batch got at its first compaction, and until every segment before it has been compacted with it.
+//! Among the mapped records, the last one of each key is kept. A tombstone is kept until the delete
+//! horizon that its batch got when it was first compacted, and until every earlier segment has been
+//! compacted against it.
 //!
-//! Some batches stay without their records, because they say something that is nowhere else:
+//! Some batches are kept even without records, because they carry information that exists nowhere
+//! else:
 //!
-//! | the batch | says |
+//! | batch | information |
 //! |---|---|
-//! | with the last sequence of a producer | what that producer sends next |
-//! | with the first offset of a leader epoch | where the epoch before it ended |
-//! | the last one of a file | up to where a reader of the file may go on |
+//! | the last one of a producer | the producer's next sequence |
+//! | the first one of a leader epoch | the end of the previous epoch |
+//! | the last one of a file | the offset at which a reader continues |
 
 use record::{
     CheckedBatch, DECOMPRESSED_SIZE_MAX, Record, Records, RetainError, Retained, decompress,
@@ -21,35 +23,35 @@ use types::{Offset, TimestampMs};
 use super::keys::KeyMap;
 use crate::mutants::{self, Mutant};
 
-/// What a pass over a log knows when it decides. `Send`: the work is done on a helper thread.
+/// The inputs for a pass's decisions. It is `Send`, because the work runs on a helper thread.
 pub(crate) struct Rules {
     pub(crate) keys: KeyMap,
-    /// The last record of each key below it is in `keys`; what is not below stays.
+    /// `keys` covers the records below this offset. All later records are kept.
     pub(crate) mapped: Offset,
-    /// The log's start: what is below was deleted.
+    /// The log start offset. Records below it are removed.
     pub(crate) start: Offset,
-    /// Tombstones from here on stay: a skipped segment, or a follower, may have the records that they delete.
+    /// Tombstones from this offset on are kept, because a skipped segment or a follower may still
+    /// have the records that they delete.
     pub(crate) tombstones_kept_from: Option<Offset>,
     /// The time of the pass.
     pub(crate) now: TimestampMs,
-    /// When tombstones may go that get their time now.
+    /// The delete horizon for tombstones that are compacted for the first time.
     pub(crate) horizon: TimestampMs,
-    /// Offsets whose batches stay, if need be without records; in order.
+    /// The sorted offsets whose batches are kept, even without records.
     pub(crate) anchors: Vec<Offset>,
 }
 
-/// What becomes of a batch.
+/// The decision for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Stays,
-    /// These bytes take its place.
+    /// The batch is replaced with these bytes.
     Becomes(bytes::Bytes),
     Goes,
 }
 
-/// Notes the keys of a batch from an offset on; returns where the map was full, if it was.
-///
-/// *Errors*: [`RetainError`].
+/// Adds a batch's keys from offset `from` on to the map. If the map fills up, returns the offset of
+/// the first record that did not fit.
 pub(crate) fn map_batch(
     keys: &mut KeyMap,
     batch: &CheckedBatch<'_>,
@@ -70,9 +72,7 @@ pub(crate) fn map_batch(
 }
 
 impl Rules {
-    /// Decides on a batch; `removed` moves up to behind each tombstone whose time has come.
-    ///
-    /// *Errors*: [`RetainError`].
+    /// Decides what to do with a batch, and advances `removed` past each expired tombstone.
     pub(crate) fn judge(
         &self,
         batch: &CheckedBatch<'_>,
@@ -80,7 +80,7 @@ impl Rules {
         removed: &mut Offset,
     ) -> Result<Verdict, RetainError> {
         let header = batch.header();
-        // Markers of transactions say more than their records.
+        // Transaction markers are never compacted.
         if header.attributes().is_control() {
             return Ok(Verdict::Stays);
         }
@@ -102,7 +102,7 @@ impl Rules {
         })
     }
 
-    /// Notes that the pass leaves a segment out.
+    /// Records that the pass skips a segment.
     pub(crate) fn skip(&mut self, segment: Offset) {
         if !mutants::is_on(Mutant::TombstoneRemovedPastDamage) {
             let known = self.tombstones_kept_from;
@@ -129,7 +129,8 @@ impl Rules {
         if record.offset >= self.mapped {
             return true;
         }
-        // Without a key nothing ever takes its place; it came before the topic was compacted.
+        // A record without a key predates compaction on this topic, and no later record could ever
+        // supersede it.
         let Some(key) = record.key else {
             return false;
         };

@@ -1,6 +1,7 @@
-//! The work on pieces of a segment: done on a helper thread, one piece at a time.
+//! The CPU work of compaction, which runs on a helper thread, one piece of a segment at a time.
 //!
-//! A piece begins with a batch and may end within one, which the next piece begins with.
+//! A piece starts at a batch boundary. If it ends inside a batch, the next piece starts with that
+//! batch.
 
 use record::{Batch, CheckedBatch, Malformed, RetainError, check_stored};
 use types::limits::FRAME_SIZE_MAX;
@@ -11,14 +12,14 @@ use super::rules::{Rules, Verdict, map_batch};
 use crate::index::{IndexTail, Indexed};
 use crate::segment::Succession;
 
-/// How far the work on a piece came.
+/// The result of processing one piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// So many bytes are done with; at least one.
+    /// This many bytes were processed, at least one.
     Done(u64),
-    /// The first batch has so many bytes, more than the piece.
+    /// The first batch has this many bytes, which is more than the piece.
     Needs(u64),
-    /// No sound batch that continues the segment begins so many bytes behind the piece's start.
+    /// There is no valid continuation of the segment at this position in the piece.
     Damaged(u64),
 }
 
@@ -28,12 +29,13 @@ pub(super) struct Walk {
     next: Offset,
     epoch: LeaderEpoch,
     succession: Succession,
-    /// What is left of the segment.
+    /// The bytes remaining in the segment.
     left: u64,
 }
 
 impl Walk {
-    /// Starts in front of a segment of `length` bytes that begins at `segment`; `end` is that of its offsets.
+    /// Starts a walk over a segment of `length` bytes that covers the offsets from `segment` to
+    /// `end`.
     pub(super) fn new(segment: Offset, end: Offset, length: u64, has_gaps: bool) -> Self {
         Self {
             next: segment,
@@ -43,7 +45,8 @@ impl Walk {
         }
     }
 
-    /// Shows each batch of a piece to `visit`, with whether it is the segment's last, until it says `false`.
+    /// Calls `visit` with each batch of a piece and whether it is the segment's last, until `visit`
+    /// returns `false`.
     fn run(
         &mut self,
         piece: &[u8],
@@ -74,7 +77,7 @@ impl Walk {
             match visit(&checked, is_last) {
                 Ok(true) => {}
                 Ok(false) => return Step::Done(done.max(1)),
-                // Its checksum is right, and yet it cannot be read.
+                // The checksum is correct, but the records cannot be decoded.
                 Err(_) => return Step::Damaged(done),
             }
             (self.next, self.epoch) = (checked.end_offset(), epoch);
@@ -103,13 +106,13 @@ impl Walk {
     }
 }
 
-/// Puts the keys of a segment into the map.
+/// Adds the keys of a segment to the map.
 pub(super) struct Mapping {
     pub(super) keys: KeyMap,
     pub(super) walk: Walk,
-    /// Records below it are not new.
+    /// Records below this offset are already clean.
     pub(super) from: Offset,
-    /// Where the map was full.
+    /// The offset at which the map filled up.
     pub(super) full_at: Option<Offset>,
 }
 
@@ -123,28 +126,28 @@ impl Mapping {
     }
 }
 
-/// Makes the file that takes the place of some segments.
+/// Produces the content of the file that replaces a group of segments.
 pub(super) struct Cleaning {
     pub(super) rules: Rules,
     pub(super) walk: Walk,
-    /// Whether the segment is the last of those that become one.
+    /// Whether the current segment is the last of its group.
     pub(super) is_last: bool,
-    /// One index entry per so many bytes.
+    /// The index interval in bytes.
     pub(super) interval: u64,
     pub(super) index: IndexTail,
-    /// What is to be written of the last piece.
+    /// The output for the most recent piece.
     pub(super) output: Vec<u8>,
-    /// How many bytes the file has with it.
+    /// The length of the file, including `output`.
     pub(super) length: u64,
     pub(super) epoch: LeaderEpoch,
-    /// Whether anything is not as it was.
+    /// Whether any batch was changed or removed.
     pub(super) is_changed: bool,
-    /// Tombstones below it may be gone.
+    /// Tombstones below this offset may have been removed.
     pub(super) removed: Offset,
 }
 
 impl Cleaning {
-    /// Begins a file with the first of the segments, which is not the last one yet.
+    /// Starts a file with the first segment of a group. The caller sets `is_last`.
     pub(super) fn new(rules: Rules, walk: Walk, interval: u64) -> Self {
         Self {
             rules,

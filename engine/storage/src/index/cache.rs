@@ -1,4 +1,4 @@
-//! The parts of indexes that are in memory; the least recently used ones are evicted first.
+//! An LRU cache of segment indexes and their pages.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,35 +10,36 @@ use types::{ByteCount, Incarnation, Offset};
 
 use super::entry::{ENTRY_SIZE, Entry, IndexKey};
 
-/// The entries in one block of an index file. The header takes the place of one in the first block.
+/// The number of entries in one block of an index file. In the first block, the header takes up one
+/// of them.
 pub(super) const PAGE_ENTRIES: u64 = 128;
 
-/// The memory of a cached part besides its entries.
+/// The memory overhead of a cached part, in bytes.
 const PART_OVERHEAD: u64 = 192;
 
-/// A whole index that grows beyond this many entries is read in pages from then on.
+/// An index with more entries than this is cached in pages instead of as a whole.
 const WHOLE_ENTRIES_MAX: usize = 1024;
 
-/// How many index files are open for reading at a time.
+/// The maximum number of concurrent reads of index files.
 const READS_MAX: u64 = 4;
 
 /// Consecutive entries of an index, shared with readers.
 pub(crate) type Entries = Rc<Vec<Entry>>;
 
-/// What is cached of a segment's index.
+/// A cached part of a segment's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
-    /// All entries, if they were in memory anyway or the file cannot be used.
+    /// All entries. Used if they were in memory anyway, or if the file is unusable.
     Whole,
     /// The [`Summary`] of a closed segment.
     Summary,
-    /// The first entry of a page: a search needs no more of most pages that it visits.
+    /// The first entry of a page, which is all that a binary search needs from most pages.
     First(u64),
     /// The entries of one block of the file.
     Page(u64),
 }
 
-/// What both ends of the complete index file of a closed segment say.
+/// The header and last entry of a closed segment's complete index file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
     pub(super) key: IndexKey,
@@ -81,14 +82,14 @@ impl State {
     }
 }
 
-/// The cached indexes of a store's segments; their memory is bounded.
+/// The cached indexes of a store's segments, with a memory limit.
 ///
-/// The most recently inserted part stays even if it is larger than the bound.
+/// The most recently inserted part is kept even if it exceeds the limit.
 #[derive(Debug)]
 pub(crate) struct IndexCache {
     size_max: u64,
     state: RefCell<State>,
-    /// A permit for each read of an index file.
+    /// Limits concurrent reads of index files.
     pub(super) reads: Semaphore,
 }
 
@@ -106,7 +107,7 @@ impl IndexCache {
         self.state.borrow().size
     }
 
-    /// Returns an index that is in memory as a whole.
+    /// Returns a segment's index if it is cached as a whole.
     pub(crate) fn find(&self, incarnation: Incarnation, segment: Offset) -> Option<Entries> {
         self.entries((incarnation, segment, Part::Whole))
     }
@@ -133,7 +134,8 @@ impl IndexCache {
     fn get(&self, key: Key) -> Option<Value> {
         let state = &mut *self.state.borrow_mut();
         let (value, stamp) = state.parts.get_mut(&key)?;
-        // The newest quarter is far from eviction, and reordering it would be most of the cost of a hit.
+        // The newest quarter is far from eviction, and reordering it would dominate the cost of a
+        // hit.
         if state.clock - *stamp > ByteCount::from(state.used.len() / 4).0 {
             state.clock += 1;
             state.used.remove(stamp);
@@ -143,7 +145,7 @@ impl IndexCache {
         Some(value.clone())
     }
 
-    /// Caches a whole index in place of all that is known of the segment.
+    /// Caches a whole index, replacing all cached parts of the segment.
     pub(crate) fn insert(
         &self,
         incarnation: Incarnation,
@@ -154,7 +156,8 @@ impl IndexCache {
         self.put_entries((incarnation, segment, Part::Whole), entries.into());
     }
 
-    /// The same for an index that its file has too. A large one would evict the pages that others use.
+    /// Like [`IndexCache::insert`], for an index that is also on disk. A large one is not cached,
+    /// because it would evict pages that are in use.
     pub(crate) fn insert_if_small(
         &self,
         incarnation: Incarnation,
@@ -193,8 +196,8 @@ impl IndexCache {
         }
     }
 
-    /// Adds entries that were written behind the first `before` ones, if the end of the index is cached: its
-    /// readers follow the writer.
+    /// Appends entries that were written after the first `before` ones, if the end of the index is
+    /// cached. Readers tend to follow the writer.
     pub(crate) fn extend(
         &self,
         incarnation: Incarnation,
@@ -230,13 +233,13 @@ impl IndexCache {
         }
     }
 
-    /// Forgets the indexes of a log.
+    /// Evicts all indexes of a log.
     pub(crate) fn remove_all(&self, incarnation: Incarnation) {
         let start = |incarnation| (incarnation, Offset::ZERO, Part::Whole);
         self.remove_range(start(incarnation)..start(Incarnation(incarnation.0 + 1)));
     }
 
-    /// Forgets one index.
+    /// Evicts the index of one segment.
     pub(crate) fn remove(&self, incarnation: Incarnation, segment: Offset) {
         let key = |part| (incarnation, segment, part);
         self.remove_range(key(Part::Whole)..=key(Part::Page(u64::MAX)));
@@ -251,7 +254,7 @@ impl IndexCache {
     }
 }
 
-/// Returns how many entries a page has in a file of `count` entries.
+/// Returns the number of entries on `page` in a file of `count` entries.
 pub(super) fn page_length(page: u64, count: u64) -> usize {
     let first = (page * PAGE_ENTRIES).max(1);
     let end = ((page + 1) * PAGE_ENTRIES).min(count + 1);

@@ -1,15 +1,14 @@
-//! One entry of a segment's index, and the index as a list of them.
+//! The format of a segment's index: a 32-byte header followed by sorted 32-byte entries.
 //!
-//! *Layout*: docs/formats/index.md. A header of 32 bytes, then entries of 32 bytes, sorted.
+//! See docs/formats/index.md.
 
 use types::{LeaderEpoch, Offset, TimestampMs};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version of the index format.
 pub(crate) const INDEX_VERSION: u32 = 1;
 
-/// The size of an entry, and of the header in front of the first, in bytes.
+/// The size of an entry, and of the header, in bytes.
 pub(crate) const ENTRY_SIZE: usize = 32;
 
 const MAGIC: [u8; 8] = *b"rrindex\n";
@@ -38,28 +37,28 @@ struct RawEntry {
 const _: () = assert!(size_of::<RawHeader>() == ENTRY_SIZE);
 const _: () = assert!(size_of::<RawEntry>() == ENTRY_SIZE);
 
-/// Whose index it is: mixed into every entry's checksum.
+/// Identifies an index file. It is mixed into the checksum of every entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexKey {
     /// The segment's base offset.
     pub(crate) segment: Offset,
-    /// How often the log had been truncated when the file was begun.
+    /// The log's truncation count when the file was created.
     pub(crate) truncations: u32,
 }
 
-/// Where one batch stands, and what lies before it.
+/// The position of one batch, and the largest timestamp before it.
 ///
-/// An entry of a closed segment may point at its end: then there is no batch, and the maximum is
-/// that of the whole segment.
+/// The last entry of a closed segment points at the segment's end instead of a batch, and has the
+/// largest timestamp of the whole segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     /// The batch's base offset.
     pub(crate) offset: Offset,
-    /// Where it starts, in bytes from the segment's start.
+    /// The batch's position in the segment, in bytes.
     pub(crate) position: u64,
-    /// The largest timestamp of the batches before it in the segment; none: [`TimestampMs::NONE`].
+    /// The largest timestamp of the earlier batches in the segment, or [`TimestampMs::NONE`].
     pub(crate) max_timestamp: TimestampMs,
-    /// The batch's leader epoch; every change of epoch has an entry.
+    /// The batch's leader epoch. Every change of epoch has an entry.
     pub(crate) epoch: LeaderEpoch,
 }
 
@@ -69,7 +68,7 @@ impl IndexKey {
         crc32c::crc32c_append(seed, &self.truncations.to_le_bytes())
     }
 
-    /// Returns the file's first 32 bytes.
+    /// Encodes the file header.
     pub(crate) fn header(self) -> [u8; ENTRY_SIZE] {
         let mut raw = RawHeader {
             magic: MAGIC,
@@ -83,7 +82,7 @@ impl IndexKey {
         zerocopy::transmute!(raw)
     }
 
-    /// Reads when the index of a segment was begun that a file holds; `None` if it holds none.
+    /// Reads the key from a file's header. Returns `None` if the file is not an index of `segment`.
     pub(crate) fn of_file(segment: Offset, bytes: &[u8]) -> Option<Self> {
         let (raw, _) = RawHeader::read_from_prefix(bytes).ok()?;
         let key = Self {
@@ -93,9 +92,10 @@ impl IndexKey {
         bytes.starts_with(&key.header()).then_some(key)
     }
 
-    /// Reads the entries of an index file up to the first that does not hold.
+    /// Reads the entries of an index file up to the first invalid one.
     ///
-    /// `None` if the header is another's or of another version: the index is to be rebuilt.
+    /// Returns `None` if the header has a different key or version, in which case the index must be
+    /// rebuilt.
     pub(crate) fn read(self, bytes: &[u8]) -> Option<Vec<Entry>> {
         let (header, rest) = bytes.split_at_checked(ENTRY_SIZE)?;
         if header != self.header() {
@@ -138,7 +138,7 @@ impl IndexKey {
         })
     }
 
-    /// Returns the bytes of one entry.
+    /// Encodes one entry.
     pub(crate) fn entry(self, entry: &Entry) -> [u8; ENTRY_SIZE] {
         let mut raw = RawEntry {
             offset: entry.offset.get().into(),
@@ -152,7 +152,7 @@ impl IndexKey {
     }
 }
 
-/// Header and entries both end in their checksum.
+/// Computes the checksum of a header or entry, excluding the checksum field at its end.
 fn crc_of(seed: u32, bytes: &[u8]) -> u32 {
     let (covered, _) = bytes
         .split_at_checked(ENTRY_SIZE - size_of::<U32>())

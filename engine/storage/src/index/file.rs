@@ -1,4 +1,5 @@
-//! Searching an index file one block at a time, so that a lookup costs the same however large the index is.
+//! Searches an index file one block at a time, so that a lookup does not have to read the whole
+//! index.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,12 +11,12 @@ use types::{BLOCK_SIZE, ByteCount, Incarnation, Offset};
 use super::cache::{Entries, IndexCache, PAGE_ENTRIES, Part, Summary, page_length};
 use super::entry::{ENTRY_SIZE, Entry, IndexKey};
 
-/// The most pages that are read at once for a reader that goes through a segment in order.
+/// The maximum number of pages to read at once for a sequential reader.
 const READ_AHEAD_MAX: u64 = 32;
 
 const _: () = assert!(PAGE_ENTRIES * ENTRY_SIZE as u64 == BLOCK_SIZE);
 
-/// Why a search has no result.
+/// The reason why a search failed.
 #[derive(Debug)]
 pub(crate) enum Miss {
     /// The file is missing, incomplete or damaged.
@@ -56,9 +57,9 @@ pub(crate) struct IndexFile<'a> {
     pub(crate) cache: &'a IndexCache,
     pub(crate) incarnation: Incarnation,
     pub(crate) segment: Offset,
-    /// Called only if the file is read.
+    /// Builds the path lazily, because most searches hit the cache.
     pub(crate) path: &'a dyn Fn() -> PathBuf,
-    /// Returns whether the segment is still the one that the caller has opened.
+    /// Returns whether the segment is still the one that the caller opened.
     pub(crate) is_current: &'a dyn Fn() -> bool,
 }
 
@@ -99,7 +100,7 @@ impl IndexFile<'_> {
         Ok(Summary { key, count, last })
     }
 
-    /// Searches the first `count` entries for the place from which a condition no longer holds.
+    /// Searches the first `count` entries for the point at which `condition` becomes false.
     pub(crate) async fn search(
         &self,
         key: IndexKey,
@@ -143,14 +144,15 @@ impl IndexFile<'_> {
         Ok(first)
     }
 
-    /// The last page of a growing index may have been cached when it was shorter.
+    /// Returns a cached page, unless it is the last page of a growing index and was cached when it
+    /// was shorter.
     fn cached_page(&self, count: u64, page: u64) -> Option<Entries> {
         let entries = self.cache.entries(self.part(Part::Page(page)))?;
         (entries.len() >= page_length(page, count)).then_some(entries)
     }
 
-    /// Reads a page, and as many more as are cached right before it. So the read-ahead grows for a reader that goes
-    /// through the segment in order, and stays small while pages are evicted quickly.
+    /// Reads a page, and reads ahead by as many pages as are cached directly before it. Read-ahead
+    /// thus grows for a sequential reader, and stays small while pages are evicted quickly.
     async fn read_page(&self, key: IndexKey, count: u64, page: u64) -> Result<Entries, Miss> {
         let _turn = self.cache.reads.acquire(1).await;
         self.check_current()?;
@@ -172,7 +174,7 @@ impl IndexFile<'_> {
             if entries.len() < length {
                 break;
             }
-            // Entries behind these may be left from before a crash.
+            // Any further entries may be left over from before a crash.
             entries.truncate(length);
             entries.shrink_to_fit();
             let entries = Rc::new(entries);

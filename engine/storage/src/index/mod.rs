@@ -1,17 +1,17 @@
-//! The index of a segment: where batches stand, and the largest timestamp before each.
+//! The index of a segment, which maps offsets and timestamps to positions.
 //!
 //! ```text
 //!  00000000000000000100.index:  header | entry | entry | ... (32 bytes each)
 //!  entry: offset, position in the segment, largest timestamp before it, epoch, checksum
 //! ```
 //!
-//! One entry every few KiB of log, and one at every change of epoch; a closed segment has one more,
-//! at its end. The file is never needed: what does not hold is read from the segment again. It is
-//! written behind the segment and not synced for itself.
+//! There is one entry every few KiB of log, one at every change of epoch, and one at the end of a
+//! closed segment. The file is written after the segment and is not synced, because missing or
+//! invalid entries can be rebuilt from the segment.
 //!
-//! What the checksum of a batch does not cover, its base offset and leader epoch, an index entry
-//! does: from an entry on, every batch must start at the offset where the one before ended and be
-//! of the entry's epoch, up to the next entry.
+//! The index also protects the base offset and leader epoch of a batch, which the batch checksum
+//! does not cover. Between two entries, every batch must start where the previous one ended and
+//! have the first entry's epoch.
 
 mod cache;
 mod entry;

@@ -1,35 +1,36 @@
-//! The end of a segment's index: entries of batches that were appended, until they are in the file.
+//! The newest entries of a segment's index, which are kept in memory until they are written to the
+//! file.
 
 use types::{LeaderEpoch, Monotonic, Offset, TimestampMs};
 
 use super::entry::Entry;
 
-/// Entries are at least the position divided by this apart, whatever the configured interval. The index of the
-/// largest segment (2 GiB) then has under 1.6 million entries, and stays below the size that is read.
+/// Entries are at least their position divided by this value apart, regardless of the configured
+/// interval. The index of the largest segment (2 GiB) then has under 1.6 million entries, which
+/// keeps it below the size limit for reading.
 const SPACING_DIVISOR: u64 = 1 << 18;
 
-/// What is to be known of a batch to index it.
+/// The properties of a batch that the index needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Indexed {
-    /// Its first offset.
+    /// The base offset.
     pub(crate) offset: Offset,
-    /// Where it starts in its segment, in bytes.
+    /// The position in the segment, in bytes.
     pub(crate) position: u64,
-    /// Its largest timestamp.
     pub(crate) max_timestamp: TimestampMs,
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// The entries of one open segment that its index file does not have.
+/// The index entries of an open segment that are not yet in its index file.
 #[derive(Clone, Debug)]
 pub(crate) struct IndexTail {
-    /// How many entries the file has; meaningful once the log's past is loaded.
+    /// The number of entries in the file. Only valid once the log is loaded.
     pub(crate) flushed: u64,
-    /// How often the log had been truncated when the file was begun, if it has any.
+    /// The log's truncation count when the file was created. Only valid if the file has entries.
     pub(crate) truncations: u32,
-    /// The entries behind those.
+    /// The entries that follow those in the file.
     pub(crate) pending: Vec<Entry>,
-    /// When the file was last written in this run.
+    /// The time of the last write to the file in this run.
     pub(crate) flushed_at: Monotonic,
     /// The largest timestamp of the batches seen so far.
     pub(crate) max_timestamp: TimestampMs,
@@ -52,8 +53,8 @@ impl Default for IndexTail {
 }
 
 impl IndexTail {
-    /// Takes the next batch in; makes an entry of it if the last one is `interval` bytes away, or if
-    /// the epoch changes.
+    /// Records the next batch. It gets an entry if it is at least `interval` bytes after the last
+    /// entry, or if its epoch differs.
     pub(crate) fn note(&mut self, batch: &Indexed, interval: u64) {
         let is_due = self.last.is_none_or(|(position, epoch)| {
             let interval = interval.max(position / SPACING_DIVISOR);
@@ -71,9 +72,9 @@ impl IndexTail {
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
     }
 
-    /// Puts the end of the segment behind the last entry, when it is closed.
+    /// Adds the final entry, which points at the end of the closed segment.
     pub(crate) fn close(&mut self, offset: Offset, position: u64) {
-        // Every change of epoch has an entry.
+        // The last entry has the current epoch, because every change of epoch has an entry.
         let epoch = self.last.map_or(LeaderEpoch::ZERO, |(_, epoch)| epoch);
         self.pending.push(Entry {
             offset,
@@ -84,12 +85,12 @@ impl IndexTail {
         self.is_closed = true;
     }
 
-    /// Returns whether the segment's end is the last entry.
+    /// Returns whether the final entry has been added.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Puts what was found of the segment in front of what this run noted.
+    /// Prepends the entries found by loading the segment to those that this run has added.
     pub(crate) fn prepend(&mut self, flushed: u64, past: Self) {
         for entry in &mut self.pending {
             entry.max_timestamp = entry.max_timestamp.max(past.max_timestamp);
@@ -101,14 +102,14 @@ impl IndexTail {
         self.flushed = flushed;
     }
 
-    /// Puts entries that a file had in front, to be written again.
+    /// Prepends entries that were read from a file, so that they are written again.
     pub(crate) fn restore(&mut self, entries: Vec<Entry>) {
         let noted = std::mem::replace(&mut self.pending, entries);
         self.pending.extend(noted);
     }
 
-    /// Goes on behind entries that a file has, the last of which starts a run that is not scanned
-    /// yet.
+    /// Creates a tail that continues after `entry`, the last one in a file. The batches from that
+    /// entry on still have to be scanned.
     pub(crate) fn behind(entry: &Entry) -> Self {
         Self {
             max_timestamp: entry.max_timestamp,
@@ -158,7 +159,7 @@ mod tests {
         while position < 1 << 31 {
             tail.note(&batch(0, position, 0, 0), 0);
             count += tail.pending.drain(..).count();
-            // The smallest batch has 61 bytes. Those that certainly get no entry are left out.
+            // The smallest batch has 61 bytes. Skip the batches that cannot get an entry.
             position += 61 * (position / SPACING_DIVISOR / 61 / 2).max(1);
         }
         assert!(count * crate::index::ENTRY_SIZE < 60 << 20, "{count}");

@@ -6,12 +6,13 @@ use runtime::Watch;
 
 use super::pace::{Gather, WORTH_A_ROUND};
 
-/// Appends and other entries since the last round began.
+/// Counts the appends and control entries that are waiting for the next round, and wakes a
+/// lingering round.
 #[derive(Debug)]
 pub(crate) struct Arrivals {
     count: Cell<u64>,
     bytes: Cell<u64>,
-    /// A round waits for so many.
+    /// The count that a lingering round is waiting for.
     wanted: Cell<u64>,
     enough: Watch<()>,
 }
@@ -26,7 +27,7 @@ impl Arrivals {
         }
     }
 
-    /// Notes one more, with this payload.
+    /// Adds one append with a payload of `bytes`.
     pub(crate) fn note(&self, bytes: u64) {
         self.count.update(|count| count + 1);
         self.bytes.update(|sum| sum + bytes);
@@ -35,24 +36,23 @@ impl Arrivals {
         }
     }
 
-    /// Lets a round that waits begin.
+    /// Wakes a lingering round.
     pub(crate) fn wake(&self) {
         self.wanted.set(u64::MAX);
         self.enough.set(());
     }
 
-    /// Returns how many wait.
     pub(crate) fn count(&self) -> u64 {
         self.count.get()
     }
 
-    /// Returns how many wait; they are the round's now.
+    /// Returns the count and resets it, at the start of a round.
     pub(crate) fn take(&self) -> u64 {
         self.bytes.set(0);
         self.count.replace(0)
     }
 
-    /// Waits for what a round should wait for.
+    /// Waits until enough appends have arrived or the deadline has passed.
     pub(crate) async fn gather(&self, gather: Gather) {
         if self.is_enough(gather.count) {
             return;

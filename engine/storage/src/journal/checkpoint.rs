@@ -1,5 +1,5 @@
-//! Checkpoints: what stands in the oldest journal file goes into synced segments, and the file is
-//! free.
+//! Checkpoints: the data in the oldest journal file is written to the segments and synced, so that
+//! the file can be reused.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -13,14 +13,14 @@ use crate::mutants::{self, Mutant};
 use crate::segment;
 use crate::shared::Shared;
 
-/// How many segments are written and synced at a time.
+/// The number of logs that are written out and synced concurrently.
 const CONCURRENCY: u64 = 8;
 
-/// Checkpoints the oldest file whenever half of the ring is in use, until the store is closed.
+/// Checkpoints the oldest file whenever half of the ring is in use. Returns only when the store
+/// goes offline.
 ///
-/// A file with the records of a log that cannot be written out stays: the others have the rest of the ring.
-///
-/// *Errors*: why the store went offline.
+/// A file that has records of a log that cannot be written out is kept, and the other logs use the
+/// rest of the ring.
 pub(crate) async fn run_checkpoints(
     shared: Rc<Shared>,
     journal: Rc<Journal>,
@@ -29,7 +29,8 @@ pub(crate) async fn run_checkpoints(
         let changed = journal.changed.changed();
         shared.check_online()?;
         let Some((ordinal, logs)) = journal.due_for_checkpoint() else {
-            // Not over when the store begins to close: the last rounds may need a file too.
+            // Keep running while the store is closing, because the last rounds may need a free
+            // file.
             changed.await;
             continue;
         };
@@ -55,9 +56,7 @@ pub(crate) async fn run_checkpoints(
     }
 }
 
-/// Writes logs out and syncs their segments, several at a time.
-///
-/// *Errors*: why the store went offline.
+/// Writes out several logs concurrently and syncs their segments. Fails if the store goes offline.
 pub(crate) async fn checkpoint_logs(
     shared: &Rc<Shared>,
     logs: Vec<Rc<LogCore>>,
@@ -69,7 +68,8 @@ pub(crate) async fn checkpoint_logs(
         let shared = Rc::clone(shared);
         tasks.spawn(Queue::Background, async move {
             if let Err(why) = checkpoint_log(&shared, &core).await {
-                // Removed meanwhile: it needs none. A failure is seen below.
+                // A log that was removed needs no checkpoint, and a failure of the store is
+                // detected below.
                 tracing::debug!(log = %core.id, %why, "not checkpointed");
             }
             drop(permit);
@@ -79,10 +79,10 @@ pub(crate) async fn checkpoint_logs(
     shared.check_online()
 }
 
-/// Writes one log out and syncs its segments: nothing of it up to now needs the journal then.
+/// Writes out one log and syncs its segments, so that its durable records no longer depend on the
+/// journal.
 pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
-    // A truncation or compaction that is in the journal has to be in the files too, before its frame
-    // may go.
+    // A truncation or compaction must be applied to the files before its journal frame is dropped.
     loop {
         let changed = shared.room.changed();
         core.check_online()?;
@@ -91,7 +91,7 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
         }
         changed.await;
     }
-    // Durable at this moment; what follows is the business of the next checkpoint.
+    // Records that become durable later are left to the next checkpoint.
     let until = core.state.borrow().durable;
     segment::write_out(shared, core, until).await?;
     if !mutants::is_on(Mutant::CheckpointWithoutSegmentSync) {
@@ -100,21 +100,22 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
     Ok(())
 }
 
-/// Returns whether a log went out of service alone, with records that only the journal has.
+/// Returns whether a log has failed while some of its records exist only in the journal.
 pub(crate) fn is_stranded(core: &Rc<LogCore>) -> bool {
     let state = core.state.borrow();
     core.check_online() == Err(Offline::Failed)
         && (state.change_due || state.synced < state.durable)
 }
 
-/// Takes the whole store out of service, since its journal would have to forget such records.
+/// Takes the whole store offline, because the journal would otherwise have to overwrite the records
+/// of a stranded log.
 pub(crate) fn fail_stranded(shared: &Shared) -> Offline {
     let reason = "the journal holds records of a log whose files cannot be used";
     shared.end(Offline::Failed, reason.to_owned())
 }
 
-/// Returns whether a log still has frames in the file that are not in synced segments; forgets its
-/// older ones.
+/// Returns whether a log has frames in the given file that are not yet in synced segments. Also
+/// drops the log's entries for files that it no longer needs.
 fn needs_checkpoint(core: &Rc<LogCore>, ordinal: u64) -> bool {
     let mut state = core.state.borrow_mut();
     if state.change_due {

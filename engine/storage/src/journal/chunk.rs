@@ -1,6 +1,6 @@
-//! A chunk: the frames of one write to the journal.
+//! Chunks. A chunk holds the frames of one write to the journal.
 //!
-//! *Layout*: docs/formats/journal.md. A header of 64 bytes, then frames, then zeros.
+//! It consists of a 64-byte header, the frames, and zero padding. See docs/formats/journal.md.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -35,23 +35,22 @@ const _: () = assert!(CHUNK_HEADER_SIZE as u64 == CHUNK_ALIGNMENT);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkHeader {
-    /// The chunk's place.
     pub(crate) sequence: Sequence,
-    /// From header to the end of the last frame, in bytes, without the padding.
+    /// The length in bytes from the start of the header to the end of the last frame, excluding
+    /// padding.
     pub(crate) length: u32,
-    /// How many frames follow.
     pub(crate) frame_count: u32,
     /// The oldest counter of this run that a replay needs.
     pub(crate) live_from: u64,
-    /// The newest counter that was synced when this chunk was placed: a hole at or below it is
-    /// damage, a hole above it is the torn tail of a round that nobody was told of.
+    /// The newest counter that was synced when this chunk was built. A missing chunk at or below it
+    /// is damage. A missing chunk above it is a torn tail.
     pub(crate) durable_through: u64,
 }
 
 impl ChunkHeader {
     /// Writes the header at the start of `chunk`.
     ///
-    /// *Panics*: if `chunk` is shorter than a header, or the run of an earlier release.
+    /// Panics if `chunk` is shorter than a header, or if the run has no secret.
     pub(crate) fn write(&self, chunk: &mut [u8]) {
         let Secret(secret) = self.sequence.run.secret.expect("runs begin with a secret");
         let mut raw = RawChunk {
@@ -73,7 +72,7 @@ impl ChunkHeader {
         head.copy_from_slice(raw.as_bytes());
     }
 
-    /// Reads a header; `None` if these bytes are not one of this run.
+    /// Reads a header. Returns `None` unless the bytes are a valid header of this run.
     pub(crate) fn read(run: Run, bytes: &[u8]) -> Option<Self> {
         if !bytes.starts_with(&MAGIC) {
             return None;
@@ -133,7 +132,7 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    /// One frame of each kind.
+    /// Returns one frame of each kind.
     fn frames() -> Vec<(Frame, &'static [u8])> {
         let epoch = LeaderEpoch::new(4).unwrap();
         let extent = Extent {
@@ -202,7 +201,7 @@ mod tests {
         entries.into_iter().map(frame).zip(payloads).collect()
     }
 
-    /// How many frames have no payload.
+    /// The number of frames without a payload.
     const EMPTY: usize = 8;
 
     const LENGTH: usize = CHUNK_HEADER_SIZE + frame_size(13) + EMPTY * frame_size(0);

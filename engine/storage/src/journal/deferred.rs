@@ -11,20 +11,25 @@ use types::Monotonic;
 use super::draft::Placed;
 use super::ring::Place;
 
-/// The sync begins within this time ...
+/// The longest time for which a deferred chunk waits for its sync to start.
 const AGE_MAX: Duration = Duration::from_millis(50);
 
-/// ... or this many bytes.
+/// The number of deferred bytes that triggers a sync.
 const SIZE_MAX: u64 = 1024 * 1024;
 
-/// The chunks since the last sync began.
+/// The chunks that were written to the page cache since the last sync began. No append waits for
+/// their sync.
+///
+/// Each such chunk directly follows the previous one, in the same block, so that a small round
+/// costs only a copy and the disk receives many rounds at once. A block is never rewritten once its
+/// sync has begun.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    /// When the first one was written; `None`: there is none.
+    /// The time at which the first chunk was written, or `None` if there are no chunks.
     since: Option<Monotonic>,
     size: u64,
     placed: Vec<Placed>,
-    /// The last block, as far as chunks fill it.
+    /// The used part of the last block.
     block: Vec<u8>,
 }
 
@@ -33,7 +38,6 @@ impl Deferred {
         self.since.is_none()
     }
 
-    /// Returns where the next chunk goes.
     pub(super) fn next_place(&self) -> Place {
         if self.is_empty() {
             Place::NextBlock
@@ -42,12 +46,12 @@ impl Deferred {
         }
     }
 
-    /// Returns what stands before the next chunk in its block.
+    /// Returns the bytes that precede the next chunk in its block.
     pub(super) fn block(&self) -> &[u8] {
         &self.block
     }
 
-    /// Adds a chunk of `size` bytes; `block` is what the last block holds now.
+    /// Adds a chunk of `size` bytes. `block` is the new content of the last block.
     pub(super) fn add(&mut self, now: Monotonic, size: u64, placed: Vec<Placed>, block: &[u8]) {
         self.since.get_or_insert(now);
         self.size += size;
@@ -56,17 +60,17 @@ impl Deferred {
         self.block.extend_from_slice(block);
     }
 
-    /// Returns when a sync has to begin at the latest.
+    /// Returns the deadline for starting a sync.
     pub(super) fn due(&self) -> Option<Monotonic> {
         self.since.map(|since| since.after(AGE_MAX))
     }
 
-    /// Returns whether as much waits as a power failure may take.
+    /// Returns whether the unsynced data has reached the amount that a power failure may lose.
     pub(super) fn is_full(&self) -> bool {
         self.size >= SIZE_MAX
     }
 
-    /// Hands over all there is to a sync that begins now.
+    /// Takes all chunks for a sync that is about to start.
     pub(super) fn take(&mut self) -> Vec<Placed> {
         std::mem::take(self).placed
     }

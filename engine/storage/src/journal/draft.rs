@@ -1,4 +1,4 @@
-//! What a log gives to a round: frames, built from its waiting entries and its tail.
+//! Builds a log's frames for a round from its pending control entries and its tail.
 
 use std::rc::Rc;
 
@@ -18,44 +18,46 @@ pub(crate) struct Draft {
     pub(crate) payload: Vec<Bytes>,
 }
 
-/// What one log has in a round, to be told of when it is synced.
+/// One log's share of a round, which is completed when the round is synced.
 #[derive(Debug)]
 pub(crate) struct Placed {
     pub(crate) core: Rc<LogCore>,
-    /// Everything below is in the journal.
+    /// The journal has all of the log below this offset.
     pub(crate) end: Offset,
-    /// The log's count of truncations then.
+    /// The log's truncation count when the frames were staged.
     pub(crate) truncations: u32,
-    /// Those who wait for an entry of this round.
+    /// The waiters for control entries in this round.
     pub(crate) done: Vec<Sender<()>>,
 }
 
-/// What is left in a chunk.
+/// The space that remains in a chunk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
-    /// Frames may take so many bytes.
+    /// The bytes available for frames.
     pub(crate) size: usize,
-    /// The first frame of a chunk may take so many: a large batch has a chunk of its own.
+    /// The bytes available for the chunk's first frame. This lets a large batch have a chunk to
+    /// itself.
     pub(crate) first_size: usize,
-    /// A run of so many bytes goes straight to its segment.
+    /// A run of at least this many bytes is written directly to its segment.
     pub(crate) direct_size_min: u64,
 }
 
-/// What a log has left.
+/// The work that a log has left after a round has taken its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Left {
     Nothing,
-    /// Batches that their segment has to have first.
+    /// Batches that must be written directly to their segment first.
     Direct,
-    /// More than fitted.
+    /// Frames that did not fit.
     More,
 }
 
-/// Takes from a log what fits the budget, and notes it as placed in the journal file `ordinal`.
+/// Takes the frames of a log that fit the budget, and marks them as staged in the journal file
+/// `ordinal`.
 ///
-/// Entries come before batches, but for those that say where the log has come to. Batches of one segment
-/// and epoch that follow each other become one frame; a batch is never split, so that the end of every
-/// frame is an end of the log.
+/// Control entries precede batches, except for those that must wait until the log reaches a certain
+/// offset. Consecutive batches of the same segment and epoch share one frame. A batch is never
+/// split, so every frame ends at a valid log end.
 pub(crate) fn take(
     core: &Rc<LogCore>,
     ordinal: u64,
@@ -110,14 +112,14 @@ pub(crate) fn take(
     (Some(placed), left)
 }
 
-/// Returns the first entry that may be placed now.
+/// Returns the index of the first control entry that can be staged now.
 fn next_control(state: &LogState) -> Option<usize> {
     let mut controls = state.controls.iter();
     controls.position(|control| control.entry.needs() <= state.placed)
 }
 
 impl Budget {
-    /// Takes room for a frame; `false` if there is none.
+    /// Reserves space for a frame. Returns `false` if it does not fit.
     fn take(&mut self, payload: usize) -> bool {
         let size = frame_size(payload);
         if size > self.size.max(self.first_size) {
@@ -128,7 +130,7 @@ impl Budget {
         true
     }
 
-    /// Makes the frame that room was taken for larger; `false` if there is no room.
+    /// Grows the last reserved frame by `more` bytes. Returns `false` if they do not fit.
     fn extend(&mut self, payload: usize, more: usize) -> bool {
         let size = frame_size(payload + more) - frame_size(payload);
         if size > self.size {
@@ -139,7 +141,7 @@ impl Budget {
     }
 }
 
-/// Returns whether the next batches are written to their segment, and not to the journal.
+/// Returns whether the next batches are written directly to their segment instead of the journal.
 fn goes_direct(state: &LogState, size_min: u64) -> bool {
     if state.direct.is_writing {
         return true;
@@ -148,7 +150,8 @@ fn goes_direct(state: &LogState, size_min: u64) -> bool {
         return false;
     }
     if state.config.durability == Durability::Os {
-        // Nobody is to wait for a sync that can be avoided.
+        // A direct write waits for a sync, so use one only if the batch is too large for the
+        // journal.
         return state.unplaced_run().next().is_some_and(|it| it.is_direct);
     }
     let mut size = 0;
@@ -158,7 +161,7 @@ fn goes_direct(state: &LogState, size_min: u64) -> bool {
     })
 }
 
-/// Names the next batches, if their segment has them already.
+/// Returns a direct entry for the next batches, if they are already in their segment.
 fn direct_entry(state: &LogState) -> Option<Entry> {
     let run = state.direct.written.as_ref();
     let run = run.filter(|run| run.first >= state.placed)?;
@@ -169,7 +172,7 @@ fn direct_entry(state: &LogState) -> Option<Entry> {
     })
 }
 
-/// Takes the batches from `placed` on that stand one behind the other and fit.
+/// Takes as many consecutive batches from `staged` on as fit.
 fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)> {
     let (mut payload, mut size) = (Vec::new(), 0);
     let fitting = state.unplaced_run().take_while(|batch| {
@@ -188,7 +191,7 @@ fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)
     Some((Entry::Data(extent), payload))
 }
 
-/// Describes batches from `placed` on; `None` if there is none.
+/// Builds the extent for batches that start at `staged`. Returns `None` if there are none.
 fn extent_of<'a>(
     state: &LogState,
     mut batches: impl Iterator<Item = &'a TailBatch>,
@@ -219,7 +222,7 @@ fn size_of_extent(size: usize) -> u32 {
     u32::try_from(size).expect("neither a chunk nor a batch is that large")
 }
 
-/// Moves the log's placed mark, and its row of the end table, over an entry.
+/// Applies an entry to the log's `staged` offset and to its row in the end table.
 fn place(state: &mut LogState, entry: &Entry) {
     match entry {
         Entry::Data(extent) | Entry::Direct { extent, .. } => state.placed = extent.next,
@@ -234,7 +237,7 @@ fn place(state: &mut LogState, entry: &Entry) {
     state.placed_end.apply(entry);
 }
 
-/// Notes that the journal file has frames of this log, up to its placed mark.
+/// Records that the journal file has this log's frames up to `staged`.
 fn note_file(state: &mut LogState, ordinal: u64) {
     match state.journal_files.back_mut() {
         Some((last, end)) if *last == ordinal => *end = state.placed,

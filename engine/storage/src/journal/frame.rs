@@ -1,7 +1,8 @@
-//! A frame: what one log has in one chunk.
+//! Frames. A frame holds one entry of one log within a chunk.
 //!
-//! *Layout*: docs/formats/journal.md. A header of 80 bytes, the payload, and zeros up to a multiple
-//! of 8. Redo is physical: "these bytes at this position of this segment".
+//! It consists of an 80-byte header, the payload, and zero padding to a multiple of 8 bytes. Redo
+//! is physical: a data frame specifies the bytes at a position of a segment. See
+//! docs/formats/journal.md.
 
 use types::{ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U16, U32, U64};
@@ -25,11 +26,11 @@ const KIND_COMPACT: u8 = 7;
 const KIND_BEGIN: u8 = 8;
 const KIND_TOMBSTONES: u8 = 9;
 
-/// Batches of an idempotent producer are among them.
+/// At least one batch is from an idempotent producer.
 const FLAG_PRODUCERS: u8 = 1;
-/// Offsets are missing in front of a batch. Bits 1 and 2 are for transactions.
+/// There is an offset gap before at least one batch. Bits 1 and 2 are reserved for transactions.
 const FLAG_GAPS: u8 = 1 << 3;
-/// Of a compact frame, which stands for gaps unless it says otherwise.
+/// Set on a compact frame whose file has no gaps. Without it, a compact frame implies gaps.
 const FLAG_GAPLESS: u8 = 1 << 4;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -44,9 +45,9 @@ struct RawFrame {
     position: U64,
     first: I64,
     next: I64,
-    /// -1: the log was not told of one.
+    /// -1 if the log is not replicated.
     high_watermark: I64,
-    /// For transactions: zero.
+    /// Reserved for transactions, and always zero.
     last_stable: I64,
     length: U32,
     truncations: U32,
@@ -54,101 +55,101 @@ struct RawFrame {
     crc: U32,
 }
 
-/// Whole batches of one leader epoch that stand one behind the other in one segment.
+/// Consecutive whole batches of one leader epoch in one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     /// The segment's base offset.
     pub(crate) segment: Offset,
-    /// Where the first byte goes, in bytes from the segment's start.
+    /// The position of the first byte in the segment.
     pub(crate) position: u64,
-    /// How many bytes they have.
+    /// The size in bytes.
     pub(crate) size: u32,
     /// The first batch's base offset.
     pub(crate) first: Offset,
-    /// The offset behind the last batch.
+    /// The offset after the last batch.
     pub(crate) next: Offset,
     pub(crate) epoch: LeaderEpoch,
-    /// Whether an idempotent producer wrote any of them.
+    /// Whether any batch is from an idempotent producer.
     pub(crate) has_producers: bool,
-    /// Whether one of them starts behind the end of the batch before it.
+    /// Whether there is an offset gap before any batch.
     pub(crate) has_gaps: bool,
-    /// The high watermark that the log was told of, at most `next`.
+    /// The replicated high watermark, capped at `next`.
     pub(crate) told_watermark: Option<Offset>,
 }
 
 impl Extent {
-    /// Returns the position behind the last byte.
+    /// Returns the position after the last byte.
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::from(self.size)
     }
 }
 
-/// What a frame says about its log.
+/// The change that a frame makes to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// The payload belongs there.
+    /// The payload is written to this extent.
     Data(Extent),
-    /// The batches stand there already, synced; the frame has no payload.
+    /// The batches are already synced in their segment, and the frame has no payload.
     Direct {
         extent: Extent,
-        /// The checksum of their bytes.
+        /// The checksum of the batches.
         crc: u32,
     },
-    /// The log ends at `next`, at `position` of `segment`.
+    /// The log is truncated to `next`, at `position` in `segment`.
     Truncate {
-        /// The segment that becomes the last.
+        /// The new last segment.
         segment: Offset,
-        /// Its length in bytes.
+        /// The new length of that segment, in bytes.
         position: u64,
-        /// The new end.
+        /// The new log end offset.
         next: Offset,
-        /// The latest epoch that stays.
+        /// The latest epoch that remains.
         epoch: LeaderEpoch,
         epoch_start: Offset,
-        /// How often the log has been cut or begun anew, this time included.
+        /// The log's count of truncations and resets, including this one.
         truncations: u32,
     },
-    /// The log is empty and begins at `first`: every file it had is gone.
+    /// The log is reset: all its files are removed, and it restarts empty at `first`.
     Begin {
         first: Offset,
         /// As for [`Entry::Truncate`].
         truncations: u32,
     },
-    /// The log starts at `first`; segments below `segment` are gone.
+    /// The log start offset moves to `first`, and the segments below `segment` are deleted.
     Start {
-        /// The first segment that stays.
+        /// The first segment that remains.
         segment: Offset,
-        /// The new start.
+        /// The new log start offset.
         first: Offset,
     },
-    /// A segment starts at `first`, the end of the log.
+    /// A new segment starts at `first`, the log end offset.
     ///
-    /// A batch that goes straight to a segment says so later; until then the file is no part of the log.
-    Segment {
-        /// Its base offset.
-        first: Offset,
-    },
-    /// Another file takes the place of the segments from `segment` to `next`: what compaction left.
+    /// A direct write is journaled only after it completes, so without this entry its file would
+    /// not yet be part of the log.
+    Segment { first: Offset },
+    /// A compacted file replaces the segments from `segment` to `next`.
     Compact {
-        /// The first of them; the file is named for it.
+        /// The first replaced segment, whose name the file takes.
         segment: Offset,
-        /// The first segment that stays as it is.
+        /// The first segment that is not replaced.
         next: Offset,
-        /// Tombstones below it may be gone.
+        /// Tombstones below this offset may have been removed.
         tombstones: Offset,
-        /// The number that the file has in its name until it is in its place.
+        /// The number in the file's temporary name.
         number: u64,
-        /// Whether offsets may be missing from the file; none are after most repairs.
+        /// Whether the file may have offset gaps. Most repairs leave none.
         has_gaps: bool,
     },
-    /// `epoch` is the latest and starts at `first`, at or below the end of the log.
+    /// `epoch` becomes the latest epoch and starts at `first`, which is at or below the log end
+    /// offset.
     Epoch { epoch: LeaderEpoch, first: Offset },
-    /// Tombstones below `removed` may be gone from what is copied.
+    /// Tombstones below `removed` may be missing from the batches copied from the leader.
     Tombstones { removed: Offset },
 }
 
 impl Entry {
-    /// Returns up to where the journal has to have the log before this is true.
+    /// Returns the offset up to which the log must be in the journal before this entry can be
+    /// staged.
     pub(crate) fn needs(&self) -> Offset {
         match *self {
             Self::Epoch { first, .. } => first,
@@ -161,11 +162,10 @@ impl Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) incarnation: Incarnation,
-    /// What it says.
     pub(crate) entry: Entry,
 }
 
-/// Returns what a frame takes in its chunk, padding included.
+/// Returns the size of a frame in its chunk, including padding.
 pub(crate) const fn frame_size(payload: usize) -> usize {
     (FRAME_HEADER_SIZE + payload).next_multiple_of(FRAME_ALIGNMENT)
 }
@@ -203,7 +203,7 @@ impl RawFrame {
         (extent.first < extent.next && extent.size > 0).then_some(extent)
     }
 
-    /// Returns how many bytes of payload stand behind the header.
+    /// Returns the size of the payload that follows the header.
     fn payload_size(&self) -> usize {
         if self.kind == KIND_DATA {
             ByteCount(self.length.get().into()).as_usize()
@@ -327,9 +327,10 @@ impl Frame {
         })
     }
 
-    /// Writes the frame at the start of `target` and returns the bytes behind it.
+    /// Writes the frame at the start of `target` and returns the remaining bytes.
     ///
-    /// *Panics*: if `target` is shorter than [`frame_size`], or the payload is not what the entry says.
+    /// Panics if `target` is shorter than [`frame_size`], or if the payload's size does not match
+    /// the entry.
     pub(crate) fn write<'a, 'p>(
         &self,
         sequence: Sequence,
@@ -364,9 +365,10 @@ impl Frame {
         rest
     }
 
-    /// Reads the frame at the start of `bytes`: itself, its payload, and the bytes behind it.
+    /// Reads the frame at the start of `bytes`, and returns it with its payload and the remaining
+    /// bytes.
     ///
-    /// `None` if it is not a frame that was written at this place of the sequence.
+    /// Returns `None` unless it is a valid frame that was written with this `sequence`.
     pub(crate) fn read(sequence: Sequence, bytes: &[u8]) -> Option<(Self, &[u8], &[u8])> {
         let (raw, rest) = RawFrame::read_from_prefix(bytes).ok()?;
         if raw.crc.get() != frame_crc(sequence, &raw) {
@@ -382,7 +384,8 @@ impl Frame {
     }
 }
 
-/// Checks the header, and through it the payload, for one place of the sequence alone.
+/// Computes the header checksum, which also covers the payload checksum and is only valid for this
+/// `sequence`.
 fn frame_crc(sequence: Sequence, raw: &RawFrame) -> u32 {
     let (covered, _) = raw
         .as_bytes()
@@ -427,7 +430,7 @@ mod tests {
 
     #[test]
     fn a_frame_is_read_back() {
-        // What stood there before does not get to the disk.
+        // The buffer's previous content must not reach the disk.
         let mut bytes = vec![0xA5; frame_size(5) + 3];
         let rest = frame(5).write(HERE, [&b"ab"[..], b"cde"].into_iter(), &mut bytes);
         assert_eq!(rest.len(), 3);

@@ -1,4 +1,5 @@
-//! Making journal files in the background as the load needs them, and deleting those that have become too small.
+//! Creates journal files in the background as the load requires, and deletes those that have become
+//! too small.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,13 +18,13 @@ use crate::layout::journal_name;
 use crate::names::remove_if_there;
 use crate::shared::Shared;
 
-/// How much is written at a time.
+/// The size of one write, in bytes.
 const PIECE_SIZE: u64 = 1024 * 1024;
 
-/// A ring of very large heads may have this many files, even beyond its limit.
+/// A ring with very large heads may have this many files even if that exceeds its size limit.
 const FILES_MIN: u64 = 4;
 
-/// Makes files whenever more are wanted than there are; ends with the first failed write or sync.
+/// Creates files whenever the ring should grow. Returns only if a write or sync fails.
 pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Result<Infallible> {
     loop {
         delete_unfit(journal).await?;
@@ -43,12 +44,12 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
         match make_file(&path, next, shared.layout.run()).await {
             Ok(file) => journal.add_file(file),
             Err(error) if runtime::is_disk_full(&error) => {
-                // The ring that there is goes on working, only in smaller laps.
+                // The existing ring keeps working, it just wraps around sooner.
                 journal.stop_wanting();
                 remove_if_there(&path).await?;
                 delete_unfit(journal).await?;
                 shared.space.report_full().await?;
-                // One without a file that is of use stands still until then.
+                // A ring that has no usable file stalls until space is freed.
                 shared.space.has_room().await;
             }
             Err(error) => return Err(error),
@@ -56,7 +57,8 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
     }
 }
 
-/// A file that returns after a crash is free and too small again, so the directory is not synced.
+/// Deletes undersized files. The directory is not synced, because a file that reappears after a
+/// crash is simply deleted again.
 async fn delete_unfit(journal: &Journal) -> io::Result<()> {
     while let Some(path) = journal.take_unfit() {
         remove_if_there(&path).await?;
@@ -64,7 +66,8 @@ async fn delete_unfit(journal: &Journal) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that only just fits would be too small after the next new log, so it gets a quarter more.
+/// Returns the size of the next file. If the usual size is too small, a quarter is added to the
+/// needed size, so that the next new log does not outgrow the file.
 fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
     let usual = largest_next(options, ring_size);
     if needed <= usual {
@@ -74,14 +77,15 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
     }
 }
 
-/// The first four files have the smallest size; then each doubles the ring's quarter.
+/// Returns the usual size of the next file: a quarter of the ring, rounded up to a power of two and
+/// clamped to the configured sizes.
 fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
     let smallest = block_ceil(options.journal_file_size.0);
     let largest = block_ceil(options.journal_file_size_max.0).max(smallest);
     (ring_size / 4).next_power_of_two().clamp(smallest, largest)
 }
 
-/// Returns how many files a ring has when it is fully grown.
+/// Returns the number of files in a fully grown ring.
 pub(crate) fn file_count_max(options: &StoreOptions) -> u64 {
     let (mut count, mut size) = (0, 0);
     while size < options.journal_size_max.0 {
@@ -91,9 +95,11 @@ pub(crate) fn file_count_max(options: &StoreOptions) -> u64 {
     count
 }
 
-/// Makes a file of zeros: written, not only reserved, so that overwriting it changes no metadata.
+/// Creates a journal file. It is filled with zeros rather than just preallocated, so that
+/// overwriting it changes no file system metadata.
 ///
-/// It begins with a head that says that nothing follows: where none is whole, something was lost.
+/// The file starts with a head that marks it as unused, so a file without a valid head always
+/// indicates a torn write or damage.
 pub(crate) async fn make_file(path: &Path, size: u64, run: Run) -> io::Result<JournalFile> {
     let file = File::open(path, OpenMode::Create).await?;
     file.allocate(0, size).await?;

@@ -1,7 +1,9 @@
-//! The head of a journal file: where every log of the shard stood when the file was begun.
+//! The head of a journal file, which holds the end of every log of the shard at the time the file
+//! came into use.
 //!
-//! *Layout*: docs/formats/journal.md. Everything stands there twice, so that one damaged place costs
-//! nothing: two blocks with the header, then the end table and its copy, each in whole blocks.
+//! Everything is stored twice, so that damage to one block loses nothing: two header blocks come
+//! first, then two copies of the end table, each padded to whole blocks. See
+//! docs/formats/journal.md.
 
 use std::ops::Range;
 
@@ -13,20 +15,19 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::run::{Run, Secret, Sequence};
 use crate::log_end::LogEnd;
 
-/// The version of the journal's format.
 pub(crate) const JOURNAL_VERSION: u32 = 2;
 
 pub(super) const MAGIC: [u8; 8] = *b"rrjourn\n";
 
-/// What a reader needs to learn how large the head is.
+/// The number of bytes that a reader needs to determine the size of the head.
 pub(crate) const HEADERS_SIZE: u64 = 2 * BLOCK_SIZE;
 
 const FLAG_PRODUCERS: u32 = 1;
-/// Bits 1 and 2 are for transactions.
+/// Bits 1 and 2 are reserved for transactions.
 const FLAG_GAPS: u32 = 1 << 3;
 
-/// The first 64 bytes are those of a head of version 1 without a table, so that a release that knows
-/// no other refuses them by their version.
+/// The first 64 bytes are laid out like a version 1 head without a table, so that a release that
+/// only reads version 1 rejects the file by its version number.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct RawHead {
@@ -57,40 +58,37 @@ struct RawEnd {
     epoch_start: I64,
     epoch: I32,
     truncations: U32,
-    /// -1: the log was not told of one.
+    /// -1 if the log is not replicated.
     high_watermark: I64,
-    /// For transactions: zero.
+    /// Reserved for transactions, and always zero.
     last_stable: I64,
     tombstones_removed: I64,
     flags: U32,
     reserved: U32,
 }
 
-/// What stands at the start of a journal file.
+/// The decoded head of a journal file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// The head's own place; the file's first chunk has the next one. With the counter 0 the file was
-    /// made and never used.
+    /// The head's sequence number. The file's first chunk has the next one. A counter of 0 marks a
+    /// file that was never used.
     pub(crate) sequence: Sequence,
     /// The oldest counter of this run that a replay needs.
     pub(crate) live_from: u64,
-    /// Every log of the shard as of the last chunk placed before.
+    /// The end of every log of the shard, as of the last chunk before this head.
     pub(crate) ends: Vec<LogEnd>,
 }
 
-/// Why the start of a file is no head.
+/// The reason why a head could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoHead {
-    /// A newer release wrote it.
-    NewerFormat {
-        /// Its version.
-        found: u32,
-    },
-    /// It is torn, or damaged.
+    /// The file was written by a newer release.
+    NewerFormat { found: u32 },
+    /// The head is torn or damaged.
     Invalid,
 }
 
-/// Returns the bytes a head takes, in whole blocks.
+/// Returns the size of a head in bytes, rounded up to whole blocks.
 pub(crate) fn head_size(entry_count: usize) -> u64 {
     HEADERS_SIZE + 2 * block_ceil(table_size(entry_count))
 }
@@ -99,22 +97,24 @@ fn table_size(entry_count: usize) -> u64 {
     ByteCount::from(entry_count * size_of::<RawEnd>()).0
 }
 
-/// Returns where one of the two copies of the table stands.
+/// Returns the byte range of one of the two copies of the table.
 fn table_place(entry_count: usize, copy: u64) -> Range<usize> {
     let size = table_size(entry_count);
     let start = HEADERS_SIZE + copy * block_ceil(size);
     ByteCount(start).as_usize()..ByteCount(start + size).as_usize()
 }
 
-/// Reads how large the head is that starts with these [`HEADERS_SIZE`] bytes; `None` if none does.
+/// Reads the size of a head from its first [`HEADERS_SIZE`] bytes. Returns `None` if they contain
+/// no valid header.
 pub(crate) fn announced_size(bytes: &[u8]) -> Option<u64> {
     let sizes = headers(bytes).map(|raw| head_size(raw.rows()));
     sizes.max()
 }
 
-/// Returns the headers that are whole.
+/// Returns the valid headers.
 ///
-/// They differ if a crash came between their blocks: then one of an earlier lap is left.
+/// The two differ if a crash happened between their writes, which leaves one from the file's
+/// previous use.
 fn headers(bytes: &[u8]) -> impl Iterator<Item = RawHead> {
     let block = ByteCount(BLOCK_SIZE).as_usize();
     let copies = bytes.chunks(block).take(2);
@@ -154,9 +154,9 @@ impl RawHead {
 }
 
 impl Head {
-    /// Writes the head over the start of `bytes`, which are zero.
+    /// Writes the head at the start of `bytes`, which must be zeroed.
     ///
-    /// *Panics*: if there are fewer than [`head_size`], or the run is that of an earlier release.
+    /// Panics if `bytes` is shorter than [`head_size`], or if the run has no secret.
     pub(crate) fn write(&self, bytes: &mut [u8]) {
         let rows: Vec<RawEnd> = self.ends.iter().map(raw_end).collect();
         let table = rows.as_bytes();
@@ -185,7 +185,7 @@ impl Head {
         }
     }
 
-    /// Reads the head at the start of `bytes`, out of whatever of its copies is whole.
+    /// Reads the head at the start of `bytes` from whichever copies are intact.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, NoHead> {
         if let Some(found) = version(bytes).filter(|&found| found > JOURNAL_VERSION) {
             return Err(NoHead::NewerFormat { found });
@@ -206,8 +206,7 @@ impl Head {
     }
 }
 
-/// Returns the version that the start of a head names, whichever release wrote it; `None` if it is
-/// damaged.
+/// Returns the format version of a head from any release, or `None` if it is damaged.
 pub(super) fn version(bytes: &[u8]) -> Option<u32> {
     let (raw, _) = RawHead::read_from_prefix(bytes).ok()?;
     let is_whole = raw.magic == MAGIC && raw.version_crc.get() == raw.version_checksum();
@@ -359,7 +358,7 @@ mod tests {
         newer.ends[0].position = 3_000;
         let new = written(&newer);
         for sectors in 0..1_u32 << 8 {
-            // Each of the pages that changed is there or not, in halves.
+            // Each half of each block is either written or not.
             let mut torn = old.clone();
             for half in (0..8).filter(|half| sectors & (1 << half) != 0) {
                 let place = half * 2048..(half + 1) * 2048;

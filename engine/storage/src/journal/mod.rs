@@ -1,22 +1,22 @@
-//! The journal of a shard: one sync per round for all its logs.
+//! The journal of a shard, which makes the appends to all its logs durable with one sync per round.
 //!
 //! ```text
 //!  journal-0   head | chunk | chunk | chunk ...            each chunk: one round
 //!  journal-1   head | chunk | ...                          chunk: frames of many logs
-//!  journal-2   (free: everything in it is in the segments, and a later head says so)
+//!  journal-2   (free: its data is in the segments, and a later head records that)
 //! ```
 //!
-//! The files are written with zeros once and overwritten for ever, so that a sync has no metadata
-//! to write. Rules, with the place that keeps each:
+//! The files are filled with zeros once and then overwritten repeatedly, so that a sync has no
+//! metadata to write. The rules, with the modules that enforce them:
 //!
-//! 1. A head or chunk has the next number of one sequence, and the secret of its run; what does not
-//!    continue it is the end (`run`, `frame`, `chunk`, recovery).
-//! 2. A file's head is written alone, after everything before is synced, and synced before anything
-//!    follows (`ring`). So only the newest file can have a torn tail.
-//! 3. A file is overwritten only after its frames are in synced segments (`checkpoint`) and a synced
-//!    head in another file says that it is not needed (`ring`).
-//! 4. Waiters are told after the sync that covers them (`round`).
-//! 5. Batches that are written only once are in their segment, synced, before their frame is placed
+//! 1. Every head and chunk carries the next sequence number and the secret of its run. The journal
+//!    ends at the first one that does not (`run`, `frame`, `chunk`, recovery).
+//! 2. A head is written on its own, after everything before it is synced, and is synced before
+//!    anything follows it (`ring`). Only the newest file can therefore have a torn tail.
+//! 3. A file is overwritten only after its frames are in synced segments (`checkpoint`), and a
+//!    synced head or chunk in another file has marked it as obsolete (`ring`).
+//! 4. Waiters are woken only after the sync that covers their data (`round`).
+//! 5. Directly written batches are synced in their segment before their frame is staged
 //!    (`segment::direct`).
 
 mod arrivals;

@@ -1,51 +1,52 @@
-//! When a round begins: at once on a quiet shard; on a busy one, after others had time to join.
+//! Decides when a round starts: immediately on a quiet shard, and after a short linger on a busy
+//! one.
 //!
-//! A round costs the machine the same whether it carries one batch or a hundred: a write, a sync, two
-//! wake-ups, and on a virtual machine the host's work for them, which it takes from the same cores. So
-//! rounds are paid for with time. A quiet shard always has credit. One that spent it gathers until it
-//! has earned the next round, or until nobody is left to wait for: as many appends wait as did at the
-//! end of the last round. Clients that send only after they were answered are never kept waiting for
-//! each other.
+//! A round costs the same whether it carries one batch or a hundred: a write, a sync, two wake-ups,
+//! and on a virtual machine the host's work for them, which runs on the same cores. Rounds are
+//! therefore rate limited by a time credit. A quiet shard always has credit. A shard that has spent
+//! it lingers until it has earned the next round, or until as many appends are waiting as at the
+//! end of the last round. Clients that wait for a response before they send again are thus never
+//! delayed for each other.
 //!
-//! What a round costs is measured: a multiple of how long rounds take, wake-ups included. A machine
-//! short of processor time or a slow disk makes rounds longer, and so fewer.
+//! The price of a round is a multiple of the measured round time, including wake-ups. If the CPU is
+//! saturated or the disk is slow, rounds take longer and so become less frequent.
 
 use std::time::Duration;
 
 use types::Monotonic;
 
-/// A busy shard spends one part in so many of its time on rounds.
+/// A busy shard spends at most one part in this many of its time on rounds.
 const PRICE_FACTOR: u32 = 4;
 
-/// The most that a round costs: slow disks gather by themselves, while they sync.
+/// The maximum price of a round. On a slow disk, appends accumulate during the sync anyway.
 const PRICE_MAX: Duration = Duration::from_millis(1);
 
-/// How many rounds a quiet shard can pay for at once.
+/// The number of back-to-back rounds that a quiet shard has credit for.
 const CREDIT_ROUNDS: u32 = 8;
 
-/// A new measurement counts for one part in so many.
+/// A new measurement has a weight of one in this many in the moving average.
 const SMOOTHING: u32 = 16;
 
-/// So many waiting bytes are worth a round of their own.
+/// A round starts without lingering once this many bytes are waiting.
 pub(crate) const WORTH_A_ROUND: u64 = 128 * 1024;
 
-/// The pace of one journal's rounds.
+/// Paces the rounds of one journal.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
-    /// From then on a round is paid for. Earlier than now: there is credit.
+    /// The time at which the next round is paid for. A time in the past means that there is credit.
     paid_at: Monotonic,
-    /// How long a round usually takes.
+    /// The moving average of the round time.
     usual: Duration,
-    /// How many appends are expected to wait at the same time.
+    /// The number of appends that are expected to wait concurrently.
     company: u64,
 }
 
-/// What to wait for before a round begins: whichever comes first.
+/// The conditions for starting a delayed round. The first one to be met ends the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gather {
-    /// The time.
+    /// The deadline.
     pub(crate) until: Monotonic,
-    /// So many appends wait.
+    /// The number of waiting appends.
     pub(crate) count: u64,
 }
 
@@ -58,7 +59,7 @@ impl Pace {
         }
     }
 
-    /// Says what a round should wait for; `None`: it begins at once.
+    /// Returns the conditions to wait for, or `None` if the round should start immediately.
     pub(crate) fn gather(&self, now: Monotonic, waiting: u64) -> Option<Gather> {
         (now < self.paid_at && waiting < self.company).then_some(Gather {
             until: self.paid_at,
@@ -66,7 +67,7 @@ impl Pace {
         })
     }
 
-    /// Notes a round that carried `carried` appends; `arrived` more came until it ended.
+    /// Records a round that carried `carried` appends, and during which `arrived` more came in.
     pub(crate) fn note(&mut self, began: Monotonic, ended: Monotonic, carried: u64, arrived: u64) {
         let took = ended.since(began).min(PRICE_MAX);
         self.usual = if self.usual.is_zero() {
@@ -74,12 +75,12 @@ impl Pace {
         } else {
             (self.usual * (SMOOTHING - 1) + took) / SMOOTHING
         };
-        // Fewer than before may be chance: who left is forgotten one by one.
+        // A drop may be random, so the estimate decreases by at most one per round.
         self.company = (carried + arrived).max(self.company - 1).max(1);
         let price = self.price();
         let credit_max = price * (CREDIT_ROUNDS - 1);
         let earliest = Monotonic::from_start(began.since_start().saturating_sub(credit_max));
-        // Debt is not carried on: a round that did not wait its turn had a reason not to.
+        // Debt is not carried over, because a round only starts early for a good reason.
         self.paid_at = self.paid_at.clamp(earliest, began).after(price);
     }
 
@@ -94,11 +95,11 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// What a second of load came to.
+    /// The result of one second of load.
     #[derive(Debug)]
     struct Outcome {
         rounds: u64,
-        /// Appends that a round waited with.
+        /// The number of rounds that lingered.
         delayed: u64,
         latencies: Vec<Duration>,
     }
@@ -115,7 +116,7 @@ mod tests {
         Monotonic::from_start(Duration::from_micros(us))
     }
 
-    /// Appends that come at these times, whatever happens to others.
+    /// Simulates appends that arrive at fixed times, independently of responses.
     fn open_loop(arrivals: &[Monotonic], sync: Duration) -> Outcome {
         let mut pace = Pace::new();
         let mut outcome = Outcome {
@@ -147,7 +148,7 @@ mod tests {
         outcome
     }
 
-    /// Arrivals of a second, evenly random, from a fixed seed.
+    /// Returns arrival times that are uniformly distributed over one second, from a fixed seed.
     fn random_arrivals(count: u64) -> Vec<Monotonic> {
         let mut state = 0x9E37_79B9_7F4A_7C15_u64;
         let mut times: Vec<_> = (0..count)
@@ -197,7 +198,7 @@ mod tests {
             let mut now = at(1_000);
             let mut paused = 0;
             for _ in 0..1_000 {
-                // All come back soon after they were answered, one after the other.
+                // All clients send again shortly after their responses, one after another.
                 let first = now.after(Duration::from_micros(20));
                 let last = first.after(Duration::from_micros(clients));
                 let gathered = pace.gather(first, 1);

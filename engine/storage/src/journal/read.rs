@@ -1,4 +1,4 @@
-//! Reading a journal of either version: the run says which it is.
+//! Reads journals of either format version. The version follows from whether the run has a secret.
 
 use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
@@ -9,7 +9,7 @@ use super::head::{self, Head, NoHead};
 use super::run::Run;
 use super::version_1;
 
-/// Returns how many bytes are to be read for the head that begins with these [`head::HEADERS_SIZE`].
+/// Returns the size of the head whose first [`head::HEADERS_SIZE`] bytes are given.
 pub(crate) fn announced_head_size(bytes: &[u8]) -> Option<u64> {
     head::announced_size(bytes).or_else(|| version_1::announced_size(bytes))
 }
@@ -22,7 +22,7 @@ pub(crate) fn read_head(bytes: &[u8]) -> Result<Head, NoHead> {
     }
 }
 
-/// Returns where the first chunk behind a head stands.
+/// Returns the position of the first chunk after a head.
 pub(crate) fn first_chunk(head: &Head) -> u64 {
     match head.sequence.run.secret {
         Some(_) => head::head_size(head.ends.len()),
@@ -30,13 +30,13 @@ pub(crate) fn first_chunk(head: &Head) -> u64 {
     }
 }
 
-/// Returns where the next chunk may stand behind bytes that end at `end`: right behind them, or at the
-/// next block.
+/// Returns the two possible positions of the chunk after `end`: directly after it, or at the next
+/// block.
 pub(crate) fn next_places(end: u64) -> [u64; 2] {
     [end.next_multiple_of(CHUNK_ALIGNMENT), block_ceil(end)]
 }
 
-/// Returns at which multiples chunks of a run stand.
+/// Returns the alignment of a run's chunks.
 pub(crate) fn chunk_alignment(run: Run) -> u64 {
     match run.secret {
         Some(_) => CHUNK_ALIGNMENT,
@@ -44,8 +44,8 @@ pub(crate) fn chunk_alignment(run: Run) -> u64 {
     }
 }
 
-/// Reads a chunk's header out of its first [`CHUNK_HEADER_SIZE`] bytes; `None` if no chunk of this run
-/// begins with them.
+/// Reads a chunk header from the first [`CHUNK_HEADER_SIZE`] bytes. Returns `None` unless it is a
+/// valid header of this run.
 pub(crate) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
     match run.secret {
         Some(_) => ChunkHeader::read(run, bytes),
@@ -53,9 +53,9 @@ pub(crate) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
     }
 }
 
-/// Reads the frames of a chunk, whose bytes start with the header that was read.
+/// Reads the frames of a chunk. `chunk` includes the header.
 ///
-/// `None` unless every frame is valid and together they are exactly what the header says.
+/// Returns `None` unless every frame is valid, and their number and total length match the header.
 pub(crate) fn read_frames<'a>(
     header: &ChunkHeader,
     chunk: &'a [u8],
@@ -92,7 +92,7 @@ mod tests {
         }
     }
 
-    /// A chunk with one data frame for each payload.
+    /// Builds a chunk with one data frame for each payload.
     fn chunk(run: Run, counter: u64, payloads: &[Vec<u8>]) -> Vec<u8> {
         let sequence = Sequence { run, counter };
         let sizes = payloads.iter().map(|payload| frame_size(payload.len()));
@@ -134,12 +134,12 @@ mod tests {
         Some(frames.iter().map(|(_, payload)| payload.to_vec()).collect())
     }
 
-    /// What may stand in a recycled file in place of some of a chunk's bytes.
+    /// Generates bytes that a recycled file may contain in place of part of a chunk.
     fn other_bytes() -> impl Strategy<Value = Vec<u8>> {
         let payloads = || prop::collection::vec(prop::collection::vec(any::<u8>(), 1..90), 1..4);
         prop_oneof![
             prop::collection::vec(any::<u8>(), 1..200),
-            // An earlier lap of this run, and somebody who does not know its secret.
+            // An earlier chunk of this run, and a chunk forged without the secret.
             (1_u64..9, payloads()).prop_map(|(counter, payloads)| chunk(
                 run(7),
                 counter,

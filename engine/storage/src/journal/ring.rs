@@ -1,4 +1,4 @@
-//! The files of a journal and the order they are used in.
+//! The ring of journal files, and the order in which they are used.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,16 +16,15 @@ use super::run::{Run, Sequence};
 use crate::log_core::LogCore;
 use crate::shared::Shared;
 
-/// A journal file that is open.
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     pub(crate) file: File,
     pub(crate) path: PathBuf,
-    /// Its size in bytes; all of it has been written once.
+    /// The size in bytes. Every block has been written at least once.
     pub(crate) size: u64,
 }
 
-/// A journal file as recovery or a start finds it.
+/// A journal file that was found on disk at startup.
 #[derive(Debug)]
 pub(crate) struct FoundFile {
     pub(crate) index: u64,
@@ -38,15 +37,15 @@ pub(crate) struct FoundFile {
 #[derive(Debug)]
 pub(crate) struct LiveFile {
     pub(crate) file: Rc<JournalFile>,
-    /// Counts the uses of files; what a log notes of its frames.
+    /// Incremented each time a file comes into use. Logs refer to the file by this number.
     pub(crate) ordinal: u64,
-    /// The counter of its head.
+    /// The counter of the file's head.
     pub(crate) first_counter: u64,
-    /// The logs with frames in it, each once.
+    /// The logs that have frames in the file, without duplicates.
     pub(crate) logs: Vec<Rc<LogCore>>,
 }
 
-/// Where a chunk goes.
+/// The file, position and sequence number allocated to a chunk.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) file: Rc<JournalFile>,
@@ -56,39 +55,40 @@ pub(crate) struct Slot {
     pub(crate) durable_through: u64,
 }
 
-/// Where in its file a chunk starts.
+/// The start of a chunk relative to the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// At the next block: direct writes are of whole blocks.
+    /// At the next block, because direct I/O writes whole blocks.
     NextBlock,
-    /// Right behind the last one, whose block is written again.
+    /// Directly after the previous chunk, whose last block is rewritten.
     Behind,
 }
 
 #[derive(Debug)]
 struct State {
-    /// May be overwritten.
+    /// Files that may be overwritten.
     free: Vec<Rc<JournalFile>>,
-    /// Free, too small to be used again, and not deleted yet.
+    /// Free files that are too small to reuse and have not been deleted yet.
     unfit: Vec<Rc<JournalFile>>,
-    /// Checkpointed, with the last counter placed then; free once a later one is synced.
+    /// Checkpointed files, each with the last counter allocated at the time. A file becomes free
+    /// once a later counter is synced.
     retired: Vec<(Rc<JournalFile>, u64)>,
-    /// Oldest first; the last one is being written.
+    /// Files that a replay may need, oldest first. The last one is being written.
     live: VecDeque<LiveFile>,
-    /// The number of the next file that is made.
+    /// The index for the name of the next new file.
     next_index: u64,
     next_ordinal: u64,
-    /// The last one given out.
+    /// The last allocated sequence number.
     sequence: Sequence,
-    /// Where the last chunk ends in the current file.
+    /// The end of the last chunk in the current file.
     position: u64,
     /// The last counter that is synced.
     durable_through: u64,
-    /// The sum of the files' sizes.
+    /// The total size of the files.
     size: u64,
-    /// What the ring should grow to.
+    /// The size that the ring should grow to.
     wanted_size: u64,
-    /// The smallest file that can hold a head and the largest chunk.
+    /// The minimum size of a file that can hold a head and the largest chunk.
     needed_file_size: u64,
 }
 
@@ -110,21 +110,22 @@ impl State {
         }
     }
 
-    /// Returns the bytes of live files, the one being written up to where it is.
+    /// Returns the size of the live files, counting only the used part of the current one.
     fn live_size(&self) -> u64 {
         let before = self.live.len().saturating_sub(1);
         let full: u64 = self.live.iter().take(before).map(|l| l.file.size).sum();
         full + self.position
     }
 
-    /// Returns whether half of the ring is live, and some of it in a file that can be checkpointed.
+    /// Returns whether half of the ring is live and there is a full file to checkpoint.
     fn is_checkpoint_due(&self) -> bool {
         self.live.len() >= 2 && self.live_size() >= self.size / 2
     }
 
-    /// Lets go of free files that cannot hold a head and the largest chunk any more: logs were added,
-    /// or an earlier run had other options. Counted as part of the ring they would keep growth and
-    /// checkpoints from happening, and nothing else could come free. The task that makes files deletes them.
+    /// Removes free files that can no longer hold a head and the largest chunk, because logs were
+    /// added or an earlier run had other options. If they still counted towards the ring's size,
+    /// they would prevent growth and checkpoints, and no other file could become free. The growth
+    /// task deletes them.
     fn drop_unfit(&mut self) -> bool {
         let before = self.size;
         let needed = self.needed_file_size;
@@ -135,8 +136,8 @@ impl State {
         self.size < before
     }
 
-    /// Rule 3: a synced head or chunk that was placed after a file was checkpointed says that the
-    /// file is not needed.
+    /// Frees the files that were checkpointed before the synced head or chunk `counter` was
+    /// allocated (rule 3).
     fn free_retired(&mut self, counter: u64) -> bool {
         let before = self.retired.len();
         let (free, retired) = std::mem::take(&mut self.retired)
@@ -152,14 +153,14 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Journal {
     state: RefCell<State>,
-    /// Changes when a file becomes free or live, or growth is wanted.
+    /// Changes when a file becomes free or live, or when the ring should grow.
     pub(crate) changed: Watch<u64>,
 }
 
 impl Journal {
-    /// Makes the ring of a new run; [`Journal::begin_file`] must follow.
+    /// Creates the ring for a new run. The caller must call [`Journal::begin_file`] next.
     ///
-    /// `first` gets the first head, `others` may be overwritten after it.
+    /// `first` receives the first head, after which `others` may be overwritten.
     pub(crate) fn new(
         run: Run,
         first: JournalFile,
@@ -197,19 +198,18 @@ impl Journal {
         state.live.back().map_or(0, |live| live.ordinal)
     }
 
-    /// Returns how many bytes are left in the file being written, its last block not counted.
-    ///
-    /// That block is for [`Journal::place_last`].
+    /// Returns the bytes remaining in the current file, excluding the last block, which is reserved
+    /// for [`Journal::allocate_last_block`].
     pub(crate) fn room(&self) -> u64 {
         let state = self.state.borrow();
         let size = state.live.back().map_or(0, |live| live.file.size);
         size.saturating_sub(block_ceil(state.position) + BLOCK_SIZE)
     }
 
-    /// Gives out the last block of a full file, if a chunk there would make another file free.
+    /// Allocates the last block of a full file, if a chunk there would free another file.
     ///
-    /// A file that was checkpointed when no file was free could otherwise never be told so: the next
-    /// head would need a free file itself.
+    /// Without this, a file that was checkpointed while no file was free could never be marked as
+    /// obsolete, because the next head would itself need a free file.
     pub(crate) fn place_last(&self) -> Option<Slot> {
         let is_of_use = {
             let state = self.state.borrow();
@@ -220,9 +220,9 @@ impl Journal {
         is_of_use.then(|| self.give_out(BLOCK_SIZE, Place::NextBlock))
     }
 
-    /// Gives out the next `size` bytes of the current file, and the next number.
+    /// Allocates the next `size` bytes of the current file, and the next sequence number.
     ///
-    /// *Panics*: if they do not fit.
+    /// Panics if they do not fit.
     pub(crate) fn place(&self, size: u64, place: Place) -> Slot {
         assert!(size <= self.room());
         self.give_out(size, place)
@@ -237,14 +237,14 @@ impl Journal {
         slot
     }
 
-    /// Notes that a log has frames in the current file.
+    /// Records that a log has frames in the current file.
     pub(crate) fn note_log(&self, core: &Rc<LogCore>) {
         let mut state = self.state.borrow_mut();
         let live = state.live.back_mut().expect("a ring has a current file");
         live.logs.push(Rc::clone(core));
     }
 
-    /// Notes that everything up to the counter is synced.
+    /// Records that everything up to `counter` is synced.
     pub(crate) fn note_synced(&self, counter: u64) {
         let frees = {
             let state = &mut *self.state.borrow_mut();
@@ -257,17 +257,17 @@ impl Journal {
         }
     }
 
-    /// Returns the file being written, and the last counter placed in it.
+    /// Returns the current file and the last counter allocated in it.
     pub(crate) fn current(&self) -> (Rc<JournalFile>, u64) {
         let state = self.state.borrow();
         let live = state.live.back().expect("a ring has a current file");
         (Rc::clone(&live.file), state.sequence.counter)
     }
 
-    /// Takes a free file into use: writes its head with the state of all logs, and syncs it.
+    /// Starts using a free file, by writing and syncing a head with the ends of all logs.
     ///
-    /// The caller has synced every chunk so far, and places none meanwhile. Returns `false` if no
-    /// file is free; growth is asked for then.
+    /// The caller must have synced every chunk, and must not allocate any meanwhile. Returns
+    /// `false` if no file is free, in which case the ring has to grow.
     pub(crate) async fn begin_file(&self, shared: &Shared, chunk_size: u64) -> io::Result<bool> {
         let logs = shared.logs();
         let ends: Vec<_> = logs.iter().map(|core| core.state.borrow().row()).collect();
@@ -326,7 +326,7 @@ impl Journal {
         Some((file, head, ordinal))
     }
 
-    /// Asks for the ring to grow to at least `size` bytes.
+    /// Requests that the ring grow to at least `size` bytes.
     pub(crate) fn want(&self, size: u64) {
         let grows = {
             let mut state = self.state.borrow_mut();
@@ -339,13 +339,13 @@ impl Journal {
         }
     }
 
-    /// Returns the bytes of all files, what is wanted, and the smallest file that is of use.
+    /// Returns the ring's current size, its wanted size, and the minimum usable file size.
     pub(crate) fn sizes(&self) -> (u64, u64, u64) {
         let state = self.state.borrow();
         (state.size, state.wanted_size, state.needed_file_size)
     }
 
-    /// Gives up growing, when the disk has no room.
+    /// Cancels pending growth when the disk is full.
     pub(crate) fn stop_wanting(&self) {
         let mut state = self.state.borrow_mut();
         state.wanted_size = state.size;
@@ -360,7 +360,8 @@ impl Journal {
             .any(|file| file.size >= state.needed_file_size)
     }
 
-    /// Returns whether a file of the needed size is or may come free: the one being written cannot.
+    /// Returns whether a file of the needed size is free or can become free. The current file does
+    /// not count.
     pub(crate) fn has_other(&self) -> bool {
         let state = self.state.borrow();
         let before = state.live.iter().rev().skip(1).map(|live| &live.file);
@@ -369,13 +370,13 @@ impl Journal {
         others.any(|file| file.size >= state.needed_file_size)
     }
 
-    /// Closes a file that has left the ring, and returns its path for it to be deleted.
+    /// Closes an undersized file and returns its path for deletion.
     pub(crate) fn take_unfit(&self) -> Option<PathBuf> {
         let unfit = self.state.borrow_mut().unfit.pop();
         unfit.map(|file| file.path.clone())
     }
 
-    /// Returns a new file's number.
+    /// Allocates the index for a new file.
     pub(crate) fn take_index(&self) -> u64 {
         let mut state = self.state.borrow_mut();
         let index = state.next_index;
@@ -383,7 +384,6 @@ impl Journal {
         index
     }
 
-    /// Takes a new file into the ring.
     pub(crate) fn add_file(&self, file: JournalFile) {
         {
             let mut state = self.state.borrow_mut();
@@ -393,21 +393,21 @@ impl Journal {
         self.note_change();
     }
 
-    /// Returns the bytes of live files, the one being written up to where it is.
+    /// Returns the size of the live files, counting only the used part of the current one.
     pub(crate) fn live_size(&self) -> u64 {
         self.state.borrow().live_size()
     }
 
-    /// Returns the oldest live file's ordinal and logs, if it is to be checkpointed.
+    /// Returns the ordinal and the logs of the oldest live file, if a checkpoint is due.
     pub(crate) fn due_for_checkpoint(&self) -> Option<(u64, Vec<Rc<LogCore>>)> {
         let state = self.state.borrow();
         let oldest = state.live.front().filter(|_| state.is_checkpoint_due())?;
         Some((oldest.ordinal, oldest.logs.clone()))
     }
 
-    /// Notes that everything in the oldest live file is in synced segments.
+    /// Retires the oldest live file, once all its data is in synced segments.
     ///
-    /// *Panics*: if it is another file than `ordinal`, or the one being written.
+    /// Panics if that file is not `ordinal`, or if it is the current file.
     pub(crate) fn retire_oldest(&self, ordinal: u64) {
         {
             let state = &mut *self.state.borrow_mut();
@@ -419,9 +419,9 @@ impl Journal {
         self.note_change();
     }
 
-    /// Says of every file that it is not needed: the next head starts anew.
+    /// Retires every file, so that the next head starts an empty journal.
     ///
-    /// The caller has everything in synced segments, and places nothing but that head.
+    /// All data must be in synced segments, and the caller must write nothing but that head.
     pub(crate) fn retire_all(&self) {
         let state = &mut *self.state.borrow_mut();
         let counter = state.sequence.counter;
@@ -430,7 +430,7 @@ impl Journal {
         state.retired.extend(retired);
     }
 
-    /// Returns how many logs have frames in the newest file.
+    /// Returns the number of logs with frames in the current file.
     pub(crate) fn active_logs(&self) -> usize {
         let state = self.state.borrow();
         state.live.back().map_or(0, |live| live.logs.len())

@@ -1,7 +1,7 @@
-//! The commit rounds: what all logs have waiting, one write, one sync, then all are told.
+//! Group commit. A round collects the pending data of all logs into one chunk, writes and syncs it,
+//! and then wakes the waiters.
 //!
-//! Rounds form by themselves: what is appended while one is being synced makes up the next. One
-//! round is in flight at a time, and is one chunk.
+//! Only one round is in flight at a time. Appends that arrive meanwhile form the next round.
 
 use std::io;
 use std::rc::Rc;
@@ -21,55 +21,54 @@ use crate::error::Offline;
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 
-/// A chunk is not made larger than this, unless one batch is.
+/// The maximum size of a chunk, unless a single batch is larger.
 const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
-/// For each log with frames in the newest file, the ring should have so much, and twice that.
+/// The ring should have twice this much space for each log with frames in the current file.
 const RING_SIZE_PER_LOG: u64 = 64 * 1024;
 
-/// Returns the largest batch that goes through journal files of `file_size` bytes; a larger one is
-/// written straight to its segment.
+/// Returns the size of the largest batch that goes through journal files of `file_size` bytes.
+/// Larger batches are written directly to their segment.
 pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
     file_size.0 / 2
 }
 
-/// Returns from which size on a second sync costs less than to write batches twice (decision 0031).
+/// Returns the size from which a second sync is cheaper than writing the batches twice (decision
+/// 0031).
 fn direct_size_min(file_size: ByteCount) -> u64 {
     file_size.0 / 8
 }
 
-/// Returns the bytes that the chunk of the largest batch takes in its file.
+/// Returns the space that a chunk with the largest batch takes in its file.
 pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
     let overhead = ByteCount::from(CHUNK_HEADER_SIZE + frame_size(0)).0;
     block_ceil(journalled_size_max(file_size) + overhead)
 }
 
-/// One chunk before it is written.
+/// The content of a chunk before it is encoded.
 struct Chunk {
     drafts: Vec<Draft>,
     placed: Vec<Placed>,
 }
 
-/// A chunk ready to be written, with whole blocks around it.
+/// An encoded chunk, padded to whole blocks.
 struct Built {
     slot: Slot,
     buffer: AlignedBuffer,
-    /// Where in the buffer the chunk ends, rounded up to where another could begin.
+    /// The end of the chunk in the buffer, rounded up to the chunk alignment.
     end: usize,
 }
 
-/// A sync of deferred chunks that is under way.
+/// An in-flight sync of deferred chunks.
 struct DeferredSync {
     task: Task<io::Result<()>>,
     began: Monotonic,
-    /// The last chunk that it covers.
+    /// The counter of the last chunk that the sync covers.
     counter: u64,
     placed: Vec<Placed>,
 }
 
-/// Runs the rounds of a shard until its store is closed.
-///
-/// *Errors*: why the store went offline.
+/// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
 pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Result<(), Offline> {
     let mut rounds = Rounds {
         shared,
@@ -104,7 +103,7 @@ struct Rounds {
 }
 
 impl Rounds {
-    /// Waits for work, for the end of a deferred sync, or for the time of the next.
+    /// Waits until there is work, a deferred sync completes, or the next deferred sync is due.
     async fn wait(&mut self) -> Result<(), Offline> {
         let work = self.shared.pending.wait();
         if let Some(sync) = &mut self.deferred_sync {
@@ -123,7 +122,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Gives others time to join the round, if the shard is busy.
+    /// On a busy shard, gives more appends time to join the round.
     async fn gather(&self) {
         let arrivals = &self.shared.arrivals;
         if self.shared.is_closing() {
@@ -162,7 +161,8 @@ impl Rounds {
             }
         }
         let counter = built.slot.sequence.counter;
-        // Behind a hole this round would be lost: what stands before it is synced with it.
+        // Recovery stops at the first missing chunk, so all earlier chunks must be synced along
+        // with this one.
         self.finish_deferred_sync().await?;
         if self.deferred.is_empty() {
             self.write(&built.slot, built.buffer, Synced::Yes).await?;
@@ -182,7 +182,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Takes what the waiting logs have, as far as it fits a chunk and the current file.
+    /// Takes as many frames from the pending logs as fit into one chunk and the current file.
     fn collect(&self) -> Chunk {
         let block = ByteCount(BLOCK_SIZE).as_usize();
         let room = ByteCount(self.journal.room()).as_usize() / block * block;
@@ -220,7 +220,8 @@ impl Rounds {
         chunk
     }
 
-    /// Copies the frames into one aligned buffer; before a deferred chunk comes the rest of its block.
+    /// Encodes the frames into one aligned buffer. A deferred chunk is preceded by the existing
+    /// content of its first block.
     fn build(&self, drafts: &[Draft], defers: bool) -> Built {
         let frames: usize = drafts
             .iter()
@@ -283,7 +284,7 @@ impl Rounds {
         result.map_err(|error| self.shared.fail("journal write or sync", &error))
     }
 
-    /// Writes a chunk into the page cache: that acknowledges it.
+    /// Writes a chunk to the page cache and acknowledges it.
     async fn defer(&mut self, built: Built, placed: Vec<Placed>) -> Result<(), Offline> {
         let Built { slot, buffer, end } = built;
         let last_block = ByteCount(block_floor(ByteCount::from(end).0)).as_usize();
@@ -297,7 +298,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Begins the sync of what was deferred, if it is due.
+    /// Starts the sync of the deferred chunks, if it is due.
     async fn sync_deferred(&mut self) -> Result<(), Offline> {
         if self.shared.is_closing() {
             return self.sync_all().await;
@@ -324,7 +325,7 @@ impl Rounds {
         });
     }
 
-    /// Waits for the sync that is under way, if one is.
+    /// Waits for the in-flight deferred sync, if there is one.
     async fn finish_deferred_sync(&mut self) -> Result<(), Offline> {
         let Some(sync) = &mut self.deferred_sync else {
             return Ok(());
@@ -345,7 +346,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Syncs every chunk that was written.
+    /// Syncs every chunk written so far.
     async fn sync_all(&mut self) -> Result<(), Offline> {
         self.finish_deferred_sync().await?;
         if !self.deferred.is_empty() {
@@ -355,7 +356,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Tells the logs, and those who wait for their entries, that a round is synced.
+    /// Completes a synced round: advances each log's durable end and wakes the waiters for control
+    /// entries.
     fn tell(&self, placed: Vec<Placed>) {
         for placed in placed {
             placed.core.journal_synced(placed.end, placed.truncations);
@@ -368,7 +370,7 @@ impl Rounds {
         }
     }
 
-    /// Goes on to the next file; waits for one if none is free.
+    /// Switches to the next file, waiting for one if none is free.
     async fn next_file(&mut self) -> Result<(), Offline> {
         self.sync_all().await?;
         self.want_size();
@@ -401,7 +403,8 @@ impl Rounds {
         }
     }
 
-    /// Asks for a ring that gives each active log time to gather a piece worth writing.
+    /// Requests a ring that is large enough for each active log to accumulate a worthwhile write
+    /// between checkpoints.
     fn want_size(&self) {
         let logs = u64::try_from(self.journal.active_logs()).expect("logs are counted in memory");
         self.want_up_to(logs * RING_SIZE_PER_LOG * 2);
@@ -413,7 +416,7 @@ impl Rounds {
     }
 }
 
-/// Returns whether nobody in a round waits for its sync.
+/// Returns whether no append or control entry in a round waits for its sync.
 fn may_defer(placed: &[Placed]) -> bool {
     let waits = |placed: &Placed| {
         let durability = placed.core.state.borrow().config.durability;
@@ -422,7 +425,7 @@ fn may_defer(placed: &[Placed]) -> bool {
     !placed.iter().any(waits)
 }
 
-/// Builds a chunk that says from where on the journal is needed, and nothing else.
+/// Builds a chunk without frames, whose only purpose is to advance `live_from`.
 fn empty_chunk(slot: &Slot) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
     let header = ChunkHeader {

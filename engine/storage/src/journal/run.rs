@@ -1,13 +1,14 @@
-//! The order of all chunks and heads a shard ever writes, and the secret that nobody else knows.
+//! The sequence numbers that order a shard's heads and chunks, and the secret that authenticates
+//! them.
 
 use std::fmt;
 
 use crate::mutants::{self, Mutant};
 
-/// 128 random bits that stand in every head and chunk of one run, and begin all their checksums.
+/// 128 random bits that appear in every head and chunk of a run and seed all their checksums.
 ///
-/// Recycled files hold what clients sent, at any place. What cannot name the secret is none of ours,
-/// however much it looks like it. The journal is never served, so no client learns it.
+/// A recycled file may contain client data at any position. The secret keeps such data from being
+/// mistaken for a chunk. The journal is never served, so no client can learn it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Secret(pub(crate) [u8; 16]);
 
@@ -17,17 +18,17 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// One run of the node on one data directory: all journals there share it.
+/// One run of the node on one data directory, shared by all journals in that directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
-    /// One higher at every start.
+    /// Incremented at every start.
     pub(crate) generation: u32,
-    /// `None` for a run of version 1 of the journal, which knew none.
+    /// `None` for journal version 1, which had no secret.
     pub(crate) secret: Option<Secret>,
 }
 
 impl Run {
-    /// Begins a run.
+    /// Starts a run with a new secret.
     pub(crate) fn begin(generation: u32) -> Self {
         Self {
             generation,
@@ -35,7 +36,7 @@ impl Run {
         }
     }
 
-    /// Names a run that an earlier release made.
+    /// Returns the run of a version 1 journal.
     pub(crate) fn of_version_1(generation: u32) -> Self {
         Self {
             generation,
@@ -44,17 +45,16 @@ impl Run {
     }
 }
 
-/// The place of a chunk or head in its journal; never given out twice.
+/// The sequence number of a chunk or head in its journal. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sequence {
-    /// Whose it is: what an earlier run left behind in a recycled file is never taken for this run's.
+    /// The run, which keeps an earlier run's data in a recycled file from being accepted.
     pub(crate) run: Run,
-    /// Counts heads and chunks within the run, from 1.
+    /// Counts the heads and chunks of the run, starting at 1.
     pub(crate) counter: u64,
 }
 
 impl Sequence {
-    /// Returns the one that must follow.
     pub(crate) fn next(self) -> Self {
         Self {
             counter: self.counter + 1,
@@ -62,9 +62,8 @@ impl Sequence {
         }
     }
 
-    /// Starts a checksum that holds for this place alone.
-    ///
-    /// Bytes that were valid at another place of the sequence do not pass there.
+    /// Returns a checksum seed that is specific to this sequence number, so that bytes written
+    /// under another one fail validation.
     pub(crate) fn crc_seed(self) -> u32 {
         let secret = match self.run.secret {
             Some(Secret(secret)) if !mutants::is_on(Mutant::ChecksumsWithoutSecret) => {

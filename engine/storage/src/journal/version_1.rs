@@ -1,6 +1,6 @@
-//! Reading what release 0.1 wrote: version 1 of heads, chunks and frames.
+//! Reads version 1 of heads, chunks and frames, as written by release 0.1.
 //!
-//! It knew no secret and kept every head once. Nothing is written this way any more.
+//! That version has no secret and only one copy of each head. It is no longer written.
 
 use types::{ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U32, U64};
@@ -81,20 +81,20 @@ struct RawFrame {
 /// The size of a chunk's header, in bytes.
 pub(super) const CHUNK_HEADER_SIZE: usize = size_of::<RawChunk>();
 
-/// Checks a structure whose last field is its checksum.
+/// Validates a structure whose last field is its checksum.
 fn holds<T: IntoBytes + Immutable>(seed: u32, raw: &T, crc: U32) -> bool {
     let covered = raw.as_bytes().split_last_chunk::<4>();
     covered.is_some_and(|(covered, _)| crc32c::crc32c_append(seed, covered) == crc.get())
 }
 
-/// Returns how many bytes a head has that starts with these, in whole blocks or not.
+/// Returns the unpadded size of the head that starts with `bytes`.
 pub(super) fn announced_size(bytes: &[u8]) -> Option<u64> {
     let (raw, _) = RawHead::read_from_prefix(bytes).ok()?;
     let is_ours = raw.magic == HEAD_MAGIC && raw.version.get() == 1;
     is_ours.then(|| head_size(ByteCount(raw.entry_count.get().into()).as_usize()))
 }
 
-/// Returns the bytes of a head with so many rows.
+/// Returns the unpadded size of a head with `entry_count` rows.
 pub(super) fn head_size(entry_count: usize) -> u64 {
     ByteCount::from(size_of::<RawHead>() + entry_count * size_of::<RawEnd>()).0
 }
@@ -142,7 +142,6 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
     })
 }
 
-/// Reads a chunk's header.
 pub(super) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
     if !bytes.starts_with(&CHUNK_MAGIC) {
         return None;
@@ -166,7 +165,8 @@ pub(super) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
     })
 }
 
-/// Reads the frame at the start of `bytes`: itself, its payload, and the bytes behind it.
+/// Reads the frame at the start of `bytes`, and returns it with its payload and the remaining
+/// bytes.
 pub(super) fn read_frame(sequence: Sequence, bytes: &[u8]) -> Option<(Frame, &[u8], &[u8])> {
     let (raw, rest) = RawFrame::read_from_prefix(bytes).ok()?;
     let length = usize::try_from(raw.length.get()).ok()?;
@@ -208,7 +208,7 @@ fn entry(raw: &RawFrame) -> Option<Entry> {
             position,
             next,
             epoch,
-            // The epoch followed the cut.
+            // In version 1 the epoch started at the truncation point.
             epoch_start: next,
             truncations: raw.truncations.get(),
         },
@@ -242,7 +242,8 @@ mod tests {
         }
     }
 
-    /// Flips every bit of bytes and returns at which something is still read.
+    /// Flips each bit in turn, and returns the byte positions at which the result is still
+    /// accepted.
     fn survivors(mut bytes: Vec<u8>, is_read: impl Fn(&[u8]) -> bool) -> Vec<usize> {
         let mut survivors = Vec::new();
         for bit in 0..bytes.len() * 8 {
@@ -312,7 +313,7 @@ mod tests {
             (Entry::Epoch { epoch, first }, vec![]),
         ];
         assert_eq!(read(&then), Some(wanted));
-        // The bytes between two frames mean nothing.
+        // The padding between frames is not checked.
         let padding = 48 + 64 + 13..48 + 80;
         let survivors = survivors(then, |bytes| read(bytes).is_some());
         assert!(survivors.iter().all(|place| padding.contains(place)));

@@ -1,4 +1,5 @@
-//! Appending: the place is fixed, the bytes are in the tail, the next round will take them.
+//! The leader's append path. A batch gets its offsets and goes into the tail, where the next round
+//! picks it up.
 
 use record::{BATCH_HEADER_SIZE, CheckedBatch, Stamp, TimestampType};
 use types::limits::FRAME_SIZE_MAX;
@@ -12,13 +13,13 @@ use crate::producers::Judgement;
 use crate::tail::copy_batch;
 
 impl Log {
-    /// Appends one checked batch and returns the offsets it took.
+    /// Appends one validated batch and returns its offsets.
     ///
-    /// Nothing waits: [`Log::acknowledged_to`] and [`Log::durable_to`] tell when the batch is safe.
+    /// This never blocks. Use [`Log::acknowledged_to`] or [`Log::durable_to`] to wait until the
+    /// batch is safe. The batch is copied into the tail at most once.
     ///
-    /// *Errors*: [`AppendError`]; nothing was kept then. After `Busy`, await [`Log::room`] and
-    /// append again.
-    /// *Cost*: one copy into the tail, unless the batch has brought it along.
+    /// On an error the log is unchanged. After [`AppendError::Busy`], await [`Log::until_writable`]
+    /// and retry.
     pub fn append(
         &self,
         batch: &CheckedBatch<'_>,
@@ -41,7 +42,7 @@ impl Log {
         })
     }
 
-    /// Checks everything that does not depend on the producer.
+    /// Performs the checks that do not depend on the producer.
     fn admit(&self, batch: &CheckedBatch<'_>, context: AppendContext) -> Result<(), AppendError> {
         self.core.check_online()?;
         if self.shared.is_closing() {
@@ -68,7 +69,8 @@ impl Log {
         Ok(())
     }
 
-    /// Tells a repeated batch of an idempotent producer from a new one.
+    /// Checks an idempotent producer's sequence. Returns the original result if the batch is a
+    /// duplicate.
     fn judge(
         &self,
         batch: &CheckedBatch<'_>,
@@ -98,7 +100,7 @@ impl Log {
         }))
     }
 
-    /// Gives the batch its place and copies it there.
+    /// Assigns the batch its offsets and copies it into the tail.
     fn store(
         &self,
         batch: &CheckedBatch<'_>,

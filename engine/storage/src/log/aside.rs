@@ -1,4 +1,5 @@
-//! A copy of records that are about to be removed: another replica was elected without them.
+//! Saves a copy of records that are about to be truncated because a replica without them was
+//! elected.
 
 use std::path::{Path, PathBuf};
 
@@ -10,17 +11,15 @@ use crate::error::{Error, ReadError};
 use crate::layout::segment_name;
 use crate::segment::{FirstBatch, open_at};
 
-/// So much is in memory at a time, and in one file.
+/// The maximum size of one file, which is also the amount held in memory.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(16);
 
 impl Log {
-    /// Writes the batches from the one that holds `from` on to files beside the log, and returns their
-    /// directory: one for each truncation, which nothing reads or deletes. Each file is a segment,
-    /// but for those that have the bytes of one from some damage on.
+    /// Durably copies the batches from the one that contains `from` on, and returns the directory
+    /// with the copies.
     ///
-    /// Durable when it returns.
-    ///
-    /// *Errors*: [`Error::Read`], [`Error::Io`].
+    /// Each truncation gets its own directory, which the broker never reads or deletes. The files
+    /// are in segment format, except for raw copies of the damaged remainder of a segment.
     pub async fn set_aside(&self, from: Offset) -> Result<PathBuf, Error> {
         let (start, end) = {
             let state = self.core.state.borrow();
@@ -78,7 +77,8 @@ impl Log {
         Ok(directory)
     }
 
-    /// Copies a segment from a position on as it is; returns the offset behind it.
+    /// Copies the raw bytes of a segment from position `from` on, and returns the segment's end
+    /// offset.
     pub(crate) async fn copy_damaged(
         &self,
         segment: Offset,

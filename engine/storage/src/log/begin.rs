@@ -1,7 +1,8 @@
-//! Beginning a log anew, for a follower that its leader has left behind.
+//! Resets the log of a follower that has fallen too far behind its leader.
 //!
-//! Retention may have deleted what comes next, and compaction what should have been seen. As with a
-//! truncation, the sync of a journal entry is the commit point: a crash finds the old log or the empty one.
+//! Retention may have deleted the records that the follower needs next, or compaction may have
+//! removed tombstones that it has not seen. As with truncation, the commit point is the sync of a
+//! journal entry, so a crash leaves either the old log or the empty one.
 
 use types::Offset;
 
@@ -13,17 +14,15 @@ use crate::log_core::{Appends, LogState, Past, RESHAPING_MAX};
 use crate::segment::remove_segments;
 
 impl Log {
-    /// Removes everything and lets the log begin at `first`, wherever it was.
+    /// Durably removes all records and restarts the log at `first`, which may be any offset.
     ///
-    /// Durable when it returns; nothing happens to an empty log that begins there. The future should run to
-    /// its end, as that of [`Log::truncate`].
+    /// Does nothing if the log is already empty and starts there. As with [`Log::truncate`], the
+    /// future should be polled to completion. Fails if the log is offline.
     ///
-    /// A leader's start may lie inside a batch, which is copied whole: the log has to begin where that batch
-    /// does, and [`Log::delete_prefix`] moves its start.
-    ///
-    /// *Errors*: [`Error::Offline`].
+    /// The leader's log start offset may be inside a batch, and batches are copied whole. In that
+    /// case, reset the log to the batch's base offset and then call [`Log::delete_prefix`].
     pub async fn begin_at(&self, first: Offset) -> Result<(), Error> {
-        // Whoever deletes, cuts or compacts has finished: the files that they know are none of the new log's.
+        // Wait for deletion, truncation and compaction, which must not touch the new log's files.
         let reshaping = self.core.reshaping.acquire(RESHAPING_MAX).await;
         let mut hold = self.hold().await?;
         let (end, truncations) = {
@@ -33,7 +32,7 @@ impl Log {
             }
             (state.end, state.truncations + 1)
         };
-        // Drained: no round and no waiting batch has anything of the old log.
+        // Drain the log, so that no round or pending batch refers to the old content.
         self.durable_to(end).await?;
         hold.commit();
         self.place(Entry::Begin { first, truncations }).await?;
@@ -43,10 +42,10 @@ impl Log {
         Ok(())
     }
 
-    /// Empties memory and files, now that the journal says so.
+    /// Applies the committed reset to memory and files.
     async fn empty(&self) -> Result<(), Offline> {
         let (shared, core) = (&self.shared, &self.core);
-        // Whoever reads the past in would find that of the old log.
+        // A concurrent load would install the old log's state.
         let loading = core.loading.acquire(1).await;
         let io = core.io.acquire(1).await;
         core.check_online()?;
@@ -58,14 +57,15 @@ impl Log {
         };
         shared.release_tail(released);
         shared.recount_producers(core);
-        // An index of the old log that is being written is written to its end, and no other is begun.
+        // Wait for any write of an old index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
         let directory = shared.layout.log(&core.id);
         let remove = async || remove_segments(&directory).await;
         shared
             .find_room(core, "removal of segments", remove)
             .await?;
-        // Not before: who opened an old file until now would have the new one's place taken.
+        // Evict only after the removal. Otherwise an old file could be reopened and then mistaken
+        // for a new one.
         shared.files.forget(core.id.incarnation, None);
         shared.indexes.remove_all(core.id.incarnation);
         note_emptied(core);
@@ -78,11 +78,11 @@ impl Log {
     }
 }
 
-/// Makes the state of the empty log that the journal knows.
+/// Replaces the state with that of the empty log in the journal.
 fn begin_anew(state: &mut LogState) {
     let end = state.placed_end;
     let new = LogState::new(state.config, end);
-    // Frames of the old log need no segment any more.
+    // The old log's frames no longer need a checkpoint.
     let files = state.journal_files.iter();
     let journal_files = files.map(|&(ordinal, _)| (ordinal, end.next)).collect();
     *state = LogState {
@@ -92,7 +92,7 @@ fn begin_anew(state: &mut LogState) {
         listed: state.listed,
         told_watermark: state.told_watermark.map(|_| end.next),
         is_accessible: state.is_accessible,
-        // There is none.
+        // There is nothing to load.
         past: Past::Loaded,
         appends: Appends::Held,
         change_due: true,

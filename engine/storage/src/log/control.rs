@@ -1,4 +1,4 @@
-//! Entries without batches: placed in a round of their own accord, awaited until they are synced.
+//! Control entries: journal entries without batches, which go into the next round.
 
 use runtime::Receiver;
 use types::{LeaderEpoch, Offset};
@@ -9,14 +9,13 @@ use crate::journal::Entry;
 use crate::log_core::Appends;
 
 impl Log {
-    /// Starts a leader's epoch at the end of the log; known or older ones change nothing.
+    /// Durably starts a leader epoch at the log end offset. A known or older epoch changes nothing.
     ///
-    /// Durable when it returns, whoever started it; required before the first append in the epoch.
-    ///
-    /// *Errors*: [`Error::Offline`].
+    /// Must be called before the first append in the epoch. On return the latest epoch is durable,
+    /// even if another caller started it. Fails if the log is offline.
     pub async fn start_epoch(&self, epoch: LeaderEpoch) -> Result<(), Error> {
         loop {
-            // A truncation may remove it.
+            // A truncation in progress could remove the epoch.
             self.wait_until_open().await?;
             let latest = {
                 let state = &mut *self.core.state.borrow_mut();
@@ -36,14 +35,16 @@ impl Log {
         }
     }
 
-    /// Notes where an epoch started, as its leader says, once the log has come so far without a record of it.
+    /// Records the start of an epoch as reported by the leader, if the log has reached that offset
+    /// and has no record of the epoch.
     ///
-    /// Nothing waits: the journal has it before whatever is copied later. What is known, or cannot be, changes
-    /// nothing, so that a follower may pass on what every answer of its leader says.
+    /// This does not wait, but the entry is journaled before any batch that is copied later. A
+    /// known or inconsistent epoch is ignored, so a follower can call this for every fetch
+    /// response.
     pub fn note_epoch(&self, epoch: LeaderEpoch, start: Offset) {
         let is_new = {
             let state = &mut *self.core.state.borrow_mut();
-            // Records behind the start are of another epoch, unless they were deleted.
+            // Records after `start` belong to another epoch, unless they were deleted.
             let is_reached = start == state.end || (start < state.end && state.start == state.end);
             let is_new =
                 epoch > state.epochs.latest().0 && is_reached && state.appends == Appends::Open;
@@ -60,20 +61,20 @@ impl Log {
         }
     }
 
-    /// Notes below which offset tombstones are missing in what the log is about to copy, as its leader says
-    /// ([`Log::tombstones_removed`]).
+    /// Records the leader's [`Log::tombstones_removed`], before the log copies the batches that it
+    /// applies to.
     ///
-    /// Nothing waits: the journal has it before whatever is copied later.
+    /// This does not wait, but the entry is journaled before any batch that is copied later.
     pub fn note_tombstones_removed(&self, removed: Offset) {
         if removed > self.tombstones_removed() {
             self.tell(Entry::Tombstones { removed });
         }
     }
 
-    /// Has the journal know an empty log from the next round on; does not wait for it.
+    /// Adds an empty log to the journal in the next round, without waiting for it.
     ///
-    /// Else it would know the log with its first batch or at the next start, and until then nobody could
-    /// say which data directory it was made in.
+    /// Otherwise the journal would not list the log until its first batch or the next start, and
+    /// there would be no record of which data directory it was created in.
     pub fn make_known(&self) {
         self.tell(Entry::Start {
             segment: Offset::ZERO,
@@ -90,9 +91,9 @@ impl Log {
         }
     }
 
-    /// Puts an entry into the next round for which nobody waits.
+    /// Puts an entry into the next round without waiting for it.
     fn tell(&self, entry: Entry) {
-        // Without a next round there is nobody to tell.
+        // The entry is dropped if there will be no further round.
         if self.check_open().is_ok() {
             let _nobody_waits = self.enlist(entry);
         }
@@ -107,7 +108,7 @@ impl Log {
         Ok(())
     }
 
-    /// Puts an entry into the next round; the receiver is told when it is synced.
+    /// Puts an entry into the next round. The receiver completes when the entry is synced.
     fn enlist(&self, entry: Entry) -> Receiver<()> {
         self.shared.enlist_entry(&self.core, entry)
     }

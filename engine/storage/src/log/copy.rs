@@ -1,10 +1,10 @@
-//! Copying a leader's batches: a follower's way into its log.
+//! The follower's append path, which copies the leader's batches.
 //!
 //! | | append | copy |
 //! |---|---|---|
-//! | offsets, epoch, timestamps | are set here | stay as the leader set them |
-//! | offsets missing in between | never | where the leader compacted its log |
-//! | sequences of producers | are judged | are noted: the leader has judged them |
+//! | offsets, epoch, timestamps | assigned here | kept as the leader assigned them |
+//! | offset gaps | never | wherever the leader has compacted its log |
+//! | producer sequences | validated | only recorded, since the leader has validated them |
 
 use bytes::{Bytes, BytesMut};
 use record::{Batch, CheckedBatch, Damaged, check_stored, stamp};
@@ -19,15 +19,18 @@ use crate::mutants::{self, Mutant};
 use crate::tail::copy_batch;
 
 impl Log {
-    /// Copies a leader's whole batches, byte by byte, and returns where the log ends with them.
+    /// Copies whole batches from the leader unchanged, and returns the new log end offset.
     ///
-    /// Nothing waits: [`Log::acknowledged_to`] and [`Log::durable_to`] tell when they are safe. The bytes are
-    /// not trusted: all of them are checked before any is stored. An epoch may be older than
-    /// [`Log::latest_epoch`] if that one has no record here.
+    /// This never blocks. Use [`Log::acknowledged_to`] or [`Log::durable_to`] to wait until the
+    /// batches are safe. All of them are validated before any is stored. A batch's epoch may be
+    /// older than [`Log::latest_epoch`] if that epoch is empty in this log.
     ///
-    /// *Errors*: [`CopyError`]; nothing was kept then. After `Busy`, await [`Log::room`] and copy again.
-    /// *Cost*: a checksum over the bytes, 30 us a MiB, and one copy of what the journal takes. A batch too
-    /// large for it stays where it is, and keeps all of `bytes` in memory until its segment has it.
+    /// On an error the log is unchanged. After [`CopyError::Busy`], await [`Log::until_writable`]
+    /// and retry.
+    ///
+    /// The cost is one checksum (30 us per MiB) and one copy. A batch that is too large for the
+    /// journal is not copied, and keeps all of `bytes` in memory until it is written to its
+    /// segment.
     pub fn copy(&self, bytes: &Bytes, now: TimestampMs) -> Result<Offset, CopyError> {
         self.core.check_online()?;
         if self.shared.is_closing() {
@@ -52,11 +55,12 @@ impl Log {
         Ok(self.core.state.borrow().end)
     }
 
-    /// Checks that the log can take batches now.
+    /// Checks that the log can accept the batches now.
     fn admit_copy(&self, batches: &[Batch<'_>], has_producers: bool) -> Result<(), CopyError> {
         let state = &mut *self.core.state.borrow_mut();
         let first_epoch = batches.first().map(|batch| batch.header().leader_epoch());
-        // Whether an older epoch may follow, those before the latest can tell.
+        // An older epoch can only be validated against the earlier epochs, which requires loading
+        // the log.
         let is_older = first_epoch.is_some_and(|epoch| epoch < Some(state.epochs.latest().0));
         if is_older && state.past == Past::Unread {
             state.past = Past::Wanted;
@@ -69,7 +73,7 @@ impl Log {
         Ok(())
     }
 
-    /// Checks that batches are sound and may follow the log's last one.
+    /// Checks that the batches are valid and can follow the log's last batch.
     fn check_copy<'a>(
         &self,
         batches: &[Batch<'a>],
@@ -105,7 +109,7 @@ impl Log {
         now: TimestampMs,
     ) {
         let bytes = if self.is_direct(batch.size().0) {
-            // To copy it would hold up the shard.
+            // Copying such a large batch would stall the shard.
             all.slice_ref(batch.bytes())
         } else {
             copy_batch(batch.bytes(), &[])
@@ -125,7 +129,7 @@ impl Log {
         self.extend(new, now);
     }
 
-    /// Does what a copy must not do.
+    /// Implements [`Mutant::CopyRestamped`].
     fn restamp(&self, new: &mut NewBatch, offset_count: u32) {
         let state = self.core.state.borrow();
         (new.first, new.epoch) = (state.end, state.epochs.latest().0);

@@ -1,7 +1,7 @@
-//! Moving the start of a log, and deleting the segments below it.
+//! Advances the log start offset and deletes the segments below it.
 //!
-//! This is the way out of a full disk, so none of it waits for free space. In particular, batches of a deleted
-//! segment that are still in memory are dropped, not written.
+//! Deletion is how a full disk is freed, so nothing here waits for free space. In particular,
+//! batches of a deleted segment that are still in memory are dropped instead of written.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -22,17 +22,17 @@ use crate::names::{remove_if_there, sync_if_there};
 use crate::segment::take_over_direct;
 use crate::snapshot;
 
-/// If the journal has not taken an entry after so long on a full disk, it is waiting for free space itself.
+/// If the disk is full and the journal has not synced an entry after this long, the journal itself
+/// is waiting for free space.
 const JOURNAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Log {
-    /// Moves the log's start up to `to`, or to the durable end if that is lower, and deletes the segments that
-    /// have no record from there on, including the last one. Returns the start.
+    /// Advances the log start offset to `to`, but not beyond the durable end, and deletes every
+    /// segment that is entirely below it, including the active one. Returns the new log start
+    /// offset.
     ///
-    /// The new start is durable when this returns, and before anything is deleted unless the journal is stuck on
-    /// a full disk.
-    ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`], [`Error::Io`].
+    /// The new offset is durable when this returns. It is made durable before any file is deleted,
+    /// unless the journal is stuck on a full disk.
     pub async fn delete_prefix(&self, to: Offset) -> Result<Offset, Error> {
         load(&self.shared, &self.core).await?;
         let reshaping = self.core.reshaping.acquire(1).await;
@@ -40,7 +40,7 @@ impl Log {
             self.roll_if_emptied(to).await?;
         }
         self.keep_producers(to).await?;
-        // The start stands still while the log is being cut.
+        // The start offset must not move during a truncation.
         self.wait_until_open().await?;
         let (segment, first, is_durable) = {
             let mut state = self.core.state.borrow_mut();
@@ -57,8 +57,8 @@ impl Log {
             state.first_segment = segment;
             (segment, first, is_durable)
         };
-        // Said again if another deletion has said it, and is not durable yet: who is answered now must
-        // find it so after a crash.
+        // Write the entry even if a concurrent deletion has already written one that is not durable
+        // yet. The offset that this call returns must survive a crash.
         if !is_durable {
             self.commit_start(segment, first).await?;
         }
@@ -66,12 +66,12 @@ impl Log {
         Ok(self.positions().start)
     }
 
-    /// Starts a new segment at the durable end if everything before it is to be deleted.
+    /// Rolls a new segment at the durable end if everything before it is to be deleted.
     ///
-    /// On a full disk, accepted batches may be waiting for room in the old segment. Neither the journal nor a file
-    /// has them yet, so they can move to the new one.
+    /// On a full disk, accepted batches may be waiting for space in the old segment. They are not
+    /// in the journal or in a file yet, so they can move to the new one.
     async fn roll_if_emptied(&self, to: Offset) -> Result<(), Error> {
-        // No batch is being written to its segment meanwhile.
+        // Exclude concurrent writes to the segment.
         let _io = self.core.io.acquire(1).await;
         self.core.check_online()?;
         take_over_direct(&self.shared, &self.core);
@@ -83,8 +83,8 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the producer state durable before the segments are deleted from which a start would rebuild it.
-    /// A full disk may prevent that.
+    /// Makes the producer state durable before the segments that it would be rebuilt from are
+    /// deleted. A full disk may prevent this.
     async fn keep_producers(&self, to: Offset) -> Result<(), Error> {
         let segment = {
             let state = self.core.state.borrow();
@@ -94,7 +94,7 @@ impl Log {
             }
             segment
         };
-        // This writes a snapshot too.
+        // This also writes a snapshot.
         self.close_segments_below(segment).await?;
         let directory = self.shared.layout.log(&self.core.id);
         for turn in 0..2 {
@@ -135,15 +135,16 @@ impl Log {
         }
     }
 
-    /// Shows the new start to readers, and deletes the segments below `segment`.
+    /// Publishes the new log start offset to readers, and deletes the segments below `segment`.
     async fn remove_below(&self, segment: Offset, first: Offset) -> Result<(), Error> {
         let is_unwritten = {
             let state = &mut *self.core.state.borrow_mut();
-            // A truncation may have moved it back since.
+            // A truncation may have lowered the start offset meanwhile.
             state.durable_start = state.durable_start.max(first).min(state.start);
             state.written_at.segment < segment
         };
-        // The closed ones go first: a write that holds the permit below may be waiting for their space.
+        // Delete the closed segments first, because a write that holds the `io` permit may be
+        // waiting for their space.
         self.remove_closed_below(segment).await?;
         if is_unwritten {
             let io = self.core.io.acquire(1).await;
@@ -156,7 +157,7 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the segment that is being written, without the rest of its batches, if it lies below `segment`.
+    /// If the segment being written is below `segment`, closes it and drops its unwritten batches.
     fn skip_unwritten_below(&self, segment: Offset) {
         let released = {
             let state = &mut *self.core.state.borrow_mut();
@@ -177,7 +178,7 @@ impl Log {
             released
         };
         self.shared.release_tail(released);
-        // The log's snapshots are of deleted segments now.
+        // The log's snapshots now refer to deleted segments, so a new one is due.
         self.shared.enlist_write_out(&self.core);
     }
 
@@ -199,12 +200,13 @@ impl Log {
         for &segment in gone.keys() {
             for name in [segment_name(segment), index_name(segment)] {
                 let path = directory.join(name);
-                // Where nothing is written over in its place, a removal takes room before it makes some.
+                // On a copy-on-write file system, a removal needs space before it frees any.
                 let remove = async || remove_if_there(&path).await;
                 let removed = shared.space.try_with_reserve(remove).await;
                 removed.map_err(Error::io("removal", &path))?;
             }
-            // Not earlier: a reader could open the file again, and its descriptor would keep the space.
+            // Evict only after the removal. Otherwise a reader could reopen the file, and its
+            // descriptor would pin the space.
             shared.files.forget(incarnation, Some(segment));
             shared.indexes.remove(incarnation, segment);
         }
@@ -216,7 +218,8 @@ impl Log {
     }
 }
 
-/// Returns whether a deletion up to `to` removes all that the journal has of a segment that may get more.
+/// Returns whether a deletion up to `to` removes all journaled batches of the segment that is still
+/// being appended to.
 pub(super) fn is_emptied(state: &LogState, to: Offset) -> bool {
     to.max(state.start) >= state.durable
         && state.durable == state.placed
@@ -224,7 +227,7 @@ pub(super) fn is_emptied(state: &LogState, to: Offset) -> bool {
         && !mutants::is_on(Mutant::EmptiedSegmentKept)
 }
 
-/// Returns the place of the first batch that the journal does not have.
+/// Returns the position of the first batch that is not staged yet.
 fn next_place(state: &LogState) -> Place {
     let next = state.tail.from(state.placed).next();
     next.map_or(state.active.place, |batch| Place {
@@ -233,7 +236,7 @@ fn next_place(state: &LogState) -> Place {
     })
 }
 
-/// Ends the segment at the placed mark. Its batches from there on move to a new one.
+/// Ends the segment at `staged`, and moves its later batches to a new segment.
 fn roll_at_placed(state: &mut LogState) {
     let (old, segment) = (next_place(state), state.placed);
     state.tail.move_to_segment(segment);
@@ -255,7 +258,7 @@ fn roll_at_placed(state: &mut LogState) {
     state.snapshots.expire();
 }
 
-/// Returns the first segment that may have a record at or behind `first`.
+/// Returns the first segment that may have a record at or after `first`.
 pub(super) fn first_kept(state: &LogState, first: Offset) -> Offset {
     let closed = state.closed.range(..=first).next_back().map(|it| *it.0);
     let open = state.indexes.range(..=first).next_back().map(|it| *it.0);
@@ -283,7 +286,7 @@ mod tests {
         store.await.unwrap()
     }
 
-    /// Makes a log of so many records, one in each batch, all of them synced.
+    /// Creates a log with `count` durable batches of one record each.
     async fn filled(store: &ShardStore, count: i64) -> Rc<Log> {
         let partition = TopicPartition {
             topic: TopicId([7; 16]),
@@ -326,7 +329,7 @@ mod tests {
             let mut cutting = std::pin::pin!(log.truncate(Offset::new(5).unwrap()));
             let mut deleting = std::pin::pin!(log.delete_prefix(Offset::new(15).unwrap()));
             let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-            // Both come to where the compaction is; behind it the truncation is first to tell the journal.
+            // Both wait for the compaction. After it, the truncation is first to reach the journal.
             let mut step = || {
                 assert!(cutting.as_mut().poll(&mut context).is_pending());
                 assert!(deleting.as_mut().poll(&mut context).is_pending());
@@ -336,7 +339,7 @@ mod tests {
             step();
             cutting.await.unwrap();
             deleting.await.unwrap();
-            // What a restart would find.
+            // This is the state that a restart would recover.
             let end = log.core.state.borrow().placed_end;
             assert_eq!(
                 (end.start, end.next),

@@ -1,7 +1,7 @@
-//! Extending a log by a batch whose offsets and epoch are known: its place in the segments, and what is
-//! noted of it.
+//! Adds a batch with known offsets and epoch to a log: assigns its position in a segment, and
+//! updates the index, epochs and producer state.
 //!
-//! Appends and copies share this: a follower's log has the shape that it would have had as the leader's.
+//! Leaders and followers share this code, so their logs have the same structure.
 
 use std::time::Duration;
 
@@ -17,22 +17,23 @@ use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
 use crate::tail::TailBatch;
 
-/// A batch as it is to be stored.
+/// A batch that is ready to be stored.
 pub(super) struct NewBatch {
     pub(super) bytes: Bytes,
-    /// At or behind the end of the log.
+    /// The base offset, at or after the log end offset.
     pub(super) first: Offset,
-    /// The offset behind its last.
+    /// The offset after the last record.
     pub(super) next: Offset,
     pub(super) epoch: LeaderEpoch,
     pub(super) max_timestamp: TimestampMs,
     pub(super) producer: Option<Producer>,
-    /// Whether compaction left no record in it.
+    /// Whether compaction has removed all its records.
     pub(super) is_empty: bool,
 }
 
 impl Log {
-    /// Returns whether batches of these sizes may be stored now; [`Log::room`] waits until it is so.
+    /// Returns whether batches of these sizes can be stored now. [`Log::until_writable`] waits
+    /// until they can.
     pub(super) fn may_extend(
         &self,
         state: &mut LogState,
@@ -55,12 +56,12 @@ impl Log {
         may_write && !state.needs_beginning() && !lacks_room
     }
 
-    /// Returns whether a batch goes straight to its segment.
+    /// Returns whether a batch of this size must be written directly to its segment.
     pub(super) fn is_direct(&self, size: u64) -> bool {
         size > journalled_size_max(self.shared.options.journal_file_size)
     }
 
-    /// Puts a batch behind the others: its place is fixed. The caller has the next round take it.
+    /// Adds a batch at the end of the log. The caller must enqueue the log for the next round.
     pub(super) fn extend(&self, new: NewBatch, now: TimestampMs) {
         let size = ByteCount::of(&new.bytes).0;
         let state = &mut *self.core.state.borrow_mut();
@@ -86,7 +87,7 @@ impl Log {
         index.note(&stored.indexed(), interval);
         state.snapshots.distance += size;
         state.epochs.append(new.epoch, new.first, state.end);
-        // One that gave way to an older one may begin again.
+        // An empty epoch that an older one has replaced may be started again.
         state.durable_epoch = state.durable_epoch.min(new.epoch);
         if let Some(producer) = new.producer {
             let batch = ProducerBatch::of(&producer, new.first, new.next, new.max_timestamp);
@@ -114,11 +115,11 @@ fn before(now: TimestampMs, age: Duration) -> TimestampMs {
     TimestampMs(now.0.saturating_sub(age_ms))
 }
 
-/// Goes on to a new segment if this one would become too large, or is too old for a batch of `size`
-/// bytes whose largest timestamp is `newest`.
+/// Rolls a new segment if the active one is too large or too old for a batch of `size` bytes whose
+/// largest timestamp is `newest`.
 ///
-/// The age is that between the timestamps of the segment's first batch and of this one, whatever the
-/// clock says. *Source*: Kafka's `LogSegment.shouldRoll` and `timeWaitedForRoll`.
+/// The age is the difference between the timestamps of the segment's first batch and this one,
+/// regardless of the wall clock. See Kafka's `LogSegment.shouldRoll` and `timeWaitedForRoll`.
 fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: TimestampMs) {
     let position = state.active.place.position;
     let age_ms = match state.active.began {
@@ -128,8 +129,8 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
     let is_large = position + size > state.config.segment_size_max.0;
-    // Deleted records leave the disk only with their segment. The replicas of a partition start their segments at
-    // different offsets, so this also happens when the leader has deleted a whole one.
+    // Deleted records leave the disk only with their segment. Replicas roll at different offsets,
+    // so a segment can be partly deleted here even if the leader deleted a whole one.
     let has_deleted =
         state.start > state.active.place.segment && !mutants::is_on(Mutant::EmptiedSegmentKept);
     if position > 0 && (is_old || is_large || has_deleted || state.active.is_damaged) {
@@ -141,8 +142,8 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     }
 }
 
-/// Returns whether a log that is compacted has a last segment that is old by the clock: whatever is in it
-/// waits for the next one.
+/// Returns whether the active segment of a compacted log is old by the wall clock. Its records
+/// cannot be compacted until it is rolled.
 pub(super) fn is_old(state: &LogState, now: TimestampMs) -> bool {
     let Some(Began::Timestamp(first) | Began::Clock(first)) = state.active.began else {
         return false;
@@ -151,9 +152,9 @@ pub(super) fn is_old(state: &LogState, now: TimestampMs) -> bool {
     u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state))
 }
 
-/// Returns when the last segment is old, less its part of the jitter.
+/// Returns the age at which the active segment is rolled, after subtracting the jitter.
 ///
-/// That part follows from which segment it is: a restart changes nothing.
+/// The jitter is derived from the incarnation and base offset, so a restart does not change it.
 fn age_max_ms(state: &LogState) -> u128 {
     let lag_max = state.config.compaction.map(|compaction| compaction.lag_max);
     let age_max = state.config.segment_age_max;
@@ -165,7 +166,7 @@ fn age_max_ms(state: &LogState) -> u128 {
     age_max.as_millis() - ((jitter_max.as_millis() * u128::from(part)) >> u32::BITS)
 }
 
-/// Goes on to a new segment at the end of the log.
+/// Starts a new segment at the log end offset.
 pub(super) fn roll(state: &mut LogState) {
     let segment = state.end;
     assert!(segment > state.active.place.segment);

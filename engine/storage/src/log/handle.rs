@@ -1,4 +1,4 @@
-//! The handle of a log: what can be asked without I/O, and what can be waited for.
+//! The [`Log`] handle, with its accessors and wait functions.
 
 use std::fmt;
 use std::path::Path;
@@ -20,10 +20,11 @@ use crate::producers::ActiveProducer;
 use crate::segment::find_beginning;
 use crate::shared::Shared;
 
-/// One life of one partition's log, on its shard.
+/// One incarnation of a partition's log, owned by its shard.
 ///
-/// Appends are synchronous: their place is fixed when they return. Everything else may wait for the
-/// disk, and every future may be dropped: what had begun is completed or undone by recovery.
+/// Appends are synchronous, and their offsets are fixed when they return. All other operations may
+/// wait for the disk. Any future may be dropped, and recovery completes or undoes the interrupted
+/// operation.
 pub struct Log {
     pub(crate) core: Rc<LogCore>,
     pub(crate) shared: Rc<Shared>,
@@ -47,27 +48,25 @@ impl Log {
         self.core.id
     }
 
-    /// Returns the data directory that the log is in.
+    /// Returns the data directory that contains the log.
     pub fn directory(&self) -> &Path {
         self.shared.layout.path()
     }
 
-    /// Tells whether the log is in service. What it says of its positions is not to be believed
-    /// otherwise: it may never have been read.
-    ///
-    /// *Errors*: [`Offline`].
+    /// Fails if the log is offline. The positions of an offline log are meaningless, because it may
+    /// never have been read.
     pub fn check_online(&self) -> Result<(), Offline> {
         self.core.check_online()
     }
 
-    /// Makes sure that the log's files may be used; the log is out of service if not.
+    /// Checks that this process may use the log's files, and takes the log offline if not.
     ///
-    /// The first append and the first read do the same. *Errors*: [`Offline`].
+    /// The first append and the first read do this too.
     pub async fn check_access(&self) -> Result<(), Offline> {
         check_access(&self.shared, &self.core).await
     }
 
-    /// Returns what is wrong with the log, if something is.
+    /// Returns the log's current fault, if it has one.
     pub fn fault(&self) -> Option<LogFault> {
         let of_log = health::told(&self.core);
         of_log.or_else(|| match self.check_online() {
@@ -89,66 +88,65 @@ impl Log {
         })
     }
 
-    /// Notes why a read failed.
+    /// Records a read error as the log's fault, and returns it.
     pub(crate) fn noted(&self, error: ReadError) -> ReadError {
         health::note_read(&self.shared, &self.core, &error);
         error
     }
 
-    /// Returns the settings in force.
     pub fn config(&self) -> LogConfig {
         self.core.state.borrow().config
     }
 
-    /// Changes the settings; they apply from the next operation on.
+    /// Changes the settings, with effect from the next operation.
     pub fn set_config(&self, config: LogConfig) {
         self.core.state.borrow_mut().config = config;
     }
 
-    /// Returns where the log stands.
+    /// Returns the log's current offsets.
     pub fn positions(&self) -> Positions {
         self.core.state.borrow().positions()
     }
 
-    /// Returns what changes with the marks, and when the log goes offline.
+    /// Returns a watch that changes when the log's offsets move or the log goes offline.
     pub fn progress(&self) -> &Watch<Progress> {
         &self.core.progress
     }
 
-    /// Waits until everything below `offset` survives a power failure.
+    /// Waits until all records below `offset` are durable.
     ///
-    /// *Errors*: [`Offline`]; nothing is known of those bytes then.
+    /// Fails if the log goes offline first, in which case the records may or may not be on disk.
     pub async fn durable_to(&self, offset: Offset) -> Result<(), Offline> {
         let reached = |progress: &Progress| progress.durable >= offset;
         self.core.wait(reached).await
     }
 
-    /// Waits until everything below `offset` may be acknowledged, by the log's durability.
+    /// Waits until all records below `offset` can be acknowledged under the log's
+    /// [`Durability`](crate::Durability).
     ///
-    /// *Errors*: [`Offline`]; nothing is known of those bytes then.
+    /// Fails if the log goes offline first, in which case the records may or may not be on disk.
     pub async fn acknowledged_to(&self, offset: Offset) -> Result<(), Offline> {
         let reached = |progress: &Progress| progress.acknowledged >= offset;
         self.core.wait(reached).await
     }
 
-    /// Waits until consumers may read everything below `offset`.
+    /// Waits until the high watermark reaches `offset`.
     ///
-    /// *Errors*: [`Offline`]; nothing is known of those bytes then.
+    /// Fails if the log goes offline first, in which case the records may or may not be committed.
     pub async fn committed_to(&self, offset: Offset) -> Result<(), Offline> {
         let reached = |progress: &Progress| progress.high_watermark >= offset;
         self.core.wait(reached).await
     }
 
-    /// Waits until an append that was refused as busy may be tried again.
-    ///
-    /// *Errors*: [`Offline`].
+    /// Waits until an append that failed as busy can be retried. Fails if the log is offline.
     pub async fn room(&self) -> Result<(), Offline> {
         loop {
             let changed = self.shared.room.changed();
             check_access(&self.shared, &self.core).await?;
             if self.core.state.borrow().needs_beginning() {
                 find_beginning(&self.shared, &self.core).await;
-                // Tried again, the append says what else it needs: not every one needs the past.
+                // Return without loading, because not every append needs it. The retry fails as
+                // busy again if it does.
                 return Ok(());
             }
             if self.core.state.borrow().needs_past() {
@@ -156,8 +154,9 @@ impl Log {
                     Ok(()) => {}
                     Err(ReadError::Offline(why)) => return Err(why),
                     Err(error) => {
-                        // Without its producers the log cannot tell a repeat from a new batch. Everybody
-                        // else is served: what waits in the journal must get to the segments.
+                        // Without its producer state the log cannot detect duplicates, so this
+                        // append fails. The log stays online, because its journaled records must
+                        // still reach the segments.
                         self.noted(error);
                         return Err(Offline::Failed);
                     }
@@ -170,7 +169,7 @@ impl Log {
         }
     }
 
-    /// Reads the log's past unless it is known.
+    /// Loads the log, unless it is already loaded.
     pub(super) async fn load(&self) -> Result<(), ReadError> {
         let loaded = load(&self.shared, &self.core).await;
         loaded.map_err(|error| self.noted(error))
@@ -187,21 +186,21 @@ impl Log {
         has_room
     }
 
-    /// Returns the latest leader epoch that the log has come to: that of its last record, or a later one that
-    /// started at its end.
+    /// Returns the latest leader epoch: that of the last record, or a later one that started at the
+    /// log end offset.
     pub fn latest_epoch(&self) -> LeaderEpoch {
         self.core.state.borrow().epochs.latest().0
     }
 
-    /// Returns where that epoch starts.
+    /// Returns the start offset of the latest leader epoch.
     pub fn latest_epoch_start(&self) -> Offset {
         self.core.state.borrow().epochs.latest().1
     }
 
-    /// Returns the leader epoch of the last record, by which a follower's log is compared with its leader's;
-    /// `None` if there is none.
+    /// Returns the leader epoch of the last record, which is used to detect divergence from the
+    /// leader, or `None` if the log is empty.
     ///
-    /// *Errors*: [`ReadError`] if older data of the log has to be read for it, and cannot be.
+    /// Fails if the log has to be loaded for this and cannot be.
     pub async fn last_record_epoch(&self) -> Result<Option<LeaderEpoch>, ReadError> {
         let is_latest = {
             let state = self.core.state.borrow();
@@ -214,61 +213,59 @@ impl Log {
         Ok(state.epochs.of_last_record(state.end))
     }
 
-    /// Takes the log out of service ahead of [`crate::ShardStore::remove_log`], and under the same condition:
-    /// whatever is under way for it may be dropped.
+    /// Takes the log offline ahead of [`crate::ShardStore::remove_log`], which has the same
+    /// precondition. Operations in progress may be abandoned.
     pub fn mark_removed(&self) {
         self.core.take_offline(Offline::Removed);
     }
 
     /// Returns the offset below which compaction may have removed tombstones.
     ///
-    /// A follower that ends below its leader's, and was not told of it ([`Log::note_tombstones_removed`]),
-    /// lacks deletions that it will never see: it has to begin anew.
+    /// A follower whose log ends below the leader's value, and that has not recorded that value
+    /// ([`Log::set_tombstones_removed`]), has missed deletions and must reset its log.
     ///
-    /// It rises when reads begin to return the compacted records. A follower that got it earlier would take the
-    /// records from before the compaction for later ones.
+    /// The value rises only when reads start to return the compacted records. A follower that
+    /// received it earlier would mistake uncompacted records for compacted ones.
     pub fn tombstones_removed(&self) -> Offset {
         let state = self.core.state.borrow();
         let before = state.tombstones_before_commit;
         before.unwrap_or(state.placed_end.tombstones_removed)
     }
 
-    /// Returns the largest epoch at or below `epoch` and where it ends; `None` if there is none.
+    /// Returns the largest epoch at or below `epoch` with its end offset, or `None` if there is
+    /// none.
     ///
-    /// *Errors*: [`ReadError`] if older data of the log cannot be read.
+    /// Fails if the log cannot be loaded, or if the result depends on damaged batches.
     pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {
         self.load().await?;
         let state = self.core.state.borrow();
         epoch_end(&state, epoch)
     }
 
-    /// Returns what [`Log::last_record_epoch`] said, for the log as it is now. Right once that was asked.
+    /// Returns [`Log::last_record_epoch`] without loading the log. The result is only correct after
+    /// that function has been called once.
     pub fn known_last_record_epoch(&self) -> Option<LeaderEpoch> {
         let state = self.core.state.borrow();
         state.epochs.of_last_record(state.end)
     }
 
-    /// Returns the answer of [`Log::epoch_end`] if nothing has to be read for it; `None` if something has, or if
-    /// it fails.
+    /// Returns the result of [`Log::epoch_end`] without any I/O, or `None` if that needs a load or
+    /// fails.
     pub fn known_epoch_end(&self, epoch: LeaderEpoch) -> Option<Option<EpochEnd>> {
         let state = self.core.state.borrow();
-        // What was not read yet stands before the first epoch known.
+        // The epochs that are not loaded yet all precede the first known one.
         let first = state.epochs.iter().next().map(|(first, _)| first);
         let is_known = state.past == Past::Loaded || first.is_some_and(|first| first <= epoch);
         is_known.then(|| epoch_end(&state, epoch).ok())?
     }
 
-    /// Lists the idempotent producers that are active.
-    ///
-    /// *Errors*: [`ReadError`] if older data of the log cannot be read.
+    /// Lists the active idempotent producers. Fails if the log cannot be loaded.
     pub async fn producers(&self) -> Result<Vec<ActiveProducer>, ReadError> {
         self.load().await?;
         Ok(self.core.state.borrow().producers.active())
     }
 
-    /// Returns the bytes of all batches.
-    ///
-    /// *Errors*: [`ReadError`] if older data of the log cannot be read.
+    /// Returns the total size of all batches. Fails if the log cannot be loaded.
     pub async fn size(&self) -> Result<ByteCount, ReadError> {
         self.load().await?;
         let state = self.core.state.borrow();
@@ -281,7 +278,7 @@ impl Log {
 
 fn epoch_end(state: &LogState, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, ReadError> {
     let found = state.epochs.end_of(epoch, state.end);
-    // With a wrong end, a follower would keep records that diverge, or remove committed ones.
+    // With a wrong end offset, a follower would keep divergent records or truncate committed ones.
     let hole = found.and_then(|found| state.hole_before(found.end));
     hole.map_or(Ok(found), |hole| Err(hole.error()))
 }

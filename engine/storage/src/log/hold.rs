@@ -1,10 +1,10 @@
-//! Holding appends back while a log gets another end.
+//! Guards that block appends during a truncation or reset, and that pause compaction.
 
 use super::handle::Log;
 use crate::error::Offline;
 use crate::log_core::Appends;
 
-/// Lets appends in again when it is dropped, also with a future that is dropped half-way.
+/// Blocks appends until it is dropped, which also happens if the owning future is cancelled.
 pub(super) struct Hold<'a> {
     log: &'a Log,
     stage: Stage,
@@ -12,20 +12,21 @@ pub(super) struct Hold<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Nothing is decided.
+    /// Nothing has been changed yet.
     Before,
-    /// The journal may say what memory and files do not say yet.
+    /// The journal may be ahead of memory and files.
     Committing,
     Done,
 }
 
 impl Hold<'_> {
-    /// Says that the journal is told now: who gives up from here on leaves the log to a restart.
+    /// Marks the point just before the journal entry is written. From here on, dropping the guard
+    /// takes the log offline.
     pub(super) fn commit(&mut self) {
         self.stage = Stage::Committing;
     }
 
-    /// Says that memory and files are as the journal says.
+    /// Marks memory and files as consistent with the journal, and unblocks appends.
     pub(super) fn finish(mut self) {
         self.stage = Stage::Done;
     }
@@ -34,7 +35,7 @@ impl Hold<'_> {
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
         if self.stage == Stage::Committing {
-            // Memory and journal may disagree: a restart will tell.
+            // Memory and journal may disagree, and only recovery can reconcile them.
             self.log.core.take_offline(Offline::Failed);
         }
         self.log.core.state.borrow_mut().appends = Appends::Open;
@@ -43,9 +44,8 @@ impl Drop for Hold<'_> {
 }
 
 impl Log {
-    /// Holds appends and copies back; waits for another who does to end first.
-    ///
-    /// *Errors*: why the log is offline.
+    /// Blocks appends and copies, after waiting for any other guard to be dropped. Fails if the log
+    /// is offline.
     pub(super) async fn hold(&self) -> Result<Hold<'_>, Offline> {
         self.wait_until_open().await?;
         self.core.state.borrow_mut().appends = Appends::Held;
@@ -55,9 +55,7 @@ impl Log {
         })
     }
 
-    /// Waits until nobody holds appends back.
-    ///
-    /// *Errors*: why the log is offline.
+    /// Waits until appends are not blocked. Fails if the log is offline.
     pub(super) async fn wait_until_open(&self) -> Result<(), Offline> {
         loop {
             let changed = self.shared.room.changed();

@@ -1,4 +1,4 @@
-//! Checking that a log still has its files.
+//! Checks that a log still has its files.
 
 use std::collections::BTreeSet;
 
@@ -14,20 +14,19 @@ use crate::names::list_if_there;
 use crate::segment::{restore_closed, restore_written};
 
 impl Log {
-    /// Finds segment files that were deleted or shortened by somebody else. Their records count as damaged from
-    /// then on ([`Log::fault`]), and their descriptors are closed, which frees their space.
+    /// Finds segment files that were deleted or truncated externally. Their records count as
+    /// damaged from then on ([`Log::fault`]), and their descriptors are closed to free the space.
     ///
-    /// Returns how many segments the log has on disk.
-    ///
-    /// *Errors*: [`ReadError`].
-    /// *Cost*: the log is loaded, and its directory is listed. Nothing, if the log has no files.
+    /// Returns the number of segments on disk. This loads the log and lists its directory, unless
+    /// the log has no files.
     pub async fn inspect_files(&self) -> Result<usize, ReadError> {
         self.load().await?;
         let inspected = self.inspect().await;
         inspected.map_err(|error| self.noted(error))
     }
 
-    /// Returns whether the last read of the log's files failed, as it does when one was deleted.
+    /// Returns whether the last read of the log's files failed, for example because a file was
+    /// deleted.
     pub fn is_unreadable(&self) -> bool {
         let fault = self.core.fault.borrow();
         fault

@@ -1,4 +1,4 @@
-//! One partition's log: append or copy, read, truncate, delete; its positions.
+//! The operations on one partition's log: append, copy, read, truncate and delete.
 //!
 //! ```text
 //!   start          synced      written        durable       end

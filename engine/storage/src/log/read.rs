@@ -1,4 +1,4 @@
-//! Reading: the tail from memory, the rest from its segments.
+//! Reads a log: the tail from memory, and the rest from the segments.
 
 use runtime::Chunk;
 use types::{ByteCount, Offset};
@@ -9,29 +9,31 @@ use crate::health;
 use crate::segment::{FirstBatch, RangeLimits, RangeRead, read_range};
 use crate::tail::TailBatch;
 
-/// How far a read goes.
+/// The limits of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadLimits {
-    /// How many bytes are wanted at most.
+    /// The maximum number of bytes to return.
     pub size_max: ByteCount,
-    /// The first offset that must not be returned: for consumers the high watermark or the last stable offset,
-    /// for followers the end of the log, synced or not.
+    /// The first offset that must not be returned. For consumers this is the high watermark or the
+    /// last stable offset. For followers it is the log end offset, whether synced or not.
     pub until: Offset,
-    /// What is done with a first batch that is larger.
+    /// The handling of a first batch that exceeds `size_max`.
     pub first_batch: FirstBatch,
 }
 
-/// Whole batches in offset order, as on disk; compaction leaves gaps between them.
+/// Whole batches in offset order, exactly as stored. Compaction may have left gaps between them.
 #[derive(Debug, Default)]
 pub struct ReadResult {
-    /// The pieces, in order; the first batch holds the offset asked for, or is the next one behind it.
+    /// The data, in order. The first batch contains the requested offset, or is the next one after
+    /// it.
     pub chunks: Vec<Chunk>,
     pub size: ByteCount,
-    /// Where the next read goes on: behind the last batch; `None` if there is none.
+    /// The offset after the last batch, where the next read continues, or `None` if no batch was
+    /// read.
     pub end: Option<Offset>,
-    /// The bytes that were read from the disk and checked.
+    /// The number of bytes that were read from disk and validated.
     pub checked: ByteCount,
-    /// The memory that the next batches need, if the read has stopped for lack of it.
+    /// The memory that the next batches need, if the read stopped for lack of it.
     pub needs_memory: ByteCount,
 }
 
@@ -45,7 +47,7 @@ impl ReadResult {
         self.end = Some(end);
     }
 
-    /// Adds batches that are in memory, as far as the limits allow; returns where they end if that is all.
+    /// Adds in-memory batches up to the limits. Returns their end offset if all of them were added.
     fn share<'a>(
         &mut self,
         batches: impl Iterator<Item = &'a TailBatch>,
@@ -65,7 +67,8 @@ impl ReadResult {
 }
 
 impl Log {
-    /// Returns whether what a read begins with is in memory; nothing is, too.
+    /// Returns whether a read at `from` starts in memory. This is also true if there is nothing to
+    /// read.
     pub fn is_in_memory(&self, from: Offset) -> bool {
         let content = self.core.state.borrow().content();
         self.is_in_tail(from) || self.shared.recent.borrow().from(content, from).is_some()
@@ -77,20 +80,21 @@ impl Log {
         has_tail || from >= state.written
     }
 
-    /// Reads batches from the one that holds `from` on, or from the first one behind it.
+    /// Reads whole batches, starting with the one that contains `from` or the next one after it.
     ///
-    /// Whole batches are returned; the last one may reach beyond `until` only if `until` lies inside
-    /// a batch that begins below it.
+    /// The last batch extends beyond `until` only if `until` is inside it. Data is not copied if it
+    /// is in the tail, or if this run has written or read it before.
     ///
-    /// *Errors*: [`ReadError::OutOfRange`] below the start or behind the end; nothing at `until` or
-    /// between it and the end is no error. [`ReadError::Corrupt`] for damage at `from`.
-    /// *Cost*: no copy for what is in the tail, or was written or read before by this run.
+    /// Fails with [`ReadError::OutOfRange`] if `from` is below the log start offset or above the
+    /// log end offset, and with [`ReadError::Corrupt`] if the batch at `from` is damaged. A read
+    /// between `until` and the log end offset returns an empty result.
     pub async fn read(&self, from: Offset, limits: ReadLimits) -> Result<ReadResult, ReadError> {
         self.read_with(from, limits, None).await
     }
 
-    /// Reads for a consumer, as [`Log::read`] does, and keeps at most `memory_max` of what comes from the disk in
-    /// memory. A first batch that does not fit is sent by file, if a file can be kept open for it.
+    /// Reads for a consumer like [`Log::read`], but keeps at most `memory_max` bytes from disk in
+    /// memory. A first batch that does not fit is returned as a file range, if the file can be kept
+    /// open.
     pub async fn read_within(
         &self,
         from: Offset,
@@ -107,14 +111,15 @@ impl Log {
         memory_max: Option<u64>,
     ) -> Result<ReadResult, ReadError> {
         let mut result = ReadResult::default();
-        // A log out of service may not know where it ends: nothing is out of range then.
+        // Check this first: an offline log may not know its end, so it must not report an offset as
+        // out of range.
         self.core.check_online()?;
         self.check_range(from)?;
         let mut next = from;
         let mut truncations = self.truncations();
         loop {
             self.core.check_online()?;
-            // What stands there now does not continue what was read before a truncation.
+            // After a truncation, the log no longer continues the batches that were already read.
             let is_cut = self.truncations() != truncations && !result.chunks.is_empty();
             if next >= limits.until || is_cut {
                 return Ok(result);
@@ -144,7 +149,8 @@ impl Log {
             self.load().await?;
             let read = read_range(&self.shared, &self.core, next, range).await;
             if next < self.core.state.borrow().durable_start {
-                // Deleted meanwhile: what stands behind it does not continue what was read.
+                // The records were deleted meanwhile, and the remaining ones do not continue those
+                // already read.
                 if result.chunks.is_empty() {
                     self.check_range(from)?;
                 }
@@ -168,10 +174,10 @@ impl Log {
                     result.needs_memory = ByteCount(size);
                     return Ok(result);
                 }
-                // What was read is whole; the next read meets the error first.
+                // Return the valid batches. The next read reports the error.
                 Err(_) if !result.chunks.is_empty() => return Ok(result),
                 Err(error) => {
-                    // The segment may have been deleted, or cut, meanwhile.
+                    // The segment may have been deleted or truncated meanwhile.
                     self.check_range(from)?;
                     if self.truncations() == truncations {
                         return Err(self.noted(error));

@@ -1,4 +1,4 @@
-//! Retention by age and by size, and closing the last segment ahead of time.
+//! Retention by age and by size, and rolling the active segment early.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,28 +15,26 @@ use crate::load::load;
 use crate::log_core::{Appends, LogState};
 use crate::segment::{find_beginning, index_at};
 
-/// A segment, whether it is on disk or not.
+/// A segment, which may not be on disk yet.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     base: Offset,
-    /// The end of its durable records.
+    /// The end offset of its durable records.
     next: Offset,
     length: u64,
     is_last: bool,
 }
 
 impl Log {
-    /// Deletes the oldest segments as far as the settings for age and size ask for it, and none that reaches
-    /// beyond the high watermark.
-    ///
-    /// *Errors*: as for [`Log::delete_prefix`].
+    /// Deletes the oldest segments according to the retention settings, but none that extends
+    /// beyond the high watermark. Fails like [`Log::delete_prefix`].
     pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         let by_age = self.first_not_expired(now).await?;
         let to = by_age.max(self.first_within_size());
         let is_due = {
             let state = self.core.state.borrow();
-            // Earlier releases have left segments behind that lie below the start.
+            // Earlier releases may have left segments below the log start offset.
             let has_leftovers = first_kept(&state, to) > state.first_segment;
             to > state.start || has_leftovers || is_emptied(&state, to)
         };
@@ -46,9 +44,7 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the last segment if it is old, so that it can be compacted.
-    ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`].
+    /// Rolls the active segment if it is old, so that it can be compacted.
     pub(crate) async fn close_old_segment(&self, now: TimestampMs) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         if self.core.state.borrow().needs_beginning() {
@@ -57,9 +53,7 @@ impl Log {
         self.close_last_segment(|state| is_old(state, now)).await
     }
 
-    /// Closes a damaged segment, if it is the last one: now, or with the next batch.
-    ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`].
+    /// Rolls a damaged segment if it is the active one, either now or at the next append.
     pub(crate) async fn close_segment(&self, segment: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         let is_last = |state: &LogState| state.active.place.segment == segment;
@@ -70,7 +64,8 @@ impl Log {
         self.close_last_segment(is_last).await
     }
 
-    /// Closes the last segment if that is wanted, and writes out all before the next.
+    /// Rolls the active segment if `is_wanted` returns true, and writes out all segments before the
+    /// active one.
     async fn close_last_segment(&self, is_wanted: impl Fn(&LogState) -> bool) -> Result<(), Error> {
         let behind = {
             let state = &mut *self.core.state.borrow_mut();
@@ -88,7 +83,8 @@ impl Log {
             is_closed && state.appends == Appends::Open && state.placed_end.segment < behind
         };
         if is_unknown {
-            // A start would else expect the closed one as it was.
+            // Without this entry, recovery would treat the closed segment as still active and
+            // expect it unchanged.
             self.place(Entry::Segment { first: behind }).await?;
         }
         Ok(())
@@ -102,12 +98,12 @@ impl Log {
             segment < state.active.place.segment && segment < first
         };
         if is_open && !self.shared.space.is_full() {
-            // A task of its own: a write that nobody waits for any more would go on beside the next one
-            // to the same block.
+            // Use a separate task. If this future were dropped, its write would continue and race
+            // with the next write to the same block.
             let (shared, core) = (Rc::clone(&self.shared), Rc::clone(&self.core));
             let (done, written) = runtime::oneshot();
             let checkpoint = async move {
-                // Whoever asked may be gone.
+                // The caller may have been cancelled.
                 let _unheard = done.send(checkpoint_log(&shared, &core).await);
             };
             runtime::spawn(Queue::Background, checkpoint).detach();
@@ -118,15 +114,15 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the oldest timestamp to be kept; `None` if age does not matter.
+    /// Returns the oldest timestamp to retain, or `None` if there is no retention by age.
     fn oldest_kept(&self, now: TimestampMs) -> Option<TimestampMs> {
         let age = self.config().retention_age?;
         let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         Some(TimestampMs(now.0.saturating_sub(age_ms)))
     }
 
-    /// Returns the largest timestamp of a segment, closed or not; [`TimestampMs::NONE`] if no record has
-    /// one.
+    /// Returns the largest timestamp of an open or closed segment, or [`TimestampMs::NONE`] if no
+    /// record has one.
     async fn max_timestamp_of(&self, segment: Offset) -> Result<TimestampMs, ReadError> {
         let open = {
             let state = self.core.state.borrow();
@@ -140,14 +136,14 @@ impl Log {
         let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
             TimestampMs::NONE
         } else {
-            // Without a whole index nothing is known, and nothing is deleted.
+            // Without a complete index the timestamp is unknown, so keep the segment.
             TimestampMs(i64::MAX)
         };
         Ok(index.max_timestamp().unwrap_or(unknown))
     }
 
-    /// Returns the base of the first segment that has a record young enough. One without any timestamps
-    /// goes with those behind it, and not by itself.
+    /// Returns the base offset of the first segment that has an unexpired record. A segment without
+    /// timestamps expires only together with a later one.
     async fn first_not_expired(&self, now: TimestampMs) -> Result<Offset, ReadError> {
         let (start, high_watermark) = {
             let state = self.core.state.borrow();
@@ -176,7 +172,8 @@ impl Log {
         Ok(kept)
     }
 
-    /// Returns the base of the first segment without which the log would be too small.
+    /// Returns the base offset of the first segment whose deletion would make the log smaller than
+    /// the retention size.
     fn first_within_size(&self) -> Offset {
         let state = self.core.state.borrow();
         let Some(size_max) = state.config.retention_size else {

@@ -1,8 +1,8 @@
-//! Producer state after a truncation: as it would be if the removed batches had never arrived.
+//! Rebuilds the producer state after a truncation, as if the removed batches had never arrived.
 //!
-//! The state has only the last five batches of each producer, so the removed ones may have displaced batches that
-//! stay. Each affected producer is followed backwards: through its state, then through [`Displaced`], and only
-//! then through the log itself.
+//! The state has only the last five batches of each producer, so the removed batches may have
+//! displaced some that remain. Each affected producer is traced backwards through its state, then
+//! through [`Displaced`], and only then through the log itself.
 //!
 //! [`Displaced`]: crate::displaced::Displaced
 
@@ -26,26 +26,26 @@ const WINDOW_MAX: i64 = 64 * 1024;
 
 const READ_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// The search ends after so many bytes, because the replica does not follow its leader meanwhile. Kafka reads up
-/// to one segment, which has this size by default.
+/// The search stops after this many bytes, because the replica does not fetch from its leader
+/// meanwhile. Kafka reads up to one segment, which has this size by default.
 const SEARCH_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
-/// A window counts as at least so much, also if compaction has emptied it.
+/// The minimum size charged for a window, even if compaction has emptied it.
 const WINDOW_COST_MIN: ByteCount = ByteCount::kib(16);
 
-/// The batches of one producer, as far as they have been followed backwards.
+/// The batches of one producer that the backward search has found so far.
 struct Trail {
-    /// The oldest batch found so far, whether it stays or not.
+    /// The oldest batch found so far, whether or not it survives the truncation.
     oldest: Written,
-    /// Those that stay, oldest first.
+    /// The batches that survive, oldest first.
     kept: VecDeque<ProducerBatch>,
     seen: TimestampMs,
-    /// The batch before `oldest` is not in the log any more.
+    /// Whether the batch before `oldest` is no longer in the log.
     is_broken: bool,
 }
 
 impl Trail {
-    /// Returns whether no older batch belongs to the state.
+    /// Returns whether the state needs no older batch.
     fn is_complete(&self) -> bool {
         let Written { epoch, batch, .. } = self.oldest;
         let is_first = batch.first_sequence == Sequence::ZERO
@@ -53,7 +53,7 @@ impl Trail {
         self.is_broken || is_first || self.kept.len() == PRODUCER_BATCHES_MAX
     }
 
-    /// Adds the previous batch of the producer, for a log that will end at `end`.
+    /// Adds the producer's previous batch, for a log that will end at `end`.
     fn extend(&mut self, previous: Written, end: Offset) {
         self.oldest = previous;
         if previous.batch.next <= end {
@@ -61,8 +61,8 @@ impl Trail {
         }
     }
 
-    /// Returns whether a batch is the one that the producer sent right before the oldest. With any other one as
-    /// its last, the producer's next batch would be refused as out of order.
+    /// Returns whether `older` directly precedes the oldest batch. With any other batch as its
+    /// last, the producer's next batch would be rejected as out of order.
     fn is_preceded_by(&self, older: &Written) -> bool {
         let Written { epoch, batch, .. } = self.oldest;
         if older.epoch == epoch {
@@ -103,7 +103,7 @@ impl Rewind {
         trail.is_some_and(|it| !it.is_complete() && written.batch.next <= it.oldest.batch.first)
     }
 
-    /// Takes in a batch. Those of one producer are passed from the newest to the oldest.
+    /// Adds a batch. The batches of each producer must be passed from newest to oldest.
     fn note(&mut self, written: Written) {
         let is_wanted = self.wants(&written);
         let Some(trail) = self.trails.get_mut(&written.id).filter(|_| is_wanted) else {
@@ -116,7 +116,7 @@ impl Rewind {
         }
     }
 
-    /// Walks the oldest known batch of each producer that needs an older one.
+    /// Iterates over the oldest known batch of each producer that needs an older one.
     fn open_ends(&self) -> impl Iterator<Item = ProducerBatch> {
         let open = self.trails.values().filter(|trail| !trail.is_complete());
         open.map(|trail| trail.oldest.batch)
@@ -133,7 +133,7 @@ impl Rewind {
     }
 }
 
-/// The wanted batches of a range of offsets.
+/// The relevant batches in a range of offsets.
 struct Window {
     found: Vec<Written>,
     size: ByteCount,
@@ -141,12 +141,10 @@ struct Window {
 }
 
 impl Log {
-    /// Returns the state at `end` of each producer that has a batch beyond it and one below it.
+    /// Returns the state at `end` of each producer that has batches on both sides of it.
     ///
-    /// The caller holds appends back. The search stops at damage, and at records that are so old that their
-    /// producers have expired.
-    ///
-    /// *Errors*: [`ReadError`], but not for damage.
+    /// The caller must block appends. The search stops without an error at damaged batches, and at
+    /// records that are so old that their producers have expired.
     pub(super) async fn producers_at(
         &self,
         end: Offset,

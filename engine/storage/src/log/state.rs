@@ -11,7 +11,7 @@ use super::handle::Log;
 use crate::error::Error;
 use crate::names::remove_if_there;
 
-/// The largest state that was ever kept.
+/// The largest `state` file that release 0.1.0 wrote.
 const STATE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
 impl Log {
@@ -19,9 +19,11 @@ impl Log {
         self.shared.layout.log(&self.core.id).join("state")
     }
 
-    /// Returns the state that is kept, if there is one.
+    /// Returns the content of the `state` file, which release 0.1.0 stored in place of the prefix
+    /// of a coordinator's log.
     ///
-    /// *Errors*: [`Error::Io`]; [`Error::Offline`]: whether there is one is not known then.
+    /// The content is opaque to this crate. Fails if the log is offline, because it is then unknown
+    /// whether the file exists.
     pub async fn kept_state(&self) -> Result<Option<Vec<u8>>, Error> {
         self.core.check_online()?;
         let path = self.state_path();
@@ -32,9 +34,8 @@ impl Log {
         }
     }
 
-    /// Removes the state that is kept, durably.
-    ///
-    /// *Errors*: [`Error::Io`], [`Error::Offline`]; it may be there at the next start.
+    /// Durably removes the `state` file, once the log is complete without it. After an error, the
+    /// file may still exist at the next start.
     pub async fn remove_state(&self) -> Result<(), Error> {
         self.core.check_online()?;
         let path = self.state_path();
@@ -43,7 +44,7 @@ impl Log {
             remove_if_there(&path).await?;
             runtime::sync_dir(&directory).await
         };
-        // On some file systems a removal takes room before it makes some.
+        // On some file systems, a removal needs space before it frees any.
         let removed = self.shared.space.try_with_reserve(remove).await;
         removed.map_err(Error::io("removal", path))
     }

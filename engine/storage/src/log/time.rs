@@ -1,4 +1,4 @@
-//! Finding records by their timestamps.
+//! Looks up records by timestamp.
 
 use std::ops::ControlFlow;
 
@@ -18,21 +18,20 @@ use crate::segment::{
 };
 use crate::tail::TailBatch;
 
-/// A record's place by time.
+/// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
-    /// The record's timestamp.
     pub timestamp: TimestampMs,
     pub offset: Offset,
-    /// The leader epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Which records are looked for: for each offset the first that is neither before it nor older than
-/// the time, as far as they are in the first batch that has any.
+/// The records to look for: for each offset, the first record at or after it whose timestamp is at
+/// least `timestamp`. The search ends with the first batch that has any match.
 #[derive(Clone, Debug)]
 struct Wanted {
-    /// At least one; they ascend.
+    /// Ascending, and never empty.
     offsets: Vec<Offset>,
     timestamp: TimestampMs,
 }
@@ -40,9 +39,8 @@ struct Wanted {
 impl Log {
     /// Finds the first record below `until` whose timestamp is at least `timestamp`.
     ///
-    /// *Errors*: [`ReadError`].
-    /// *Cost*: one index interval is read and checked, and the one batch decompressed as far as the
-    /// record; beside the shard, in its turn of long work, if that is far.
+    /// This reads and validates one index interval, and decompresses one batch up to the record. A
+    /// large batch is decompressed on a helper thread.
     pub async fn offset_for_timestamp(
         &self,
         timestamp: TimestampMs,
@@ -56,11 +54,10 @@ impl Log {
         Ok(found.map_err(|error| self.noted(error))?.pop())
     }
 
-    /// Finds the first record below `until` at or behind each of these offsets, which ascend: in their
-    /// order, for as many as have theirs in the first batch that has any.
+    /// Finds the first record at or after each of the ascending `offsets`, and below `until`.
     ///
-    /// *Errors*: [`ReadError`].
-    /// *Cost*: as for [`Self::offset_for_timestamp`].
+    /// Only the first batch with any match is searched, so the result may cover just a prefix of
+    /// `offsets`. The cost is that of [`Self::offset_for_timestamp`].
     pub async fn timestamps_of(
         &self,
         offsets: &[Offset],
@@ -78,12 +75,10 @@ impl Log {
         found.map_err(|error| self.noted(error))
     }
 
-    /// Finds the first of the records below `until` with the largest timestamp.
+    /// Finds the first record below `until` with the largest timestamp.
     ///
-    /// As in Kafka, a record below the log start counts until its segment is deleted.
-    /// *Source*: `UnifiedLog.fetchOffsetByTimestamp`.
-    ///
-    /// *Errors*: [`ReadError`].
+    /// As in Kafka's `UnifiedLog.fetchOffsetByTimestamp`, a record below the log start offset
+    /// counts until its segment is deleted.
     pub async fn max_timestamp(&self, until: Offset) -> Result<Option<TimestampOffset>, ReadError> {
         load(&self.shared, &self.core).await?;
         let mut largest = TimestampMs::NONE;
@@ -132,7 +127,7 @@ impl Log {
                 first.filter(|&segment| segment <= from)
             };
             if let Some(segment) = missing {
-                // Any of its records may be the one.
+                // Any of the missing records could be the match.
                 let position = 0;
                 return Err(ReadError::Corrupt { segment, position });
             }
@@ -162,7 +157,8 @@ impl Log {
         Ok(found)
     }
 
-    /// Looks through the segment that holds `from`; also returns where the search continues.
+    /// Searches the segment that contains `from`. Also returns the offset at which the search
+    /// continues.
     async fn find_on_disk(
         &self,
         from: Offset,
@@ -173,7 +169,7 @@ impl Log {
         if !is_on_disk(&self.core.state.borrow(), from) {
             return Ok((Vec::new(), from));
         }
-        // Most segments are too old, and their files need not be opened to see that.
+        // Most segments are too old, and the index shows that without opening their files.
         let index = index_at(&self.shared, &self.core, from).await?;
         if index
             .max_timestamp()
@@ -186,7 +182,8 @@ impl Log {
         Ok((found, open.index.end.0))
     }
 
-    /// Returns the first batch of the tail at or behind `from` with a record that is not older.
+    /// Returns the first batch in the tail at or after `from` that has a record no older than
+    /// `timestamp`.
     fn next_in_tail(&self, from: Offset, timestamp: TimestampMs) -> Option<TailBatch> {
         let state = self.core.state.borrow();
         let mut batches = state.tail.from(from);
@@ -195,7 +192,7 @@ impl Log {
             .cloned()
     }
 
-    /// Looks through a batch on a helper thread.
+    /// Searches a batch on a helper thread.
     async fn look_beside(
         &self,
         bytes: Bytes,
@@ -260,22 +257,22 @@ impl Log {
     }
 }
 
-/// Why it is not known which of the wanted records a batch has.
+/// The reason why a batch could not be searched.
 #[derive(Debug)]
 enum Unseen {
-    /// It takes long to say.
+    /// The batch is too large to search on the shard's thread.
     Large,
-    /// Its body cannot be decompressed or walked, under a right checksum.
+    /// The checksum is correct, but the records cannot be decompressed or decoded.
     Unreadable,
 }
 
 impl Wanted {
-    /// Returns where to begin.
+    /// Returns the offset at which the search starts.
     fn first(&self) -> Offset {
         *self.offsets.first().expect("at least one is wanted")
     }
 
-    /// Looks through a batch in place, unless that takes long.
+    /// Searches a batch on the shard's thread, unless it is too large.
     fn look_here(&self, bytes: &[u8], epoch: LeaderEpoch) -> Result<Vec<TimestampOffset>, Unseen> {
         if ByteCount::of(bytes) > DECOMPRESSED_IN_PLACE_MAX {
             return Err(Unseen::Large);
@@ -287,7 +284,7 @@ impl Wanted {
         }
     }
 
-    /// Finds the records that are wanted in a batch.
+    /// Finds the matching records in a batch.
     fn look(
         &self,
         bytes: &[u8],

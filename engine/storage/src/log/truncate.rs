@@ -1,10 +1,11 @@
-//! Truncation: cutting the end off a log, for a follower whose leader has another history.
+//! Truncates the log of a follower that has diverged from its leader.
 //!
-//! The commit point is the sync of a journal entry. Before it nothing is lost; after it a crash
-//! finds the entry and does the rest again.
+//! The commit point is the sync of a journal entry. A crash before it loses nothing, and after it
+//! recovery finds the entry and completes the truncation.
 //!
-//! Truncations are counted. A sync or a snapshot that was begun before the last one says nothing of the log
-//! any more. Epochs cannot tell: the leader's history may have older ones than what was cut off.
+//! Truncations are counted, and a sync or snapshot that began before the latest one is ignored.
+//! Leader epochs cannot serve this purpose, because the leader's history may have older epochs than
+//! the truncated records.
 
 use std::io;
 
@@ -26,29 +27,29 @@ use crate::producers::ProducerState;
 use crate::segment::{self, ScanError, open_at, place_of};
 use crate::tail::{TailBatch, TailSize};
 
-/// Where a log is cut.
+/// A planned truncation.
 #[derive(Debug)]
 struct Cut {
     place: Place,
     end: Offset,
     truncations: u32,
-    /// Those that stay.
+    /// The epochs that remain.
     epochs: Epochs,
-    /// The last segment's index up to the cut, to be written anew.
+    /// The last segment's index up to the truncation point, which has to be rewritten.
     index: IndexTail,
-    /// The state at the new end of the producers that lose batches.
+    /// The state at the new end of each producer that loses batches.
     producers: Vec<(ProducerId, ProducerState)>,
 }
 
 impl Log {
-    /// Removes every batch that reaches beyond `to`, or beyond the log's start if that is higher.
+    /// Durably removes every batch that extends beyond `to`, or beyond the log start offset if that
+    /// is higher. Does nothing if the log ends at or below `to`.
     ///
-    /// The latest leader epoch is that of what stays; an epoch that started at the new end stays too. The
-    /// high watermark is lowered if it lies behind the end. Durable when it returns. Nothing happens if the
-    /// log ends at or below `to`. The future should run to its end: a log whose truncation is dropped
-    /// half-way is offline until a restart.
+    /// The latest leader epoch becomes that of the remaining records, or one that starts exactly at
+    /// the new end. The high watermark is lowered to the new end if necessary.
     ///
-    /// *Errors*: [`Error::Offline`], [`Error::Read`].
+    /// The future should be polled to completion. If it is dropped midway, the log is offline until
+    /// the next restart.
     pub async fn truncate(&self, to: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
         let reshaping = self.core.reshaping.acquire(1).await;
@@ -61,7 +62,7 @@ impl Log {
         if to >= end {
             return Ok(());
         }
-        // Drained: no round and no waiting batch has anything behind the cut.
+        // Drain the log, so that no round or pending batch has data beyond the truncation point.
         self.durable_to(end).await?;
         let note = |error: &ReadError| health::note_read(&self.shared, &self.core, error);
         let cut = self.cut_at(to).await.inspect_err(note)?;
@@ -82,11 +83,10 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the offset at which the damage begins that a [`ReadError::Corrupt`] names; `None` if it is gone.
+    /// Returns the first offset of the damage that a [`ReadError::Corrupt`] reported, or `None` if
+    /// the damage is gone.
     ///
-    /// The log can be cut there, though not within the damage.
-    ///
-    /// *Errors*: [`ReadError`].
+    /// The log can be truncated at that offset, but not inside the damage.
     pub async fn start_of_damage(
         &self,
         segment: Offset,
@@ -110,12 +110,14 @@ impl Log {
         Ok(None)
     }
 
-    /// Finds the start of the batch that holds `to`; a log with a gap there ends at `to`.
+    /// Plans a truncation to the start of the batch that contains `to`, or to `to` itself if it is
+    /// in a gap.
     async fn cut_at(&self, to: Offset) -> Result<Cut, ReadError> {
-        // Nothing moves from the tail to the segments meanwhile.
+        // Keep batches from moving from the tail to the segments meanwhile.
         let permit = self.core.io.acquire(1).await;
         self.core.check_online()?;
-        // What only its segment has must not be cut off with what lies behind `written`.
+        // Directly written batches exist only in their segment, and must not be removed along with
+        // the bytes after `written`.
         segment::take_over_direct(&self.shared, &self.core);
         let in_tail = {
             let state = self.core.state.borrow();
@@ -141,7 +143,8 @@ impl Log {
         })
     }
 
-    /// Makes the index of a segment up to a place, with the largest timestamps of what stays.
+    /// Builds a segment's index up to a position, with the largest timestamps of the remaining
+    /// batches.
     async fn index_below(&self, cut: Place) -> Result<IndexTail, ReadError> {
         let interval = self.core.state.borrow().config.index_interval.0;
         let mut entries = Vec::new();
@@ -168,7 +171,8 @@ impl Log {
                     Ok(None) => break,
                     Err(ScanError::Io(error)) => return Err(error.into()),
                     Err(ScanError::Damaged { .. }) => {
-                        // It stays, and cannot be repaired before the log follows its leader again.
+                        // The damage remains, and cannot be repaired until the log follows its
+                        // leader again.
                         self.core.state.borrow_mut().active.is_damaged = true;
                         break;
                     }
@@ -187,7 +191,7 @@ impl Log {
         Ok(index)
     }
 
-    /// Cuts memory and files, now that the journal says so.
+    /// Applies a committed truncation to memory and files.
     async fn carry_out(&self, cut: Cut) -> Result<(), Offline> {
         let permit = self.core.io.acquire(1).await;
         self.core.check_online()?;
@@ -207,16 +211,17 @@ impl Log {
             .remove(self.core.id.incarnation, segment);
         let cut_files = async || unless_missing(self.cut_files(place).await);
         let (shared, core) = (&self.shared, &self.core);
-        // An index of what is gone that is being written is written to its end, and no other is begun.
+        // Wait for any write of a removed segment's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
         shared.find_room(core, "truncation", cut_files).await?;
         drop(permit);
         if place.position == 0 {
-            // The segment before ends here, and no batch may come to say so: it gets its exact
-            // length before the frames that tell it may go.
+            // The previous segment ends here, and no further batch may come to close it. It must
+            // get its exact length before the frames that record that length are dropped.
             segment::write_out(&self.shared, &self.core, end).await?;
         } else {
-            // No snapshot of before is believed: without a new one the next start would read the whole log.
+            // All earlier snapshots are now invalid. Without a new one, the next start would scan
+            // the whole log.
             self.shared.enlist_write_out(&self.core);
         }
         self.core.state.borrow_mut().change_due = false;
@@ -226,7 +231,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes what lies behind the cut from the files, and syncs them.
+    /// Removes everything after the truncation point from the files, and syncs them.
     async fn cut_files(&self, cut: Place) -> io::Result<()> {
         let (shared, core) = (&self.shared, &self.core);
         let directory = shared.layout.log(&core.id);
@@ -240,7 +245,8 @@ impl Log {
             };
             if segment > cut.segment {
                 remove_if_there(&directory.join(&entry.name)).await?;
-                // Not before: who opened the old file until now would have the next one's place taken.
+                // Evict only after the removal. Otherwise the old file could be reopened and then
+                // mistaken for a new one.
                 shared.files.forget(core.id.incarnation, Some(segment));
                 shared.indexes.remove(core.id.incarnation, segment);
             }
@@ -253,7 +259,7 @@ impl Log {
                 .files
                 .open(&shared.layout, &core.id, cut.segment)
                 .await?;
-            // What the file has of the log; the rest of it is in the tail.
+            // The file has the log only up to `written`. The rest is in the tail.
             let size = written.position.min(cut.position);
             cut_file(&file.file, size).await?;
             file.allocated.set(block_ceil(size));
@@ -262,7 +268,8 @@ impl Log {
     }
 }
 
-/// Returns where a log is cut that is to end at an offset that no segment has, and the end that it gets.
+/// Returns the position and the new end offset for a truncation to an offset that is not written to
+/// a segment yet.
 fn place_in_tail(state: &LogState, to: Offset) -> (Place, Offset) {
     match state.tail.from(to).next() {
         Some(batch) => {
@@ -301,7 +308,7 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     ] {
         *mark = (*mark).min(end);
     }
-    // The cut may go through the batch that the start lies in.
+    // The truncation may remove the batch that contains the log start offset.
     state.start = state.start.min(end);
     state.durable_start = state.durable_start.min(end);
     state.told_watermark = state.told_watermark.map(|told| told.min(end));
@@ -332,7 +339,7 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     for (_, file_end) in &mut state.journal_files {
         *file_end = (*file_end).min(end);
     }
-    // The tail may have lost all it had behind a gap.
+    // If the tail had only batches after a gap, it may be empty now.
     let released = state.release_written(state.written);
     assert_eq!(released, TailSize::default());
 }

@@ -9,10 +9,11 @@ use super::handle::Log;
 use crate::positions::Watermark;
 
 impl Log {
-    /// Says from now on what moves the high watermark. A new log has [`Watermark::Own`], and a restart
-    /// finds what was said last, if anything was stored since.
+    /// Selects what advances the high watermark. A new log has [`Watermark::Local`]. The choice
+    /// survives a restart if the log has been journaled since.
     ///
-    /// Who is told of it goes on where it is; on its own it moves to [`crate::Positions::acknowledged`].
+    /// Switching to [`Watermark::Replicated`] keeps the current value. Switching to
+    /// [`Watermark::Local`] moves it to [`crate::Positions::acknowledged`].
     pub fn set_watermark(&self, watermark: Watermark) {
         let moved = {
             let state = &mut *self.core.state.borrow_mut();
@@ -26,9 +27,10 @@ impl Log {
         self.core.publish(moved);
     }
 
-    /// Moves the high watermark up to `to`, or to the log's end if that is lower.
+    /// Advances the high watermark to `to`, but not beyond the log end offset. It is persisted with
+    /// the log's next frame and with the next head.
     ///
-    /// It never moves back so, and not at all in a log with [`Watermark::Own`].
+    /// This never lowers the high watermark, and has no effect with [`Watermark::Local`].
     pub fn advance_high_watermark(&self, to: Offset) {
         let moved = {
             let state = &mut *self.core.state.borrow_mut();

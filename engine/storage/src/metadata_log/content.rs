@@ -1,4 +1,4 @@
-//! The log's file as bytes, version 3.
+//! The file format of the metadata log, version 3.
 
 use types::quorum::{Entry, EntryId, EntryKind, HardState, LogContent, Membership, Snapshot};
 use types::size::block_floor;
@@ -10,7 +10,7 @@ use super::head::{Fault, HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT, read_head, wr
 
 pub(super) const VERSION: u32 = 3;
 
-/// What an entry takes besides its data, alone in its unit; a unit without entries takes less.
+/// The overhead of an entry that has a unit to itself. A unit without entries is smaller than this.
 pub(super) const ENTRY_OVERHEAD: usize =
     size_of::<RawUnit>() + size_of::<RawEntry>() + UNIT_ALIGNMENT;
 
@@ -29,7 +29,7 @@ struct RawSnapshot {
 #[repr(C)]
 struct RawUnit {
     magic: U32,
-    /// Of the entries behind the header.
+    /// The length of the entries that follow the header.
     length: U32,
     number: U64,
     secret: Secret,
@@ -52,22 +52,23 @@ struct RawEntry {
 const SNAPSHOT_HEADER_SIZE: usize = size_of::<RawSnapshot>();
 const UNIT_HEADER_SIZE: usize = size_of::<RawUnit>();
 
-/// The checksum of a header without its last field, which is the checksum, and of what follows it.
+/// Computes the checksum of a header, excluding its final checksum field, and the body that follows
+/// it.
 fn checksum(header: &[u8], body: &[u8]) -> u32 {
     let (covered, _) = header.split_at(header.len() - size_of::<U32>());
     crc32c::crc32c_append(crc32c::crc32c(covered), body)
 }
 
-/// Where a file goes on.
+/// The append position of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct End {
     pub(super) secret: Secret,
-    /// Where the units begin.
+    /// The position of the first unit.
     pub(super) start: u64,
-    /// Where the next unit goes, and its number.
+    /// The position and number of the next unit.
     pub(super) position: u64,
     pub(super) next_unit: u64,
-    /// The bytes of the block that the end lies in, up to it.
+    /// The used part of the last block.
     pub(super) partial: Vec<u8>,
 }
 
@@ -85,7 +86,7 @@ impl End {
     }
 }
 
-/// Builds a whole file; its first unit has all of the entries.
+/// Encodes a whole file, with all entries in its first unit.
 pub(super) fn write_file(secret: Secret, content: &LogContent) -> (Vec<u8>, End) {
     let Snapshot {
         last,
@@ -109,7 +110,7 @@ pub(super) fn write_file(secret: Secret, content: &LogContent) -> (Vec<u8>, End)
     (bytes, end)
 }
 
-/// Builds the bytes of what one sync covers.
+/// Encodes a unit, which is the data of one sync.
 pub(super) fn write_unit<'a>(
     secret: Secret,
     number: u64,
@@ -149,7 +150,7 @@ pub(super) fn write_unit<'a>(
     bytes
 }
 
-/// Reads a file; `None` if it is of an earlier version, or none.
+/// Decodes a file. Returns `None` if it has an earlier version or no valid head.
 pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault> {
     let secret = match read_head(bytes) {
         Some((VERSION, secret)) => secret,
@@ -181,8 +182,8 @@ pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault
         end += (UNIT_HEADER_SIZE + body.len()).next_multiple_of(UNIT_ALIGNMENT);
         number += 1;
     }
-    // A unit behind the first bad one was written after that had been synced; the first one came with the
-    // file.
+    // A valid later unit proves that the invalid one had been synced. Unit 0 was synced with the
+    // file, so it cannot be torn either.
     let mut behind = at(end + UNIT_ALIGNMENT);
     let mut is_damaged = number == 0;
     while behind.len() >= UNIT_HEADER_SIZE && !is_damaged {
@@ -196,7 +197,7 @@ pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault
     Ok(Some((content, End::new(secret, start, number, whole))))
 }
 
-/// Reads the snapshot at the start of `bytes`, with its size in the file.
+/// Reads the snapshot at the start of `bytes`, and returns it with its size in the file.
 fn read_snapshot(bytes: &[u8]) -> Option<(Snapshot, usize)> {
     let (raw, rest) = RawSnapshot::read_from_prefix(bytes).ok()?;
     let membership_length = usize::try_from(raw.membership_length.get()).ok()?;
@@ -218,7 +219,8 @@ fn read_snapshot(bytes: &[u8]) -> Option<(Snapshot, usize)> {
     Some((snapshot, size.next_multiple_of(UNIT_ALIGNMENT)))
 }
 
-/// Reads the unit at the start of `bytes`; `None` if none of this file is there whole.
+/// Reads the unit at the start of `bytes`. Returns `None` unless it is complete and has this file's
+/// secret.
 fn read_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
     let (raw, rest) = RawUnit::read_from_prefix(bytes).ok()?;
     if raw.magic.get() != MAGIC || raw.secret != secret {
@@ -228,7 +230,7 @@ fn read_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
     (raw.crc.get() == checksum(raw.as_bytes(), body)).then_some((raw, body))
 }
 
-/// Adds a unit to what a log holds; `None` if it does not fit that.
+/// Applies a unit to `content`. Returns `None` if the two are inconsistent.
 fn take_unit(content: &mut LogContent, unit: &RawUnit, mut body: &[u8]) -> Option<()> {
     while !body.is_empty() {
         let (raw, rest) = RawEntry::read_from_prefix(body).ok()?;
@@ -238,7 +240,7 @@ fn take_unit(content: &mut LogContent, unit: &RawUnit, mut body: &[u8]) -> Optio
             term: raw.term.get(),
             index: raw.index.get(),
         };
-        // It replaces entries of the same and of higher indexes.
+        // The entry replaces all entries with the same or a higher index.
         let kept = id.index.checked_sub(content.snapshot.last.index + 1)?;
         content.entries.truncate(usize::try_from(kept).ok()?);
         let last = content.last();
@@ -291,7 +293,7 @@ mod tests {
         content
     }
 
-    /// A file, the writes behind it, and what they add up to.
+    /// Returns a file with several appended units, and its expected content.
     fn log() -> (Vec<u8>, LogContent) {
         let mut content = content();
         let (mut bytes, _) = write_file(SECRET, &content);
@@ -302,7 +304,7 @@ mod tests {
         let writes = [
             vec![entry(2, 3, b""), change],
             vec![],
-            // Another leader wrote something else from the third entry on.
+            // A new leader overwrites the log from the third entry on.
             vec![entry(3, 3, b"three")],
         ];
         for (entries, number) in writes.iter().zip(1..) {
@@ -347,12 +349,13 @@ mod tests {
             let mut bytes = good.clone();
             bytes[position] ^= 1 << (bit % 8);
             match read_file(&bytes) {
-                // What fills a unit up means nothing.
+                // The padding of a unit is not checked.
                 Ok(Some((found, _))) if found == whole => assert_eq!(good[position], 0),
                 Ok(Some((_, end))) => {
                     assert!(position >= last && end.next_unit == 3, "{position}");
                 }
-                // Without its head it is taken for an earlier version, which then is damaged.
+                // A file without a valid head is passed to the readers for earlier versions, which
+                // report it as damaged.
                 Ok(None) => assert!(position < HEAD_SIZE, "{position}"),
                 Err(Fault::Damaged { position: at }) => {
                     assert!(
@@ -363,7 +366,7 @@ mod tests {
                 Err(fault) => panic!("{fault:?}, byte {position}"),
             }
         }
-        // Whatever came with the file is there.
+        // The content that was written with the file must be complete.
         let (file, _) = write_file(SECRET, &content());
         for length in HEAD_SIZE..last {
             if read(&good[..length]).is_ok() {
@@ -376,7 +379,7 @@ mod tests {
 
     #[test]
     fn text_that_looks_like_a_later_unit_makes_a_torn_one_no_damage() {
-        // A client knows everything but the secret.
+        // A client knows everything except the secret.
         let forged = write_unit([0; 16], 9, &state(3, 2), &[entry(3, 9, b"x")]);
         let text: Vec<u8> = (0..8)
             .flat_map(|shift| [&vec![0; shift], &forged[..]].concat())
@@ -384,7 +387,7 @@ mod tests {
         let (file, _) = write_file(SECRET, &content());
         let unit = write_unit(SECRET, 1, &state(1, 2), &[entry(1, 3, &text)]);
         let bytes = [&file[..], &unit].concat();
-        // The end is torn, or the beginning is.
+        // Tear the unit at its end, and at its start.
         for place in [bytes.len() - 9, file.len()] {
             let mut torn = bytes.clone();
             torn[place] ^= 1;

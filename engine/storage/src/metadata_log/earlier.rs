@@ -1,7 +1,8 @@
-//! Logs of earlier releases: one node wrote them for itself. They become the log of a quorum that this
-//! node founded, in its first term.
+//! Converts the single-node metadata logs of earlier releases into the log of a quorum that this
+//! node bootstrapped, in its first term.
 //!
-//! `log-<first index>` held records, `snapshot-<index>` stood for all records below its index.
+//! In those releases, `log-<first index>` held the records, and `snapshot-<index>` replaced all
+//! records below its index.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use super::records::join_records;
 use super::{version_1, version_2};
 use crate::error::Error;
 
-/// Reads what an earlier release left in a directory; `None` if there is nothing.
+/// Reads the files of an earlier release from a directory. Returns `None` if there are none.
 pub(super) async fn read(
     directory: &Path,
     founder: VoterId,
@@ -44,7 +45,7 @@ pub(super) async fn read(
     let bytes = bytes.map_err(Error::io("read", &path))?;
     let records = parse(&bytes, base).map_err(|fault| fault_at(fault, &path))?;
     let contained = ByteCount(index - base).as_usize();
-    // The snapshot holds what its log must have held.
+    // The log must reach at least to the snapshot's index.
     let records = records.get(contained..).ok_or_else(|| Error::Damaged {
         path: path.clone(),
         position: ByteCount::of(&bytes).0,
@@ -68,14 +69,14 @@ fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
     match read_head(bytes) {
         Some((version_2::VERSION, secret)) => version_2::parse(bytes, secret, base),
         _ if version_1::is_ours(bytes) => version_1::parse(bytes, base),
-        // It was made and not begun.
+        // The file was created but never written.
         _ if bytes.iter().all(|&byte| byte == 0) => Ok(Vec::new()),
         _ => Err(Fault::Damaged { position: 0 }),
     }
 }
 
-/// Removes the files of earlier releases but for one, durably: a release that knows no other would go on
-/// with them.
+/// Durably removes the files of earlier releases, except for `but`. After a downgrade, an old
+/// release would otherwise resume from them.
 pub(super) async fn remove(directory: &Path, but: &Path) -> Result<(), Error> {
     let found = Found::look(directory).await?;
     let logs = found.logs.iter().map(|&base| log_path(directory, base));
@@ -97,7 +98,7 @@ pub(super) async fn remove(directory: &Path, but: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// The files of the directory, by index.
+/// The indexes of the logs and snapshots in the directory.
 struct Found {
     logs: Vec<u64>,
     snapshots: Vec<u64>,
@@ -123,7 +124,7 @@ impl Found {
     }
 }
 
-/// Returns the name of the log that begins with a record.
+/// Returns the path of the log whose first record has index `base`.
 pub(super) fn log_path(directory: &Path, base: u64) -> PathBuf {
     directory.join(format!("log-{base:020}"))
 }
@@ -132,7 +133,7 @@ fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}"))
 }
 
-/// Names the file that has a fault.
+/// Converts a decoding error to an [`Error`] with the file's path.
 pub(super) fn fault_at(fault: Fault, path: &Path) -> Error {
     let path = path.to_path_buf();
     match fault {

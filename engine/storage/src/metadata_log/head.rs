@@ -1,31 +1,30 @@
-//! What a file of the log begins with since version 2: its version and its secret.
+//! The head of a metadata log file, which holds the format version and the secret. It exists since
+//! version 2.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Each file begins with it, and each unit.
+/// The magic number of the file and of each unit.
 pub(super) const MAGIC: u32 = u32::from_le_bytes(*b"rrmu");
 
-/// Units stand at multiples of this.
 pub(super) const UNIT_ALIGNMENT: usize = 8;
 
-/// 128 random bits that stand at the beginning of a file and in each of its units.
+/// 128 random bits that appear in the head of a file and in each of its units.
 ///
-/// Entries hold the text of clients. What cannot name the secret is no unit, however much it looks like
-/// one.
+/// Entries contain text from clients. The secret keeps such text from being mistaken for a unit.
 pub(super) type Secret = [u8; 16];
 
-/// Why bytes are not what was written.
+/// The reason why a file could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Something that was synced is missing or changed.
+    /// Data that had been synced is missing or corrupt.
     Damaged { position: u64 },
-    /// A newer release wrote it.
+    /// The file was written by a newer release.
     NewerFormat { found: u32, supported: u32 },
 }
 
-/// A unit of version 1 but for its number, so that a release that knows no other refuses the file by its
-/// version. It fits a sector, so that it is there whole or not at all.
+/// Laid out like a version 1 unit, so that a release that only reads version 1 rejects the file by
+/// its version number. It fits in one sector, so it is written atomically.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct RawHead {
@@ -39,7 +38,6 @@ struct RawHead {
 
 pub(super) const HEAD_SIZE: usize = size_of::<RawHead>();
 
-/// Where the checksum stands.
 const CRC_POSITION: usize = 28;
 
 impl RawHead {
@@ -59,7 +57,7 @@ pub(super) fn write_head(version: u32, secret: Secret) -> Vec<u8> {
     raw.as_bytes().to_vec()
 }
 
-/// Reads the version and the secret of a file; `None` if it does not begin so.
+/// Reads the version and the secret of a file. Returns `None` if it has no valid head.
 pub(super) fn read_head(bytes: &[u8]) -> Option<(u32, Secret)> {
     let (raw, _) = RawHead::read_from_prefix(bytes).ok()?;
     let is_whole = raw.magic.get() == MAGIC && raw.crc.get() == raw.checksum();

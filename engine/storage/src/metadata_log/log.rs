@@ -1,4 +1,4 @@
-//! The log as it runs: writes in order, a sync for all of them, and another snapshot.
+//! The open metadata log: buffered writes, group sync, and replacement with a snapshot.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -20,16 +20,17 @@ use crate::layout::{Layout, RESERVE_NAME};
 use crate::space::Reserve;
 use crate::start_room::with_room;
 
-/// The largest log that is written, and read.
+/// The maximum size of the log, for both writing and reading.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
-/// Space is taken in steps of this, and as much is kept back: topics can be deleted on a full disk.
+/// Space is preallocated in steps of this size. The same amount is held in reserve, so that topics
+/// can be deleted on a full disk.
 const ALLOCATION_STEP: u64 = 256 * 1024;
 
-/// A whole log is written in pieces of this.
+/// The size of one write when a whole log is written.
 const PIECE_SIZE: ByteCount = ByteCount::mib(1);
 
-/// A write that no sync has covered.
+/// A write that is not synced yet.
 struct Pending {
     number: u64,
     hard_state: HardState,
@@ -41,20 +42,20 @@ struct State {
     end: End,
     allocated: u64,
     pending: VecDeque<Pending>,
-    /// How many writes there were.
+    /// The number of writes so far.
     written: u64,
     has_failed: bool,
 }
 
-/// The log of the cluster's metadata on this node.
+/// This node's copy of the cluster metadata log.
 ///
-/// Writes wait in memory for the next sync, which puts all of them into the file at once. After a crash
-/// the log holds everything up to some write, and at least what was synced.
+/// Writes are buffered in memory until the next sync, which writes all of them at once. After a
+/// crash the log contains a prefix of the writes that includes every synced one.
 pub struct MetadataLog {
     directory: PathBuf,
     path: PathBuf,
     reserve: Reserve,
-    /// One operation on the file at a time.
+    /// Serializes operations on the file.
     turn: Semaphore,
     state: RefCell<State>,
 }
@@ -68,17 +69,16 @@ impl fmt::Debug for MetadataLog {
 }
 
 impl MetadataLog {
-    /// Opens the log and reads all of it. A directory without one, or with that of an earlier release,
-    /// gets the log of a quorum that this member founded.
+    /// Opens the log and returns its content, all of which is durable.
     ///
-    /// All that was read is durable.
-    ///
-    /// *Errors*: [`Error::Damaged`], [`Error::NewerFormat`], [`Error::Io`].
+    /// If the directory has no log, or one from an earlier release, this creates the log of a
+    /// quorum bootstrapped by `founder`. Fails if the log is damaged or has a newer format.
     pub async fn open(layout: &Layout, founder: VoterId) -> Result<(Self, LogContent), Error> {
         Self::open_or(layout, founder, LogContent::founded_by(founder)).await
     }
 
-    /// The same, but a directory without a log gets that of a member that has not joined a quorum yet.
+    /// Like [`MetadataLog::open`], but a directory without a log gets an empty one, for a member
+    /// that has yet to join a quorum.
     pub async fn open_to_join(
         layout: &Layout,
         member: VoterId,
@@ -98,7 +98,7 @@ impl MetadataLog {
             kept.map_err(Error::io("reservation", &log.directory))
         };
         match with_room(layout.path(), keep).await {
-            // It goes on with what room there is.
+            // Continue without a reserve.
             Err(error) if error.is_disk_full() => {}
             kept => kept?,
         }
@@ -114,7 +114,7 @@ impl MetadataLog {
         runtime::create_dir_all(&directory)
             .await
             .map_err(Error::io("creation", &directory))?;
-        // Earlier releases look for this name, and refuse the file by its version.
+        // Earlier releases look for this name, and reject the file by its version.
         let path = log_path(&directory, 0);
         let found = match runtime::read_file(&path, FILE_SIZE_MAX).await {
             Ok(bytes) => read_file(&bytes).map_err(|fault| fault_at(fault, &path))?,
@@ -131,7 +131,8 @@ impl MetadataLog {
             let (file, end) = begun.map_err(Error::io("creation", &path))?;
             (content, file, end)
         };
-        // A run that was killed may have left names that are not durable yet, too.
+        // Always sync, because a run that was killed may have left directory entries that are not
+        // durable yet.
         for directory in [directory.as_path(), layout.path()] {
             let synced = runtime::sync_dir(directory).await;
             synced.map_err(Error::io("sync", directory))?;
@@ -155,24 +156,26 @@ impl MetadataLog {
         Ok((log, content))
     }
 
-    /// Returns how large the log is without its snapshot.
+    /// Returns the size of the log, excluding its snapshot.
     pub fn size(&self) -> ByteCount {
         let state = self.state.borrow();
         ByteCount(state.end.position - state.end.start)
     }
 
-    /// Makes sure that an entry of this size finds room, so that it need not be begun on a full disk.
+    /// Preallocates space for an entry of this size, so that a full disk is detected before the
+    /// entry is proposed.
     ///
-    /// *Errors*: [`Error::Io`] for a full disk, or a log as large as one is read; [`Error::Offline`].
+    /// Fails if the disk is full, the log has reached its maximum size, or an earlier write has
+    /// failed.
     pub async fn make_room(&self, size: ByteCount) -> Result<(), Error> {
         let _turn = self.turn.acquire(1).await;
-        // Another unit may stand before it, which says that earlier entries are committed.
+        // Allow for another unit before it that only advances the commit index.
         let overhead = ByteCount::from(2 * ENTRY_OVERHEAD);
         self.allocate(ByteCount(size.0 + overhead.0)).await
     }
 
-    /// Writes behind all that was written before: the entries replace those of the same and of higher
-    /// indexes. Durable after a [`MetadataLog::sync`] that begins later.
+    /// Buffers a write. The entries replace those with the same or a higher index. The write is
+    /// durable after the next [`MetadataLog::sync`] that starts after this call.
     pub fn write(&self, hard_state: HardState, entries: Vec<Entry>) {
         let mut state = self.state.borrow_mut();
         state.written += 1;
@@ -184,10 +187,10 @@ impl MetadataLog {
         });
     }
 
-    /// Makes everything durable that was written until now, with one write to the disk.
+    /// Makes all earlier writes durable with a single disk write.
     ///
-    /// *Errors*: [`Error::Io`]. On a full disk the writes stay, for the next sync; after any other error
-    /// nothing is written any more, and [`Error::Offline`] follows.
+    /// If the disk is full, the writes stay buffered for the next sync. After any other error, all
+    /// further operations fail with [`Error::Offline`].
     pub async fn sync(&self) -> Result<(), Error> {
         let _turn = self.turn.acquire(1).await;
         let (units, written) = self.state.borrow().encode_pending();
@@ -210,8 +213,8 @@ impl MetadataLog {
             synced = file.write_at_synced(padded(&bytes), floor).await;
         }
         if let Err(error) = synced {
-            // What a full disk refused is written over. Of any other error nothing is known: not where the
-            // file ends, and a failed sync is never retried.
+            // A write that failed on a full disk is simply overwritten. After any other error the
+            // end of the file is unknown, and a failed sync is never retried.
             self.state.borrow_mut().has_failed |= !is_disk_full(&error);
             return Err(Error::io("write", &self.path)(error));
         }
@@ -222,7 +225,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Takes space for so many bytes behind the end.
+    /// Ensures that `size` bytes are allocated after the end.
     async fn allocate(&self, size: ByteCount) -> Result<(), Error> {
         let (file, end, allocated) = {
             let state = self.state.borrow();
@@ -241,7 +244,8 @@ impl MetadataLog {
             let mut length = least.max(ALLOCATION_STEP);
             let mut taken = file.allocate(allocated, length).await;
             if taken.as_ref().is_err_and(is_disk_full) {
-                // Most of the reserve moves into the file, or the stores would take what this entry leaves of it.
+                // Move most of the reserve into the file, or the stores would take the part that
+                // this entry does not use.
                 self.give_reserve_back().await?;
                 length = least.max(ALLOCATION_STEP / 4 * 3);
                 taken = file.allocate(allocated, length).await;
@@ -263,9 +267,9 @@ impl MetadataLog {
             .map_err(Error::io("giving back the reserve", &self.directory))
     }
 
-    /// Puts a snapshot, with what is behind it, in place of all that was written before this call, durably.
+    /// Durably replaces all earlier writes with `content`: a snapshot and the entries after it.
     ///
-    /// *Errors*: as [`MetadataLog::sync`]; on a full disk the log goes on as it was.
+    /// Fails like [`MetadataLog::sync`]. If the disk is full, the log is unchanged.
     pub async fn replace(&self, content: &LogContent) -> Result<(), Error> {
         let written = self.state.borrow().written;
         let _turn = self.turn.acquire(1).await;
@@ -283,7 +287,7 @@ impl MetadataLog {
         }
         let synced = runtime::sync_dir(&self.directory).await;
         synced.map_err(|error| {
-            // Either file may have the name after a power loss.
+            // After a power failure, the name could refer to either file.
             self.state.borrow_mut().has_failed = true;
             Error::io("sync", &self.directory)(error)
         })
@@ -291,9 +295,10 @@ impl MetadataLog {
 }
 
 impl State {
-    /// Returns the pending writes as one unit, and the number of the last of them.
+    /// Encodes the pending writes as one unit, and returns it with the number of the last write.
     ///
-    /// Of several units a power failure could leave the later ones, and the log would count as damaged.
+    /// With several units, a power failure could persist only the later ones, and the log would
+    /// appear damaged.
     fn encode_pending(&self) -> (Vec<u8>, u64) {
         let unit = self.pending.back().map(|last| {
             let entries = self.pending.iter().flat_map(|write| &write.entries);
@@ -305,7 +310,7 @@ impl State {
         (unit.unwrap_or_default(), self.written)
     }
 
-    /// Moves the end behind what was written at `floor`.
+    /// Advances the end past `bytes`, which were written at `floor`.
     fn advance(&mut self, bytes: &[u8], floor: u64, written: u64) {
         self.pending.retain(|write| write.number > written);
         let end = &mut self.end;
@@ -316,8 +321,8 @@ impl State {
     }
 }
 
-/// Writes a whole log and gives it the name of the one before. The name is not durable yet; where it fails,
-/// the one before keeps it.
+/// Writes a whole log to a temporary file and renames it to `path`. The caller must sync the
+/// directory. On an error the old file stays in place.
 async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
     let (bytes, end) = write_file(runtime::random_bytes(), content);
     if ByteCount::of(&bytes) > FILE_SIZE_MAX {
@@ -337,13 +342,13 @@ async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, En
     };
     let written = written.await;
     if written.is_err() {
-        // On a full disk it would take the room that others wait for.
+        // On a full disk, the temporary file would hold space that other writers are waiting for.
         let _left_behind = runtime::remove_file(&temporary).await;
     }
     written
 }
 
-/// Opens a log and makes sure that nothing stands behind its end, and that it is durable up to there.
+/// Opens a log, truncates it at `end`, and syncs it.
 async fn open_at_end(path: &Path, end: u64) -> io::Result<File> {
     let file = File::open(path, OpenMode::Existing).await?;
     cut_file(&file, end).await?;

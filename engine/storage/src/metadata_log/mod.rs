@@ -1,21 +1,12 @@
-//! The metadata log: what one member of the controller quorum must not forget, in one file, read whole
-//! at a start.
+//! The metadata log: the persistent Raft state of one member of the controller quorum, in one file
+//! that is read completely at startup.
 //!
-//! *Layout*: docs/formats/metadata_log.md. The file begins with a snapshot, behind which stands one unit
-//! for each sync: the term, the vote, what is committed, and entries. It is replaced as a whole by one
-//! with another snapshot.
+//! The file starts with a snapshot, followed by one unit per sync with the term, the vote, the
+//! commit index and new entries. Taking a snapshot replaces the whole file. See
+//! docs/formats/metadata_log.md.
 //!
-//! A torn unit is legal at the end alone; anything valid behind it makes it damage. Entries hold what
-//! clients wrote, so a unit is valid only with the secret of its file.
-//!
-//! | module | what |
-//! |---|---|
-//! | `log` | the log as it runs |
-//! | `content` | the file as bytes |
-//! | `head` | what each file begins with since version 2 |
-//! | `records` | the records of one entry |
-//! | `earlier` | logs of earlier releases, which become one of this version |
-//! | `version_1`, `version_2` | their files |
+//! Only the last unit may be torn. An invalid unit that is followed by a valid one is damage.
+//! Entries contain client data, so a unit is valid only if it has the secret of its file.
 
 mod content;
 mod earlier;

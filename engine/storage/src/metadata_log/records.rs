@@ -2,10 +2,10 @@
 
 use types::ByteCount;
 
-/// Makes an entry's data of records.
+/// Encodes the records of one entry, which are applied atomically. Each is prefixed with its length
+/// as a little-endian `u32`.
 ///
-/// *Layout*: for each its length, 4 bytes, little-endian, and its bytes.
-/// *Panics*: for a record of 4 GiB or more.
+/// Panics if a record has 4 GiB or more.
 pub fn join_records<T: AsRef<[u8]>>(records: impl IntoIterator<Item = T>) -> Vec<u8> {
     let mut data = Vec::new();
     for record in records {
@@ -17,7 +17,7 @@ pub fn join_records<T: AsRef<[u8]>>(records: impl IntoIterator<Item = T>) -> Vec
     data
 }
 
-/// Takes an entry's data apart; `None` if it is not that of records.
+/// Splits an entry's data into records. Returns `None` if it is malformed.
 pub fn split_records(data: &[u8]) -> Option<Vec<&[u8]>> {
     let mut records = Vec::new();
     let mut rest = data;

@@ -1,6 +1,6 @@
-//! Reading what release 0.1 wrote: version 1 of the metadata log, which knew no secret.
+//! Reads version 1 of the metadata log, as written by release 0.1.
 //!
-//! Nothing writes it any more.
+//! That version has no secret and is no longer written.
 
 use types::ByteCount;
 use zerocopy::little_endian::{U32, U64};
@@ -24,7 +24,7 @@ struct RawUnit {
 const HEADER_SIZE: usize = size_of::<RawUnit>();
 
 impl RawUnit {
-    /// Returns the checksum of the header and of what follows it.
+    /// Returns the checksum of the header and the body.
     fn checksum(&self, body: &[u8]) -> u32 {
         let (covered, _) = self.as_bytes().split_at(HEADER_SIZE - size_of::<U32>());
         crc32c::crc32c_append(crc32c::crc32c(covered), body)
@@ -36,7 +36,7 @@ impl RawUnit {
     }
 }
 
-/// Returns whether a file begins as one of this version does.
+/// Returns whether a file starts with a version 1 header.
 pub(super) fn is_ours(bytes: &[u8]) -> bool {
     header(bytes).is_some()
 }
@@ -53,7 +53,7 @@ fn whole_unit(bytes: &[u8]) -> Option<(RawUnit, &[u8])> {
     (raw.crc.get() == raw.checksum(body)).then_some((raw, body))
 }
 
-/// Reads the records of a file whose first has index `base`.
+/// Reads the records of a file whose first record has index `base`.
 pub(super) fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
     let mut records: Vec<Vec<u8>> = Vec::new();
     let mut rest = bytes;
@@ -66,7 +66,7 @@ pub(super) fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
         records.extend(found.into_iter().map(<[u8]>::to_vec));
         rest = rest.get(raw.size()..).unwrap_or(&[]);
     }
-    // A unit behind the first bad one was appended after that had been synced.
+    // A valid later unit proves that the invalid one had been synced.
     let next = next_index(&records);
     let mut behind = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     while behind.len() >= HEADER_SIZE {

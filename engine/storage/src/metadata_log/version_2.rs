@@ -1,5 +1,5 @@
-//! Reading version 2 of the metadata log, and the snapshots that stood beside it: logs of one node, without
-//! terms. Nothing writes it any more.
+//! Reads version 2 of the metadata log, a single-node log without terms, and its separate snapshot
+//! files. That version is no longer written.
 
 use types::ByteCount;
 use zerocopy::little_endian::{U32, U64};
@@ -10,7 +10,7 @@ use super::records::split_records;
 
 pub(super) const VERSION: u32 = 2;
 
-/// The version of the snapshots' format, which version 1 of the log had too.
+/// The format version of snapshot files, which is the same for log versions 1 and 2.
 const SNAPSHOT_VERSION: u32 = 1;
 const SNAPSHOT_MAGIC: [u8; 8] = *b"rrmeta\n\0";
 
@@ -46,7 +46,7 @@ fn checksum(header: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(covered), body)
 }
 
-/// Reads the records of a file whose first has index `base`.
+/// Reads the records of a file whose first record has index `base`.
 pub(super) fn parse(bytes: &[u8], secret: Secret, base: u64) -> Result<Vec<Vec<u8>>, Fault> {
     let mut records: Vec<Vec<u8>> = Vec::new();
     let mut rest = bytes.get(HEAD_SIZE..).unwrap_or(&[]);
@@ -60,7 +60,7 @@ pub(super) fn parse(bytes: &[u8], secret: Secret, base: u64) -> Result<Vec<Vec<u
         let size = (UNIT_HEADER_SIZE + body.len()).next_multiple_of(UNIT_ALIGNMENT);
         rest = rest.get(size..).unwrap_or(&[]);
     }
-    // A unit behind the first bad one was appended after that had been synced.
+    // A valid later unit proves that the invalid one had been synced.
     let next = next_index(&records);
     let mut behind = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     while behind.len() >= UNIT_HEADER_SIZE {
@@ -82,7 +82,7 @@ fn whole_unit(bytes: &[u8], secret: Secret) -> Option<(RawUnit, &[u8])> {
     (raw.crc.get() == checksum(raw.as_bytes(), body)).then_some((raw, body))
 }
 
-/// Reads a snapshot, which was written as a whole: anything wrong with it is damage.
+/// Reads a snapshot. Snapshots were written atomically, so any error is damage.
 pub(super) fn parse_snapshot(bytes: &[u8], index: u64) -> Result<Vec<u8>, Fault> {
     let damaged = Fault::Damaged { position: 0 };
     let (raw, body) = RawSnapshot::read_from_prefix(bytes).map_err(|_| damaged)?;
@@ -129,7 +129,7 @@ mod tests {
     fn a_torn_last_unit_is_left_out_and_a_torn_earlier_one_is_damage() {
         let good = crate::golden::of_earlier_release("metadata_log_v2.bin");
         let (_, secret) = read_head(&good).unwrap();
-        // The first unit has two records, 11 bytes; the second has one.
+        // The first unit has two records in 11 bytes, and the second has one.
         let second = HEAD_SIZE + UNIT_HEADER_SIZE + 16;
         for position in HEAD_SIZE..good.len() {
             let mut bytes = good.clone();

@@ -1,4 +1,5 @@
-//! Reading a journal: which chunks, in which order.
+//! Reads a journal: finds the chain of valid heads and chunks, and distinguishes a torn tail from
+//! damage.
 
 use std::io;
 
@@ -16,7 +17,7 @@ use crate::journal::{
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
 
-/// How much is looked through at a time for chunks behind a hole.
+/// The number of bytes examined at a time when searching for chunks after a missing one.
 const SEARCHED_SIZE: u64 = 64 * 1024;
 
 /// A frame and its payload.
@@ -26,43 +27,42 @@ pub(crate) struct ReadFrame {
     pub(crate) payload: Bytes,
 }
 
-/// What a journal says.
+/// The content of a journal.
 #[derive(Debug)]
 pub(crate) struct Chain {
     /// The newest head.
     pub(crate) head: Head,
-    /// Where the logs ended before the first of `older`.
+    /// The ends of the logs before the first frame in `older`.
     pub(crate) oldest_ends: Vec<LogEnd>,
-    /// The frames behind the newest head, in order.
+    /// The frames after the newest head, in order.
     pub(crate) newest: Vec<ReadFrame>,
-    /// The frames before it that may not be in the segments, in order.
+    /// The frames before the newest head that may not be in the segments yet, in order.
     pub(crate) older: Vec<ReadFrame>,
 }
 
 struct FileChunks {
     frames: Vec<ReadFrame>,
-    /// The last that continues the head.
+    /// The sequence number of the last valid chunk, or of the head if there is none.
     last: Sequence,
-    /// The largest one announced.
+    /// The highest `live_from` in the file.
     live_from: u64,
-    /// Where the next one would be.
+    /// The position after the last valid chunk.
     end: u64,
 }
 
 /// The files of one run's journal.
 struct Files {
-    /// Those with a head of the run, in order.
+    /// The files with a head of this run, in order.
     begun: Vec<(Head, FoundFile)>,
-    /// Those whose head nobody can read: a crash tore it, or it is damaged.
+    /// The files whose head is torn or damaged.
     headless: Vec<FoundFile>,
-    /// Those that the run has not used.
+    /// The files that this run has not used.
     unused: Vec<FoundFile>,
 }
 
-/// Reads what the files of a journal say of one run; `None` if it did not begin this journal.
+/// Reads the journal that `run` wrote to these files. Returns `None` if the run never started it.
 ///
-/// *Errors*: [`Error::JournalDamaged`] for a hole below what was synced; [`Error::NewerFormat`];
-/// [`Error::Io`].
+/// Fails with [`Error::JournalDamaged`] if data that had been synced is missing.
 pub(crate) async fn read_chain(
     shard: ShardId,
     files: Vec<FoundFile>,
@@ -78,15 +78,17 @@ pub(crate) async fn read_chain(
         check_headless(shard, &headless, Sequence { run, counter: 1 }).await?;
         return Ok(None);
     };
-    // What a killed process wrote can be read and still be lost with the power: a replay that acts
-    // on a chunk which the next replay does not find would leave the segments ahead of the journal.
+    // Data that a killed process wrote is readable, but can still be lost in a power failure. If
+    // this replay applied a chunk that the next one does not find, the segments would be ahead of
+    // the journal.
     let synced = newest_file.file.sync_data().await;
     synced.map_err(Error::io("sync", &newest_file.path))?;
     let newest = read_chunks(&head, &newest_file).await;
     let newest = newest.map_err(Error::io("read", &newest_file.path))?;
     let missing = newest.last.next();
-    // A journal that was closed ends with a head. Finding it takes two faults to be wrong: that head
-    // would be gone without a trace, and the first chunk behind the one before it.
+    // A cleanly closed journal ends with a head, so the search for damage can be skipped. This is
+    // wrong only after two faults: that head vanished without a trace, and so did the first chunk
+    // after the previous head.
     let is_closed = last == Shutdown::Clean && headless.is_empty() && newest.last == head.sequence;
     if !is_closed {
         let is_hole = is_synced_behind(&newest_file, newest.end, missing).await;
@@ -95,7 +97,7 @@ pub(crate) async fn read_chain(
         }
         check_headless(shard, &headless, missing).await?;
     }
-    // Rule 4 of recycling: what is before the newest word on it may be overwritten already.
+    // Files before the newest `live_from` may already have been overwritten (rule 3).
     let live_from = newest.live_from;
     let mut older = Vec::new();
     let mut expected = Sequence {
@@ -116,7 +118,8 @@ pub(crate) async fn read_chain(
         expected = chunks.last.next();
         (last_file, last_end) = (file, chunks.end);
     }
-    // Everything before the newest head was synced before it was written: no hole is legal there.
+    // Everything before the newest head was synced before that head was written, so any gap there
+    // is damage.
     if head.sequence != expected {
         return Err(damaged(shard, last_file, last_end));
     }
@@ -129,9 +132,8 @@ pub(crate) async fn read_chain(
     }))
 }
 
-/// Returns the files of a journal that no replay of the run needs.
-///
-/// *Errors*: as [`read_chain`]. A file that may be damaged is needed.
+/// Returns the files of a journal that no replay of `run` needs. A file that may be damaged counts
+/// as needed.
 pub(crate) async fn find_spare(
     shard: ShardId,
     files: Vec<FoundFile>,
@@ -155,7 +157,7 @@ pub(crate) async fn find_spare(
     Ok(spare)
 }
 
-/// Sorts the files by their heads.
+/// Classifies the files by their heads.
 async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
     let mut sorted = Files {
         begun: Vec::new(),
@@ -168,7 +170,7 @@ async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
             Ok(head) if head.sequence.run == run && head.sequence.counter > 0 => {
                 sorted.begun.push((head, file));
             }
-            // An earlier run's, or none was written since the file was made.
+            // The file is from an earlier run, or has never been used.
             Ok(_) => sorted.unused.push(file),
             Err(NoHead::Invalid) => sorted.headless.push(file),
             Err(NoHead::NewerFormat { found }) => {
@@ -205,8 +207,8 @@ fn damaged(shard: ShardId, file: &FoundFile, position: u64) -> Error {
     }
 }
 
-/// Looks into files without a head: a crash may tear the newest one before anything is placed behind
-/// it. If something was, the head had been synced, and what follows it is lost.
+/// Checks the files without a valid head. A crash can tear the newest head before any chunk follows
+/// it. If a chunk does follow, the head had been synced and the journal is damaged.
 async fn check_headless(
     shard: ShardId,
     files: &[FoundFile],
@@ -224,9 +226,8 @@ async fn check_headless(
     Ok(())
 }
 
-/// Reads the chunks of one file that continue its head.
-///
-/// *Cost*: the chunks in memory, until the last frame of them is redone.
+/// Reads the chunks that follow a file's head. They stay in memory until their last frame has been
+/// redone.
 async fn read_chunks(head: &Head, file: &FoundFile) -> io::Result<FileChunks> {
     let mut window = Window::new(file);
     let mut chunks = FileChunks {
@@ -256,9 +257,9 @@ async fn read_chunks(head: &Head, file: &FoundFile) -> io::Result<FileChunks> {
     Ok(chunks)
 }
 
-/// Finds the chunk that continues those before it.
+/// Finds the next chunk.
 ///
-/// Rule 1: anything but the next number is what an earlier lap left.
+/// A chunk with any other sequence number is left over from the file's previous use (rule 1).
 async fn next_chunk(
     chunks: &FileChunks,
     window: &mut Window<'_>,
@@ -277,10 +278,11 @@ async fn next_chunk(
     Ok(None)
 }
 
-/// Looks from a place on, where a head or chunk is missing, for a chunk that proves that it was there.
+/// Searches from position `from` for a chunk that proves that the head or chunk `missing` had been
+/// synced.
 ///
-/// A chunk says what was synced when it was placed. If that is at or behind the missing one, that was
-/// synced, and may have been acknowledged.
+/// Each chunk records the last counter that was synced when it was built. If that is at least
+/// `missing`, the missing data may have been acknowledged.
 async fn is_synced_behind(file: &FoundFile, from: u64, missing: Sequence) -> io::Result<bool> {
     let mut window = Window::new(file);
     let run = missing.run;
@@ -310,9 +312,10 @@ async fn is_synced_behind(file: &FoundFile, from: u64, missing: Sequence) -> io:
     Ok(false)
 }
 
-/// Returns whether a chunk so far behind a missing one is no client's invention.
+/// Returns whether a chunk found `distance` bytes after a missing one is unlikely to be forged by a
+/// client.
 ///
-/// Version 1 had no secret, but each of its chunks took a block at least.
+/// Version 1 has no secret, but each of its chunks takes at least one block.
 fn is_credible(header: &ChunkHeader, missing: Sequence, distance: u64) -> bool {
     missing.run.secret.is_some()
         || header.sequence.counter - missing.counter <= distance / BLOCK_SIZE
@@ -328,7 +331,8 @@ mod tests {
 
     const FILE_SIZE: usize = 64 * 1024;
 
-    /// The bytes of a journal file with a head and chunks at given places, one epoch in each.
+    /// Builds a journal file with a head and with chunks at the given positions, each containing
+    /// one epoch frame.
     fn file(run: Run, places: &[usize]) -> Vec<u8> {
         let mut bytes = vec![0; FILE_SIZE];
         let mut sequence = Sequence { run, counter: 1 };
@@ -397,7 +401,7 @@ mod tests {
         |dir| async move {
             let path = dir.join("journal-0");
             let run = Run::begin(1);
-            // Each takes 144 bytes.
+            // Each chunk takes 144 bytes.
             let places = [
                 8_192,
                 8_192 + 192,
@@ -408,14 +412,15 @@ mod tests {
             ];
             let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
             assert_eq!(whose(chain), [2, 3, 4, 5, 6, 7]);
-            // The last is at neither place, and says that the one before it was synced.
+            // The last chunk is at neither valid position, and records that the previous one was
+            // synced.
             let places = [8_192, 12_288, 12_288 + 256];
             let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
             assert_eq!(whose(chain), [2, 3]);
             let places = [8_192, 12_288 + 64, 12_288 + 256];
             let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
             assert!(matches!(chain, Err(Error::JournalDamaged { .. })));
-            // A clean stop does not excuse it: what was closed ends with a head.
+            // The same holds after a clean shutdown, because a closed journal ends with a head.
             let chain = read(&path, run, Shutdown::Clean, &file(run, &places)).await;
             assert!(matches!(chain, Err(Error::JournalDamaged { .. })));
             assert!(matches!(

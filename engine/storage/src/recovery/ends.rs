@@ -1,12 +1,12 @@
-//! Where every log of the node ended when a run had replayed all journals: the file `ends`.
+//! The `ends` file, which holds the end of every log after a run has replayed all journals.
 //!
-//! A log may move to another shard between runs, and each shard begins its new journal alone. A crash
-//! on the way would find a journal that says nothing of the log any more, and another that says
-//! nothing of it yet. So the run writes this file first: from then on the journals of earlier runs
-//! mean nothing, whatever is left of them.
+//! A log may move to another shard between runs, and each shard starts its new journal
+//! independently. A crash during startup could thus leave one journal that no longer lists the log,
+//! and another that does not list it yet. The run therefore writes this file first, which makes all
+//! journals of earlier runs obsolete.
 //!
-//! *Layout*: docs/formats/journal.md. The file is a head without chunks: its run is the one whose
-//! journals are to be believed, its counter is zero.
+//! The file is a journal head without chunks. Its run identifies the valid journals, and its
+//! counter is zero. See docs/formats/journal.md.
 
 use std::path::PathBuf;
 
@@ -18,10 +18,10 @@ use crate::journal::{Head, JOURNAL_VERSION, NoHead, Run, Sequence, head_size, re
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
 
-/// The ends that a run wrote.
+/// The content of the `ends` file.
 #[derive(Clone, Debug)]
 pub(super) struct Ends {
-    /// Which run: only its journals say anything that is newer.
+    /// The run that wrote the file. Only its journals have newer data.
     pub(super) run: Run,
     pub(super) ends: Vec<LogEnd>,
 }
@@ -30,7 +30,7 @@ fn path(layout: &Layout) -> PathBuf {
     layout.path().join("ends")
 }
 
-/// Writes where every log ends, durably.
+/// Durably writes the end of every log.
 pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Error> {
     let head = Head {
         sequence: Sequence {
@@ -49,9 +49,7 @@ pub(crate) async fn write(layout: &Layout, ends: Vec<LogEnd>) -> Result<(), Erro
         .map_err(Error::io("write", path))
 }
 
-/// Reads what the last run that came so far wrote; `None` if none did.
-///
-/// *Errors*: [`Error::Damaged`], [`Error::NewerFormat`], [`Error::Io`].
+/// Reads the file. Returns `None` if no run has written it yet.
 pub(super) async fn read(layout: &Layout) -> Result<Option<Ends>, Error> {
     let path = path(layout);
     let exists = runtime::exists(&path).await;
@@ -76,7 +74,7 @@ pub(super) async fn read(layout: &Layout) -> Result<Option<Ends>, Error> {
     }
 }
 
-/// Says that the file is lost.
+/// Returns the error for a lost `ends` file.
 pub(super) fn missing(layout: &Layout) -> Error {
     Error::Damaged {
         path: path(layout),

@@ -1,4 +1,4 @@
-//! Which journals there are, and the files of each.
+//! Finds the journals of a data directory and their files.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,8 +23,6 @@ pub(crate) async fn list_journals(layout: &Layout) -> Result<Vec<ShardId>, Error
 }
 
 /// Opens the files of a shard's journal.
-///
-/// *Errors*: [`Error::Io`].
 pub(crate) async fn find_files(layout: &Layout, shard: ShardId) -> Result<Vec<FoundFile>, Error> {
     let directory = layout.journal(shard);
     let listed = match runtime::list_dir(&directory).await {

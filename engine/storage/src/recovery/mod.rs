@@ -1,16 +1,17 @@
-//! Recovery: what is trusted after a crash, and in what order.
+//! Crash recovery. It trusts the following, in this order:
 //!
-//! 0. What the last run wrote down of all logs (`ends`), and which run that was: journals of others mean
-//!    nothing any more.
-//! 1. The newest head of that run, and the chunks that continue it without a gap. A torn tail is legal in
-//!    the newest file alone, and so is a torn head with nothing behind it; a hole where something later
-//!    was synced is damage, which is reported and never cut away.
-//! 2. From the oldest file still needed on, every frame: its bytes are written where it says, over
-//!    whatever stands there and nothing beside it; or they are there already.
-//! 3. The end that the journal knows. What stands behind it in a segment is cut off, and synced.
+//! 0. The `ends` file, which has the end of every log and identifies the last run. Journals of
+//!    other runs are obsolete.
+//! 1. That run's newest head, and the chunks that follow it without a gap. Only the newest file may
+//!    have a torn tail, or a torn head with nothing after it. A gap before data that was synced
+//!    later is damage, which is reported and never truncated away.
+//! 2. Every frame from the oldest needed file on. Its payload overwrites exactly its range of the
+//!    segment, unless it was written there directly.
+//! 3. The log end according to the journal. Anything after it in a segment is truncated, and the
+//!    segment is synced.
 //!
-//! Logs without frames in those files are not touched: the head's table has their end. So the cost
-//! is that of what was written since the last checkpoint.
+//! Logs without frames in those files are not touched, because the head's table has their ends. The
+//! cost is therefore proportional to the data written since the last checkpoint.
 
 mod chain;
 mod ends;
@@ -26,11 +27,11 @@ pub(crate) use files::{find_files, list_journals};
 pub use replay::{Replayed, replay_journals};
 pub(crate) use spare::find_spare_files;
 
-/// How the last run of a data directory ended.
+/// The way in which the last run on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// With [`DataDir::close_clean`](crate::DataDir::close_clean).
+    /// The run called [`DataDir::close_clean`](crate::DataDir::close_clean).
     Clean,
-    /// Killed, or there was none.
+    /// The run was killed, or there was no earlier run.
     Unclean,
 }

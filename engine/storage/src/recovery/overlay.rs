@@ -9,12 +9,12 @@ use types::{BLOCK_SIZE, ByteCount};
 
 use crate::mutants::{self, Mutant};
 
-/// How much is written at a time.
+/// The size of one write, in bytes.
 const PIECE_SIZE: u64 = 1024 * 1024;
 
-/// Writes `payload`, whose pieces stand one behind the other, at any position.
+/// Writes the concatenated pieces of `payload` at an unaligned position.
 ///
-/// The first and the last block are read before, so that what stands beside the bytes stays.
+/// The first and last block are read beforehand, so that the surrounding bytes are preserved.
 pub(crate) async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io::Result<()> {
     let size: u64 = payload.iter().map(|bytes| ByteCount::of(bytes).0).sum();
     let end = position + size;
@@ -51,7 +51,8 @@ pub(crate) async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io
     Ok(())
 }
 
-/// Copies the block at `floor + offset` of the file into the buffer; what the file lacks stays zero.
+/// Copies the file's block at `floor + offset` into the buffer. Bytes beyond the end of the file
+/// stay zero.
 async fn keep_block(
     file: &File,
     floor: u64,

@@ -1,4 +1,4 @@
-//! Redoing one log: its frames into its segments, and nothing behind its end.
+//! Redo for one log: writes its frames to its segments, and removes anything after its end.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,13 +21,13 @@ use crate::mutants::{self, Mutant};
 use crate::names::sync_if_there;
 use crate::segment::{Marker, put_in_place, remove_segments};
 
-/// How much of a large batch is read at a time.
+/// The size of one read when verifying a direct write.
 const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
 
-/// Bytes that stand one behind the other in one segment.
+/// Consecutive bytes in one segment.
 #[derive(Debug)]
 struct Run {
-    /// The offset of its first batch.
+    /// The base offset of the first batch.
     first: Offset,
     position: u64,
     payload: Vec<Bytes>,
@@ -39,7 +39,7 @@ impl Run {
         self.position + self.size
     }
 
-    /// Removes what lies at or behind `position`.
+    /// Removes everything at or after `position`.
     fn clip(&mut self, position: u64) {
         while self.size > 0 && self.end() > position {
             let excess = self.end() - position;
@@ -56,7 +56,7 @@ impl Run {
     }
 }
 
-/// Batches that were synced in their segment before the journal named them.
+/// Batches that were synced in their segment before their frame was journaled.
 #[derive(Clone, Copy, Debug)]
 struct Direct {
     extent: Extent,
@@ -64,15 +64,15 @@ struct Direct {
     check: Check,
 }
 
-/// Whether such batches are read at a start.
+/// The time at which directly written batches are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     Now,
-    /// When somebody reads them, as everything else in a segment.
+    /// On their first read, like any other data in a segment.
     Later,
 }
 
-/// A file that takes the place of the segments from `segment` to `next`.
+/// A compacted file that replaces the segments from `segment` to `next`.
 #[derive(Clone, Copy, Debug)]
 struct Compacted {
     segment: Offset,
@@ -80,23 +80,25 @@ struct Compacted {
     number: u64,
 }
 
-/// What is to be written of one log.
+/// The redo work for one log.
 #[derive(Debug, Default)]
 pub(crate) struct Redo {
     runs: BTreeMap<Offset, Vec<Run>>,
-    /// Batches that their segment has.
+    /// Batches that are already in their segment.
     direct: Vec<Direct>,
-    /// The length and the end offset of each segment that frames say something of.
+    /// The length and end offset of each segment that the frames mention.
     lengths: BTreeMap<Offset, (u64, Offset)>,
-    /// Segments behind the last one may be there.
+    /// Whether the log was truncated, so that there may be files after its last segment.
     is_cut: bool,
-    /// The last compaction, unless the log was cut or deleted from since: it was in the files then.
+    /// The last compaction. A later truncation or deletion clears it, because the compaction had
+    /// been applied by then.
     compacted: Option<Compacted>,
-    /// The log was begun anew, and nothing was stored since: files of before may be there.
+    /// Whether the log was reset and nothing was stored since, so that its old files may still
+    /// exist.
     is_emptied: bool,
 }
 
-/// Whether the directory is to be synced.
+/// Whether directory entries have changed, so that the directory must be synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Names {
     Unchanged,
@@ -104,9 +106,9 @@ enum Names {
 }
 
 impl Redo {
-    /// Takes the next frame of the log in; `before` is where the log ended before it.
+    /// Adds the log's next frame. `before` is the log's end before that frame.
     pub(crate) fn note(&mut self, read: &ReadFrame, before: &LogEnd, check: Check) {
-        // What is stored later was placed when the old files were gone.
+        // Any other entry after a reset was staged when the old files were already gone.
         let is_remark = matches!(
             read.frame.entry,
             Entry::Epoch { .. } | Entry::Tombstones { .. }
@@ -127,7 +129,7 @@ impl Redo {
                 next,
                 ..
             } => {
-                // Earlier frames behind the cut are clipped.
+                // Clip earlier frames at the truncation point.
                 self.is_cut = true;
                 self.compacted = None;
                 let cut = (segment, position);
@@ -157,7 +159,7 @@ impl Redo {
                 number,
                 ..
             } => {
-                // What earlier frames say of these segments is not true of the new file.
+                // Earlier frames for these segments do not apply to the new file.
                 let stays = |base: Offset| base < segment || next <= base;
                 self.direct.retain(|direct| stays(direct.extent.segment));
                 self.runs.retain(|&base, _| stays(base));
@@ -178,14 +180,14 @@ impl Redo {
         }
     }
 
-    /// Notes how long the segment is with these batches.
+    /// Records the segment's length including this extent.
     fn note_extent(&mut self, extent: &Extent, before: &LogEnd) {
         self.note_roll(extent.segment, before);
         self.lengths
             .insert(extent.segment, (extent.end(), extent.next));
     }
 
-    /// Notes that the log goes on in a segment: the one before it has exactly its batches.
+    /// If `segment` is new, records the final length of the previous segment.
     fn note_roll(&mut self, segment: Offset, before: &LogEnd) {
         if segment > before.segment && before.position > 0 {
             self.lengths
@@ -210,12 +212,12 @@ impl Redo {
         }
     }
 
-    /// Returns whether nothing is to be done: the log's files are as its end says.
+    /// Returns whether the log's files need no changes.
     pub(crate) fn is_empty(&self) -> bool {
         self.lengths.is_empty() && self.compacted.is_none() && !self.is_emptied
     }
 
-    /// Returns whether the log had a directory and has lost it, with records that the frames do not have.
+    /// Returns whether the log's directory is missing and the frames do not have all its records.
     pub(crate) async fn is_lost(&self, directory: &Path, end: &LogEnd) -> Result<bool, Error> {
         let first = self.runs.first_key_value();
         let has_first = first.is_some_and(|(&segment, runs)| {
@@ -228,10 +230,10 @@ impl Redo {
         Ok(!exists.map_err(Error::io("lookup", directory))?)
     }
 
-    /// Writes everything back, so that the files hold the log up to its end, and nothing more. A segment that
-    /// somebody has deleted becomes a placeholder with the batches that the journal still has.
+    /// Applies the frames, so that the files contain exactly the log up to `end`. A segment that
+    /// was deleted externally becomes a placeholder with the batches that the journal still has.
     ///
-    /// *Errors*: [`Error`]; a second attempt finds the same and does the same.
+    /// This is idempotent, so it can be retried after an error.
     pub(crate) async fn carry_out(self, directory: &Path, end: &LogEnd) -> Result<(), Error> {
         if self.is_emptied {
             let removed = remove_segments(directory).await;
@@ -272,7 +274,8 @@ impl Redo {
             let (file, size) = open_segment(&path, names).await?;
             let first = runs.first().map_or(length, |run| run.position);
             if first == 0 || runs.is_empty() {
-                // Its name may not be durable: the run that made it may not have come that far.
+                // The directory entry may not be durable, because the run that created the file may
+                // have crashed first.
                 *names = Names::Changed;
             }
             let direct = self.direct.iter();
@@ -284,7 +287,8 @@ impl Redo {
                 .map_err(Error::io("read", &path))?;
             let lost = match known {
                 Some(known) if !is_short && known.length <= length => Some(known),
-                // A file that was only shortened keeps its batches, and gets zeros for the others.
+                // A file that was only truncated keeps its remaining batches and is padded with
+                // zeros.
                 None if !is_short || size > 0 => None,
                 Some(_) | None => Some(Marker { next, length }),
             };
@@ -314,8 +318,8 @@ impl Redo {
                 .await
                 .map_err(Error::io("redo", &path))?;
             if segment == end.segment {
-                // The journal alone says where a log ends. Behind that may be part of a large batch that a crash
-                // interrupted, and a client decides what that looks like.
+                // Only the journal determines where a log ends. The bytes after that may be part of
+                // an interrupted direct write, whose content a client controls.
                 let cut = cut_file(&file, end.position).await;
                 cut.map_err(Error::io("cutting", &path))?;
             } else {
@@ -329,7 +333,8 @@ impl Redo {
     }
 }
 
-/// Returns what stays missing when the run is written that reaches to the end of a missing part.
+/// Returns the part that is still missing after redoing the run that reaches the end of the missing
+/// range.
 fn without_runs(lost: Marker, runs: &[Run]) -> Marker {
     let reaches = |run: &&Run| run.position < lost.length && lost.length <= run.end();
     runs.iter().find(reaches).map_or(lost, |run| Marker {
@@ -338,7 +343,7 @@ fn without_runs(lost: Marker, runs: &[Run]) -> Marker {
     })
 }
 
-/// Opens a segment, made with its directory when missing; returns its size too.
+/// Opens a segment, creating it and its directory if necessary. Also returns its size.
 async fn open_segment(path: &Path, names: &mut Names) -> Result<(File, u64), Error> {
     let opened = async {
         let file = match File::open(path, OpenMode::Existing).await {
@@ -356,9 +361,9 @@ async fn open_segment(path: &Path, names: &mut Names) -> Result<(File, u64), Err
     opened.await.map_err(Error::io("opening", path))
 }
 
-/// Reads batches that the journal says are there, and tells if they are not.
+/// Verifies the checksum of directly written batches, and logs an error on a mismatch.
 ///
-/// It is damage to this range alone: the log keeps its end, and reads of the range are refused.
+/// Only this range is affected: the log keeps its end, and reads of the range fail.
 async fn check_direct(file: &File, path: &Path, direct: &Direct) -> io::Result<()> {
     let Direct { extent, crc, .. } = direct;
     let (mut position, mut found) = (extent.position, 0);
@@ -389,13 +394,13 @@ async fn redo_segment(file: &File, runs: &[Run]) -> io::Result<()> {
     Ok(())
 }
 
-/// A segment that another follows has exactly its batches.
+/// Truncates a closed segment to its exact length and syncs it.
 async fn close(file: &File, length: u64) -> io::Result<()> {
     file.set_len(length).await?;
     file.sync_data().await
 }
 
-/// Removes segments from `last` on, but for the one that is kept: they were cut off.
+/// Removes the truncated segments, which are those from `last` on except for `kept`.
 async fn remove_behind(
     directory: &Path,
     kept: Option<Offset>,
@@ -411,12 +416,12 @@ async fn remove_behind(
             remove_if_there(directory.join(entry.name)).await?;
         }
     }
-    // Also if nothing was removed now: a removal that was cut short may not be durable.
+    // Sync even if nothing was removed now, because an interrupted removal may not be durable.
     Ok(Names::Changed)
 }
 
-/// Removes the index of the last segment if it was begun before the last truncation: when the segment is
-/// closed, its index is believed whatever it says of that.
+/// Removes the last segment's index if it predates the last truncation. Once the segment is closed,
+/// its index is trusted regardless of its truncation count.
 async fn remove_stale_index(directory: &Path, end: &LogEnd) -> Result<(), Error> {
     let path = directory.join(index_name(end.segment));
     let read = async {

@@ -1,4 +1,4 @@
-//! Replaying journals into segments, so that logs can be opened.
+//! Replays journals into the segments, so that logs can be opened.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,33 +19,34 @@ use crate::layout::Layout;
 use crate::log_end::LogEnd;
 use crate::start_room::with_reserves;
 
-/// How many logs are redone at a time.
+/// The number of logs that are redone concurrently.
 const CONCURRENCY: u64 = 16;
 
-/// Of the batches that went straight to their segments so many bytes are read at a start, the newest:
-/// those that a disk which forgets what it synced would lose. More would make a start take as long as
-/// they are large.
+/// The number of directly written bytes that are verified at startup. These are the newest ones,
+/// which a disk that ignores syncs would lose. Verifying all of them would make startup time
+/// proportional to their size.
 const CHECKED_SIZE_MAX: u64 = 128 * 1024 * 1024;
 
-/// Who says where a log ends: a run writes all ends down before its journals begin.
+/// The source of a log's end. The journal wins, because it is written later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Witness {
     Ends,
     Journal,
 }
 
-/// What replay found: where every log ends. `Send`; the results of several shards are merged.
+/// The result of a replay: the end of every log. It is `Send`, so that the results of several
+/// shards can be merged.
 #[derive(Clone, Debug, Default)]
 pub struct Replayed {
-    /// With who says so: of two, the later one is right.
+    /// The end of each log, with its source.
     ends: BTreeMap<Incarnation, (Witness, LogEnd)>,
-    /// Logs without their files.
+    /// The logs whose files are missing.
     lost: BTreeSet<Incarnation>,
     redone: usize,
 }
 
 impl Replayed {
-    /// Takes in what another shard found.
+    /// Merges in another shard's result.
     pub fn merge(&mut self, other: Self) {
         self.redone += other.redone;
         self.lost.extend(other.lost);
@@ -54,7 +55,7 @@ impl Replayed {
         }
     }
 
-    /// Takes in what the last run wrote down of the logs that are known.
+    /// Adds the ends from the `ends` file, except for those of deleted logs.
     fn note_written(&mut self, written: &WrittenEnds, known: &KnownLogs) {
         let ends = written
             .ends
@@ -65,17 +66,19 @@ impl Replayed {
         }
     }
 
-    /// Returns where a log ends; `None` if no journal knows it: it is empty.
+    /// Returns the end of a log, or `None` if it is in no journal and therefore empty.
     pub fn end_of(&self, incarnation: Incarnation) -> Option<LogEnd> {
         self.ends.get(&incarnation).map(|&(_, end)| end)
     }
 
-    /// Returns whether a log has lost its directory. It keeps its end, and its records count as damaged.
+    /// Returns whether a log's directory is missing. Such a log keeps its end, and its records
+    /// count as damaged.
     pub fn is_lost(&self, incarnation: Incarnation) -> bool {
         self.lost.contains(&incarnation)
     }
 
-    /// Compares the logs that have files, by their journals, with those that have a directory.
+    /// Marks the logs that should have files, but are not among the directories in `found`, as
+    /// lost.
     pub(crate) fn look_for_lost(&mut self, found: &BTreeSet<Incarnation>) {
         let ends = self.ends.values().map(|(_, end)| end);
         let with_files = ends.filter(|end| end.has_files());
@@ -83,7 +86,7 @@ impl Replayed {
         self.lost.extend(lost.filter(|log| !found.contains(log)));
     }
 
-    /// Returns the newest log that any journal knows, deleted ones aside.
+    /// Returns the newest incarnation in any journal, excluding deleted logs.
     pub fn newest(&self) -> Option<Incarnation> {
         self.ends.last_key_value().map(|(&newest, _)| newest)
     }
@@ -105,14 +108,14 @@ impl Replayed {
     }
 }
 
-/// Replays the journals of some shards of the last run into the segments, and syncs those.
+/// Replays the last run's journals of the given shards into the segments, and syncs them.
 ///
-/// Every journal must be replayed, by any shard, before a log is opened. Frames of logs that were
-/// deleted, by `known`, are skipped. `last` is [`DataDir::last_shutdown`](crate::DataDir::last_shutdown).
+/// Every journal must be replayed, on any shard, before a log is opened. Frames of logs that are
+/// deleted according to `known` are skipped. `last` is
+/// [`DataDir::last_shutdown`](crate::DataDir::last_shutdown). All data written since the last
+/// checkpoints is read into memory.
 ///
-/// *Errors*: [`Error::JournalDamaged`], [`Error::NewerFormat`], [`Error::Io`]. Nothing is lost by
-/// trying again.
-/// *Cost*: what was written since the last checkpoints is read into memory and written.
+/// Fails if a journal is damaged or has a newer format, or on an I/O error. Retrying is safe.
 pub async fn replay_journals(
     layout: &Layout,
     journals: &[ShardId],
@@ -138,11 +141,12 @@ async fn replay(
     for &shard in journals {
         let files = find_files(layout, shard).await?;
         let Some(chain) = chain::read_chain(shard, files, written.run, last).await? else {
-            // Of an earlier run, perhaps half removed: all of it is in the segments.
+            // The journal is from an earlier run and may be partly removed. All its data is in the
+            // segments.
             continue;
         };
         let Some((ends, redos)) = collect(&chain, known) else {
-            // Frames and tables tell two stories.
+            // The frames contradict the end table.
             return Err(Error::JournalDamaged {
                 shard,
                 path: layout.journal(shard),
@@ -159,7 +163,7 @@ async fn replay(
     Ok(replayed)
 }
 
-/// Without `ends` there was no run that came to a journal, or it is lost.
+/// Checks that there are no journal files. If there are, the missing `ends` file was lost.
 async fn check_unused(layout: &Layout, journals: &[ShardId]) -> Result<(), Error> {
     for &shard in journals {
         if !find_files(layout, shard).await?.is_empty() {
@@ -172,9 +176,9 @@ async fn check_unused(layout: &Layout, journals: &[ShardId]) -> Result<(), Error
 type Ends = BTreeMap<Incarnation, LogEnd>;
 type Redos = BTreeMap<Incarnation, Redo>;
 
-/// Sorts frames by log, and moves every log's end over its frames.
+/// Groups the frames by log, and applies them to each log's end.
 ///
-/// Logs that the newest head does not know were removed before it, unless a later frame is theirs.
+/// A log that is not in the newest head was removed before it, unless it has a later frame.
 fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
     let is_wanted = |incarnation: &Incarnation| known.find(*incarnation).is_some();
     let table: Ends = by_incarnation(&chain.head.ends, is_wanted);
@@ -201,9 +205,9 @@ fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
         }
     }
     for (incarnation, end) in &table {
-        // A log without frames may have come after the oldest head.
+        // A log without frames may have been created after the oldest head.
         let walked = ends.entry(*incarnation).or_insert(*end);
-        // It moves on without frames, too.
+        // The high watermark also advances without frames.
         walked.told_watermark = end.told_watermark;
         if walked != end {
             return None;
@@ -218,7 +222,7 @@ fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
     Some((ends, redos))
 }
 
-/// Returns the bytes of all batches that went straight to their segments.
+/// Returns the total size of the directly written batches.
 fn direct_size(chain: &Chain) -> u64 {
     let frames = chain.older.iter().chain(&chain.newest);
     frames.map(direct_size_of).sum()
@@ -236,7 +240,7 @@ fn by_incarnation(ends: &[LogEnd], is_wanted: impl Fn(&Incarnation) -> bool) -> 
     wanted.map(|end| (end.incarnation, *end)).collect()
 }
 
-/// Redoes logs, several at a time; names those that had lost their directory.
+/// Redoes several logs concurrently, and returns those whose directory was missing.
 async fn redo_all(
     layout: &Layout,
     known: &KnownLogs,

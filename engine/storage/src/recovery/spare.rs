@@ -8,9 +8,8 @@ use crate::error::Error;
 use crate::journal::FoundFile;
 use crate::layout::Layout;
 
-/// Returns the files of a shard's journal that no replay needs.
-///
-/// *Errors*: [`Error::JournalDamaged`], [`Error::NewerFormat`], [`Error::Io`].
+/// Returns the files of a shard's journal that no replay needs, which can be deleted when the disk
+/// is full.
 pub(crate) async fn find_spare_files(
     layout: &Layout,
     shard: ShardId,

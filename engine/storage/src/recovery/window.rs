@@ -7,24 +7,24 @@ use types::ByteCount;
 
 use crate::journal::FoundFile;
 
-/// How much is read by one request.
+/// The size of one read, in bytes.
 const READ_SIZE: u64 = 256 * 1024;
 
-/// How many requests are under way at most. The first is alone: most files have little to say.
+/// The maximum number of concurrent reads. Read-ahead starts with one, because most files have few
+/// chunks.
 const READS_MAX: u64 = 4;
 
-/// The part of a file that is in memory: what was asked for last, and what was read ahead of it.
+/// A sliding window over a file that is read sequentially, with read-ahead.
 pub(super) struct Window<'a> {
     found: &'a FoundFile,
-    /// Where the bytes begin in the file.
+    /// The file position of `bytes`.
     start: u64,
     bytes: BytesMut,
-    /// How many requests the next reading may take.
+    /// The number of concurrent reads for the next refill.
     reads: u64,
 }
 
 impl<'a> Window<'a> {
-    /// Stands at the beginning, with nothing read.
     pub(super) fn new(found: &'a FoundFile) -> Self {
         Self {
             found,
@@ -34,11 +34,10 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Returns bytes of the file; `None` if it ends before the last of them.
+    /// Returns `length` bytes at `position`, or `None` if the file is too short, and discards
+    /// everything before `position`.
     ///
-    /// What is before `position` is let go.
-    ///
-    /// *Panics*: if it was let go already.
+    /// Panics if `position` has already been discarded.
     pub(super) async fn at(&mut self, position: u64, length: u64) -> io::Result<Option<&[u8]>> {
         let end = position.saturating_add(length);
         if end > self.found.size {
@@ -62,7 +61,7 @@ impl<'a> Window<'a> {
         self.start + ByteCount::from(self.bytes.len()).0
     }
 
-    /// Reads what follows, several pieces at a time.
+    /// Extends the window with several concurrent reads.
     async fn read_on(&mut self) -> io::Result<()> {
         let (found, from) = (self.found, self.end());
         let piece = |index: u64| {
@@ -73,7 +72,7 @@ impl<'a> Window<'a> {
                 if read.len() == length {
                     Ok(read)
                 } else {
-                    // Shorter than it was when it was opened.
+                    // The file has shrunk since it was opened.
                     Err(io::Error::from(io::ErrorKind::UnexpectedEof))
                 }
             }

@@ -7,10 +7,10 @@ use super::succession::Succession;
 use crate::log_core::{Began, LogCore};
 use crate::shared::Shared;
 
-/// Finds out when the last segment of a log began.
+/// Reads the roll base of an active segment from its first batch. This happens at most once per
+/// run.
 ///
-/// What cannot be read has no timestamps: the segment is as old as this run then.
-/// *Cost*: the first batch of the segment is read, once a run.
+/// If the batch is unreadable, the segment's age is measured from now.
 pub(crate) async fn find_beginning(shared: &Shared, core: &LogCore) {
     let (segment, in_tail) = {
         let state = core.state.borrow();
@@ -35,7 +35,8 @@ pub(crate) async fn find_beginning(shared: &Shared, core: &LogCore) {
     }
 }
 
-/// Returns the largest timestamp of the first batch of a segment; [`TimestampMs::NONE`] if it has none.
+/// Returns the largest timestamp of a segment's first batch, or [`TimestampMs::NONE`] if it has
+/// none.
 pub(crate) async fn first_timestamp(
     shared: &Shared,
     core: &LogCore,

@@ -1,13 +1,14 @@
-//! Large batches, and large runs of small ones: written once, straight to their segment.
+//! Direct writes: large batches, and long runs of small ones, are written only to their segment and
+//! bypass the journal.
 //!
 //! ```text
 //!   segment    ... durable batches |     the run     |        written and synced first,
-//!                          written ^                           `written` stays where it is
-//!   journal    ... a round with a frame that names it          then it counts, and is acknowledged
+//!                          written ^                           `written` does not move yet
+//!   journal    ... a round with a frame that refers to it      then the run is acknowledged
 //! ```
 //!
-//! Until that frame is synced a crash may leave any part of the run behind the log's end, where nobody
-//! looks. Other logs, and their rounds, go on meanwhile.
+//! Until that frame is synced, a crash may leave any part of the run after the log's end, where it
+//! is never read. Other logs and their rounds proceed meanwhile.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -24,10 +25,10 @@ use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 use crate::tail::TailBatch;
 
-/// How many logs are written to at a time.
+/// The number of logs that are written to concurrently.
 const CONCURRENCY: u64 = 8;
 
-/// Writes the batches that rounds ask for, until the store is offline.
+/// Performs the direct writes that rounds request, until the store goes offline.
 pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
     let slots = Semaphore::new(CONCURRENCY);
     let writes = TaskGroup::new();
@@ -40,7 +41,7 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
         let shared = Rc::clone(&shared);
         writes.spawn(Queue::Throughput, async move {
             if let Err(why) = write_next(&shared, &core).await {
-                // Removed meanwhile, or the whole store is offline: rounds see it.
+                // The log was removed or the store is offline. The next round handles both cases.
                 tracing::debug!(log = %core.id, %why, "not written to its segment");
             }
             drop(permit);
@@ -49,7 +50,7 @@ pub(crate) async fn run_direct_writes(shared: Rc<Shared>) {
     }
 }
 
-/// Writes the batches at a log's `placed` mark to their segment, and syncs them there.
+/// Writes the batches at a log's `staged` offset to their segment, and syncs it.
 async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     while_full(shared, core, async || try_write_next(shared, core).await).await
 }
@@ -61,7 +62,7 @@ async fn try_write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), S
         core.wait(|progress| progress.durable >= before).await?;
         write_out(shared, core, batch.first).await?;
         begin_segment(shared, core, batch.segment).await?;
-        // One write in flight per log, over all paths.
+        // Only one write per log may be in flight, on any path.
         let permit = core.io.acquire(1).await;
         core.check_online()?;
         if core.next_to_place().0.segment != batch.segment {
@@ -75,8 +76,8 @@ async fn try_write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), S
     }
 }
 
-/// Has the journal know the segment before there is a file: one that a crash leaves would later stand
-/// between others, as if it were a part of the log.
+/// Journals a new segment before its file is created. Otherwise a crash could leave a stray file
+/// that would later be mistaken for part of the log.
 async fn begin_segment(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -97,7 +98,7 @@ async fn begin_segment(
     if core.state.borrow().written_at.segment != segment {
         close_written(shared, core, segment).await?;
     }
-    // Rounds may wait for a checkpoint, which needs it.
+    // The round may wait for a checkpoint, which needs the permit.
     drop(permit);
     let synced = shared.enlist_entry(core, Entry::Segment { first: segment });
     match synced.await {
@@ -106,7 +107,7 @@ async fn begin_segment(
     }
 }
 
-/// Returns the next batch, and those that have gathered behind it.
+/// Returns the next batch, and those that have accumulated after it.
 fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     let size_max = journalled_size_max(shared.options.journal_file_size);
     let (state, mut size) = (core.state.borrow(), 0);
@@ -117,7 +118,7 @@ fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
     state.unplaced_run().take_while(fits).cloned().collect()
 }
 
-/// Writes a run in pieces: beside the batches themselves there is one piece in memory.
+/// Writes a run in pieces, so that only one piece is in memory besides the batches themselves.
 async fn write_run(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -130,7 +131,7 @@ async fn write_run(
     };
     let size = batches.iter().map(TailBatch::size).sum();
     let (file, before) = prepare(shared, core, place, size).await?;
-    // Until the run counts, the log goes on behind what was there.
+    // Until the run is journaled, the log's last block is still the old one.
     core.state.borrow_mut().partial = Some(before.clone());
     let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
     let mut rest: VecDeque<&[u8]> = std::iter::once(&before[..]).chain(bodies()).collect();
@@ -162,7 +163,7 @@ async fn write_run(
     })
 }
 
-/// Moves as many bytes as fit from the front of `sources` into a buffer; returns how many.
+/// Moves as many bytes as fit from the front of `sources` into `buffer`, and returns their number.
 fn fill(buffer: &mut [u8], sources: &mut VecDeque<&[u8]>) -> usize {
     let mut used = 0;
     while let Some(source) = sources.pop_front() {

@@ -1,6 +1,8 @@
-//! What is written behind a segment's batches: its index, its exact length, the log's snapshots.
+//! Writes the data that follows a segment's batches: its index, its final length, and the log's
+//! snapshots.
 //!
-//! None of it is needed to keep a promise: a full disk skips it, and what a crash tears is rebuilt.
+//! Durability depends on none of this. Indexes and snapshots are skipped on a full disk, and
+//! rebuilt if a crash tears them.
 
 use std::io;
 use std::path::Path;
@@ -19,32 +21,33 @@ use crate::log_core::{LogCore, LogState, Past, Place, WaitingSnapshot};
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
 
-/// What is not in the index, or not in a snapshot, a load must read again. Both are written when so
-/// much stands behind them ...
+/// The index and the snapshot are written once they lag this many bytes behind the log, which
+/// bounds the scan when the log is loaded.
 const DISTANCE_MAX: u64 = 8 * 1024 * 1024;
 
-/// ... or, when the last time is this long ago, as soon as it is worth it.
+/// Once the last write is this old, a smaller lag is enough.
 const AGE_MIN: Duration = Duration::from_secs(1);
 
-/// Index entries that are worth a write.
+/// The minimum number of index entries that is worth a write.
 const PENDING_ENTRIES_MIN: usize = 32;
 
-/// A block of index entries is always written.
+/// A full block of index entries is always written.
 const PENDING_ENTRIES_MAX: usize = 128;
 
-/// The distance, in bytes, that is worth a snapshot of a log with idempotent producers.
+/// The minimum number of appended bytes that is worth a snapshot, for a log with idempotent
+/// producers.
 const SNAPSHOT_DISTANCE_MIN: u64 = 128 * 1024;
 
-/// A log gets this many times the size of its snapshot between two of them, so that snapshots are a small part of
-/// the writes however many producers they hold.
+/// A log must grow by this many times the size of its snapshot before the next one, so that
+/// snapshots stay a small share of the writes however many producers they hold.
 const SNAPSHOT_DISTANCE_FACTOR: u64 = 16;
 
 /// The size of a producer with five batches in a snapshot.
 const SNAPSHOT_PRODUCER_SIZE: u64 = 192;
 
-/// Closes the segment being written, because batches of `next_segment` come next.
+/// Closes the segment being written, so that writing can continue with `next_segment`.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(super) async fn close_segment(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -53,7 +56,7 @@ pub(super) async fn close_segment(
     let (segment, length, is_known) = {
         let mut state = core.state.borrow_mut();
         let place = state.written_at;
-        // The last batch before the next segment is the last one written.
+        // All batches of this segment have been written.
         let next = state.tail.from(state.written).next();
         assert!(next.is_none_or(|batch| batch.segment >= next_segment));
         let is_known = state.past == Past::Loaded || place.segment > state.opened.segment;
@@ -75,8 +78,7 @@ pub(super) async fn close_segment(
     let mut state = core.state.borrow_mut();
     let left = state.indexes.remove(&segment);
     if left.is_some_and(|index| !index.pending.is_empty()) {
-        // The file lacks the last entries, and so does what was read of it: it is made anew when it is
-        // asked for.
+        // The file and the cached index lack the last entries. The index is rebuilt on demand.
         shared.indexes.remove(core.id.incarnation, segment);
     }
     state.unsynced.remove(&segment);
@@ -88,9 +90,9 @@ pub(super) async fn close_segment(
     Ok(())
 }
 
-/// Writes index entries and a snapshot if enough has gathered.
+/// Writes index entries and a snapshot if they are due.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     let due = {
         let state = core.state.borrow();
@@ -102,17 +104,18 @@ pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result
     }
     write_waiting_snapshot(shared, core).await?;
     take_snapshot(shared, core);
-    // If all is durable by now, nothing of the log has to be written out for this one any more.
+    // If the log is already durable, write the new snapshot now, since there may be no further
+    // write-out.
     write_waiting_snapshot(shared, core).await
 }
 
-/// Returns whether the log's past is to be loaded before its index entries can be written.
+/// Returns whether index entries are due, but cannot be written until the log is loaded.
 pub(crate) fn is_waiting_for_past(core: &LogCore) -> bool {
     let state = core.state.borrow();
     is_flush_due(&state) && !is_known(&state, state.written_at.segment)
 }
 
-/// Returns whether enough entries of the segment being written have gathered.
+/// Returns whether the segment being written has accumulated enough index entries.
 fn is_flush_due(state: &LogState) -> bool {
     let Place { segment, position } = state.written_at;
     let Some(index) = state.indexes.get(&segment) else {
@@ -131,16 +134,15 @@ fn is_long_ago(last: Monotonic) -> bool {
     runtime::now().since(last) >= AGE_MIN
 }
 
-/// Returns whether it is known what the segment's index file holds.
+/// Returns whether the content of the segment's index file is known.
 fn is_known(state: &LogState, segment: Offset) -> bool {
     state.past == Past::Loaded || segment > state.opened.segment
 }
 
-/// Writes the entries of batches that are in the segment to its index file.
+/// Writes the index entries of the batches that are already in the segment.
 ///
-/// The caller holds the log's `io` permit.
-///
-/// *Errors*: why the log is offline; one that the store does without is no error.
+/// The caller must hold the log's `io` permit. Errors that only affect the index, such as a full
+/// disk, are ignored.
 pub(crate) async fn flush_index(
     shared: &Shared,
     core: &LogCore,
@@ -163,7 +165,7 @@ pub(crate) async fn flush_index(
             .take_while(is_in_file)
             .copied()
             .collect();
-        // A truncation that left the segment as it is has left its index, too.
+        // A truncation that did not touch the segment has not touched its index either.
         let truncations = if index.flushed == 0 {
             state.truncations
         } else {
@@ -200,7 +202,8 @@ pub(crate) async fn flush_index(
     Ok(())
 }
 
-/// Writes entries behind the first `flushed` ones of an index file; with none flushed, a new file.
+/// Appends entries after the first `flushed` ones of an index file. If `flushed` is zero, starts a
+/// new file.
 pub(crate) async fn write_index(
     path: &Path,
     key: IndexKey,
@@ -224,7 +227,7 @@ pub(crate) async fn write_index(
             .read_at(floor, ByteCount(BLOCK_SIZE).as_usize())
             .await?;
         let kept = block.get(..ByteCount(start - floor).as_usize());
-        // Somebody has deleted or emptied the file, which the store can do without.
+        // The file was deleted or truncated externally. Callers ignore `NotFound`.
         bytes.extend_from_slice(kept.ok_or(io::ErrorKind::NotFound)?);
     }
     for entry in entries {
@@ -234,7 +237,7 @@ pub(crate) async fn write_index(
     file.close().await
 }
 
-/// Writes bytes at a block's start, zeros behind them up to the next.
+/// Writes `bytes` at a block boundary, padded with zeros to whole blocks.
 async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> {
     let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
     let mut buffer = AlignedBuffer::zeroed(size);
@@ -245,10 +248,10 @@ async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()
     file.write_at(buffer, position).await
 }
 
-/// Takes a snapshot of the log's end if one is due and the last one was written.
+/// Takes a snapshot at the log's end, if one is due and the previous one has been written.
 ///
-/// It is put off while others that wait hold too many producers; those logs have more to be written
-/// out, and their snapshots with it.
+/// The snapshot is postponed while other pending snapshots hold too many producers. Those logs have
+/// more to write out, which writes their snapshots too.
 fn take_snapshot(shared: &Shared, core: &LogCore) {
     let state = &mut *core.state.borrow_mut();
     let active = state.active.place;
@@ -271,7 +274,8 @@ fn take_snapshot(shared: &Shared, core: &LogCore) {
     }
 }
 
-/// A snapshot of a past with holes would hide them from the next start.
+/// Returns whether the log is loaded and has no holes. A snapshot would hide holes from the next
+/// start.
 fn knows_past(state: &LogState) -> bool {
     state.past == Past::Loaded && state.open_holes().next().is_none()
 }
@@ -294,7 +298,7 @@ fn snapshot_of(state: &mut LogState) -> Snapshot {
     }
 }
 
-/// Writes the snapshot that was taken, once all it describes is durable.
+/// Writes the pending snapshot once all records that it covers are durable.
 async fn write_waiting_snapshot(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     let waiting = {
         let mut state = core.state.borrow_mut();
@@ -310,11 +314,10 @@ async fn write_waiting_snapshot(shared: &Shared, core: &LogCore) -> Result<(), O
     Ok(())
 }
 
-/// Writes a snapshot of the end of a log that takes no appends any more.
+/// Writes a final snapshot of a log that no longer accepts appends.
 ///
-/// The caller holds the log's `io` permit.
-///
-/// *Errors*: why the log is offline; one that the store does without is no error.
+/// The caller must hold the log's `io` permit. Errors that only affect the snapshot, such as a full
+/// disk, are ignored.
 pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<(), Offline> {
     let snapshot = {
         let state = &mut *core.state.borrow_mut();
@@ -378,7 +381,8 @@ mod tests {
         ))
     }
 
-    /// A log with a directory, three producers, and a snapshot due; not durable yet.
+    /// Creates a log with a directory and three producers. Its records are not durable yet, and a
+    /// snapshot is due.
     async fn log(shared: &Shared, incarnation: u64) -> Rc<LogCore> {
         let partition = TopicPartition {
             topic: TopicId([7; 16]),
@@ -451,7 +455,7 @@ mod tests {
                 [first, second, third].map(|core| waits(core)),
                 [true, true, false]
             );
-            // One that is written makes room, and so does one that never will be.
+            // A snapshot releases its budget when it is written, and when it is abandoned.
             sync(first);
             flush_due(&shared, first).await.unwrap();
             assert!(has_snapshot(&shared, first).await);

@@ -1,7 +1,7 @@
-//! Listing the closed segments of earlier runs, and finding those that are missing among them.
+//! Lists the closed segments from earlier runs, and detects missing ones.
 //!
-//! The journal knows only the first and the last segment of a log. But each segment starts where the one before
-//! ends, and that end is the last entry of its index, or else the end of its last batch.
+//! The journal records only the first and last segment of a log. However, each segment must start
+//! where the previous one ends, and that end is known from its last index entry or its last batch.
 
 use std::io;
 use std::path::Path;
@@ -23,8 +23,8 @@ use crate::mutants::{self, Mutant};
 use crate::names::{list_if_there, remove_if_there};
 use crate::shared::Shared;
 
-/// Lists the segments before the last one with their lengths, after putting a placeholder into each gap. Removes
-/// the files of work that a crash interrupted.
+/// Lists the segments before the last one with their lengths, and creates a placeholder for each
+/// missing range. Also removes files left over from operations that a crash interrupted.
 pub(crate) async fn list_closed(
     shared: &Shared,
     core: &LogCore,
@@ -37,7 +37,7 @@ pub(crate) async fn list_closed(
     let (mut bases, mut indexed) = (Vec::new(), Vec::new());
     for entry in list_if_there(&directory).await? {
         let base = any_segment_of(&entry.name);
-        // The journal would have put a compacted file in its place.
+        // Replay would have renamed a compacted file if it had been committed.
         if is_compacted_name(&entry.name) || base.is_some_and(|base| base < end.first_segment) {
             remove_if_there(&directory.join(&entry.name)).await?;
         } else if let Some(base) = base.filter(|&base| base < end.segment) {
@@ -93,7 +93,7 @@ pub(crate) async fn list_closed(
     Ok(closed)
 }
 
-/// Reads the last entry of a segment's index; `None` if there is no valid one.
+/// Reads the last entry of a segment's index. Returns `None` if there is no valid one.
 async fn last_entry(directory: &Path, segment: Offset) -> Option<Entry> {
     let path = directory.join(index_name(segment));
     let file = File::open(&path, OpenMode::ReadOnly).await.ok()?;
@@ -106,7 +106,7 @@ async fn last_entry(directory: &Path, segment: Offset) -> Option<Entry> {
     IndexKey::of_file(segment, &header)?.read(&bytes)?.pop()
 }
 
-/// Returns the offset behind the last batch of a segment; `None` if damage hides it.
+/// Returns the offset after a segment's last batch, or `None` if the scan hits damage.
 async fn end_of_batches(
     file: &File,
     (base, next, length): (Offset, Offset, u64),

@@ -1,9 +1,10 @@
-//! Segments that were deleted or shortened behind the node's back: each gets a placeholder, or its length back.
+//! Handles segments that were deleted or truncated externally. Each is replaced with a placeholder
+//! or padded to its former length.
 //!
 //! | segment | is checked |
 //! |---|---|
 //! | the one being written | before every write |
-//! | those of earlier runs | when the log is loaded: each must end where the next one starts (`gaps`) |
+//! | those from earlier runs | when the log is loaded: each must end where the next one starts (`gaps`) |
 //! | all | by [`crate::Log::inspect_files`] |
 
 use std::io;
@@ -23,7 +24,7 @@ use crate::log_core::{LogCore, LogState, Place};
 use crate::names::remove_if_there;
 use crate::shared::Shared;
 
-/// Opens a segment; `None` if its file is missing or shorter than `length`.
+/// Opens a segment. Returns `None` if its file is missing or shorter than `length`.
 async fn open_whole(
     shared: &Shared,
     core: &LogCore,
@@ -40,10 +41,10 @@ async fn open_whole(
     }
 }
 
-/// Opens the segment that is being written, after restoring its file if necessary; `None` if it has no batch yet.
+/// Opens the segment being written, and restores its file if necessary. Returns `None` if it has no
+/// batch yet.
 ///
-/// The caller holds the log's `io` permit.
-/// *Cost*: an `fstat`.
+/// The caller must hold the log's `io` permit. The check costs one `fstat`.
 pub(crate) async fn open_written(
     shared: &Shared,
     core: &LogCore,
@@ -64,9 +65,9 @@ pub(crate) async fn open_written(
     Ok(Some(file))
 }
 
-/// Lets the name of the segment that is being written stand for a file to which the tail can be written.
+/// Ensures that the segment being written has a file that the tail can be written to.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Result<()> {
     let (Place { segment, position }, next) = {
         let state = &mut *core.state.borrow_mut();
@@ -91,7 +92,7 @@ pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Resu
     restore(shared, core, segment, marker, block_ceil(position)).await
 }
 
-/// Replaces the index with one of the batches that are still in memory.
+/// Replaces a segment's index with one that covers only the batches still in memory.
 fn restart_index(state: &mut LogState, segment: Offset) {
     let mut index = IndexTail::default();
     if let Some(old) = state.indexes.get(&segment) {
@@ -104,10 +105,10 @@ fn restart_index(state: &mut LogState, segment: Offset) {
     state.indexes.insert(segment, index);
 }
 
-/// Restores the files of closed segments, given in order, unless they turn out to be whole. Segments that are
-/// missing in a row get one placeholder.
+/// Restores the files of the given closed segments, which must be sorted, unless they turn out to
+/// be intact. Consecutive missing segments share one placeholder.
 ///
-/// The caller keeps deletion, truncation and compaction away.
+/// The caller must exclude deletion, truncation and compaction.
 pub(crate) async fn restore_closed(
     shared: &Shared,
     core: &LogCore,
@@ -116,7 +117,7 @@ pub(crate) async fn restore_closed(
     let directory = shared.layout.log(&core.id);
     let mut absent = Vec::new();
     for &segment in segments {
-        // First of all, because an open descriptor keeps the space of a deleted file.
+        // Do this first, because an open descriptor pins the space of a deleted file.
         forget(shared, core, segment);
         if !runtime::exists(&directory.join(segment_name(segment))).await? {
             absent.push(segment);
@@ -156,8 +157,8 @@ pub(crate) async fn restore_closed(
     Ok(())
 }
 
-/// Puts a placeholder where there is no file or an empty one. A shortened file is filled up with zeros to `length`
-/// instead, which keeps the batches that it still has.
+/// Replaces a missing or empty file with a placeholder. A truncated file is padded with zeros to
+/// `length` instead, which preserves its remaining batches.
 async fn restore(
     shared: &Shared,
     core: &LogCore,
@@ -195,7 +196,8 @@ async fn restore(
     Ok(())
 }
 
-/// Creates a placeholder, unless the whole data directory is gone: it may have been unmounted.
+/// Creates a placeholder. Fails if the whole data directory is gone, because it may have been
+/// unmounted.
 pub(crate) async fn put_placeholder(
     shared: &Shared,
     core: &LogCore,
@@ -214,7 +216,7 @@ pub(crate) async fn put_placeholder(
     put
 }
 
-/// Forgets all that is known of a segment's file, because its name may stand for another one.
+/// Drops all cached state of a segment's file, because the path may now refer to a different file.
 fn forget(shared: &Shared, core: &LogCore, segment: Offset) {
     let state = &mut *core.state.borrow_mut();
     state.verified.remove(&segment);

@@ -1,15 +1,15 @@
-//! Segments: the files of a log, record batches exactly as on the wire, one behind the other.
+//! Segments: the files of a log, which contain consecutive record batches in wire format.
 //!
 //! ```text
 //!  <log>/00000000000000000000.log    closed: exactly its batches
 //!        00000000000000000000.index
-//!        00000000000000004711.log    open: batches, zeros up to the space reserved
-//!        snapshot-0  snapshot-1      epochs and producers, in turns
+//!        00000000000000004711.log    active: batches, then preallocated zeros
+//!        snapshot-0  snapshot-1      epochs and producers, written alternately
 //! ```
 //!
-//! Written lazily, behind the journal: what is durable there is written here, in large aligned
-//! pieces; [`sync`] is the checkpoint's. Only batches that are too large for the journal come here
-//! first. Only bytes below the written mark are ever read or sent.
+//! Batches are written here lazily, in large aligned pieces, after they are durable in the journal.
+//! Checkpoints call [`sync`]. Only direct writes reach a segment before the journal. Bytes at or
+//! after the written end are never read or sent.
 
 mod beginning;
 mod direct;

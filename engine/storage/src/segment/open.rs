@@ -1,10 +1,10 @@
-//! Opening a segment: its file and its index, which is read or made again.
+//! Opens a segment with its index, which is rebuilt if necessary.
 //!
-//! Compaction may put another file in the place of a segment at any time. Whoever opens one gets file and
-//! index of the same, and keeps them as long as he likes.
+//! Compaction may replace a segment at any time. An open segment always has a matching file and
+//! index, and can be kept indefinitely.
 //!
-//! The index is read in pages as it is searched. A search after a truncation or compaction fails, and the caller
-//! opens the segment again.
+//! The index is read in pages during a search. After a truncation or compaction the search fails,
+//! and the caller opens the segment again.
 
 use std::cell::OnceCell;
 use std::io;
@@ -22,19 +22,19 @@ use crate::layout::index_name;
 use crate::log_core::{LogCore, LogState};
 use crate::shared::Shared;
 
-/// The largest index file that is read: an entry per 4 KiB of a segment of 4 GiB.
+/// The largest index file that is read: one entry per 4 KiB of a 4 GiB segment.
 const INDEX_SIZE_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct OpenSegment<'a> {
     pub(crate) file: Rc<SegmentFile>,
     pub(crate) index: IndexedSegment<'a>,
-    /// Which of the files that had its place this is.
+    /// The log's revision when the segment was opened.
     pub(crate) edition: u64,
 }
 
 impl OpenSegment<'_> {
-    /// Starts a walk at a place between batches.
+    /// Starts a scan at a batch boundary.
     pub(crate) fn walk(&self, (next, position): (Offset, u64), epoch: LeaderEpoch) -> Scanner<'_> {
         let end = self.index.end.1;
         let scanner = Scanner::new(&self.file.file, position, end, next, epoch);
@@ -44,15 +44,16 @@ impl OpenSegment<'_> {
     }
 }
 
-/// Returns whether a segment on disk may have something at or behind an offset.
+/// Returns whether a segment on disk may have a record at or after `offset`.
 ///
-/// A cut into a gap leaves a last segment without a file, and offsets in it that nothing has.
+/// A truncation into a gap can leave a last segment that has no file, and offsets in it that belong
+/// to no batch.
 pub(crate) fn is_on_disk(state: &LogState, offset: Offset) -> bool {
     let is_in_last = offset >= state.written_at.segment;
     offset < state.written && !(is_in_last && state.written_at.position == 0)
 }
 
-/// Opens the segment that holds an offset which [`is_on_disk`].
+/// Opens the segment that contains `offset`, for which [`is_on_disk`] must be true.
 pub(crate) async fn open_at<'a>(
     shared: &'a Shared,
     core: &'a LogCore,
@@ -61,14 +62,14 @@ pub(crate) async fn open_at<'a>(
     loop {
         let (segment, before) = holding(core, offset);
         let opened = open(shared, core, segment, before.0).await;
-        // What was opened while another file took the place may be some of this and some of that.
+        // If the segment was replaced meanwhile, the file and the index may not match.
         if version(core) == before {
             return opened;
         }
     }
 }
 
-/// Returns the index of the segment that holds an offset which [`is_on_disk`].
+/// Returns the index of the segment that contains `offset`, for which [`is_on_disk`] must be true.
 pub(crate) async fn index_at<'a>(
     shared: &'a Shared,
     core: &'a LogCore,
@@ -108,7 +109,7 @@ async fn open<'a>(
     })
 }
 
-/// Returns the segment on disk that holds an offset below `written`.
+/// Returns the segment on disk that contains `offset`, which must be below `written`.
 pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
     if offset >= state.written_at.segment {
         return state.written_at.segment;
@@ -117,29 +118,30 @@ pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
     holding.map_or(state.first_segment, |(&segment, _)| segment)
 }
 
-/// A segment with its index and where it ends on disk.
+/// A segment's index and its end on disk.
 #[derive(Debug)]
 pub(crate) struct IndexedSegment<'a> {
     pub(crate) segment: Offset,
-    /// The offset behind its last batch on disk, and where that is; the next segment's base if closed.
+    /// The offset and position after the last batch on disk. For a closed segment, the offset is
+    /// the next segment's base.
     pub(crate) end: (Offset, u64),
     pub(crate) succession: Succession,
-    /// No sound batch of it has a later epoch.
+    /// No valid batch in the segment has a later epoch.
     pub(crate) epoch_max: LeaderEpoch,
     shared: &'a Shared,
     core: &'a LogCore,
     wanted: Segment,
-    /// The key of the index file, and how many entries it has.
+    /// The key of the index file, and its number of entries.
     in_file: (IndexKey, u64),
-    /// The last of them, if the segment is closed.
+    /// The file's last entry, if the segment is closed.
     last: Option<Entry>,
-    /// All of them, if they are in memory as a whole.
+    /// All entries of the file, if they are in memory.
     whole: OnceCell<Entries>,
     pending: Vec<Entry>,
 }
 
 impl IndexedSegment<'_> {
-    /// Returns the last entry at or below an offset, else the segment's start.
+    /// Returns the last entry at or below `offset`, or else the start of the segment.
     pub(crate) async fn floor(&self, offset: Offset) -> Result<Entry, ReadError> {
         self.last_until(|entry| entry.offset <= offset).await
     }
@@ -155,13 +157,15 @@ impl IndexedSegment<'_> {
         self.last_until(|entry| entry.position <= position).await
     }
 
-    /// Returns the first place behind a position that is known: that of an entry, or the end.
+    /// Returns the first known batch boundary after `position`: the next entry, or the end of the
+    /// segment.
     pub(super) async fn first_behind(&self, position: u64) -> Result<(Offset, u64), ReadError> {
         let next = self.around(|entry| entry.position <= position).await?.next;
         Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
     }
 
-    /// Returns the last entry of those, from the first on, that satisfy a condition.
+    /// Returns the last entry of the prefix that satisfies `condition`, or else the start of the
+    /// segment.
     async fn last_until(&self, condition: impl Fn(&Entry) -> bool) -> Result<Entry, ReadError> {
         Ok(self.around(condition).await?.last.unwrap_or(Entry {
             offset: self.segment,
@@ -194,7 +198,7 @@ impl IndexedSegment<'_> {
         })
     }
 
-    /// Reads from the index file; `None` if it cannot be used.
+    /// Reads from the index file. Returns `None` if the file is unusable.
     async fn with_file<T>(
         &self,
         read: impl AsyncFnOnce(&IndexFile<'_>) -> Result<T, Miss>,
@@ -224,7 +228,7 @@ impl IndexedSegment<'_> {
         (state.truncations, state.edition) == (self.wanted.truncations, self.wanted.edition)
     }
 
-    /// Returns all entries of the file, which is rebuilt if it is that of a closed segment and not complete.
+    /// Returns all entries of the file. An incomplete index of a closed segment is rebuilt first.
     async fn whole(&self) -> Result<&Entries, ReadError> {
         if let Some(whole) = self.whole.get() {
             return Ok(whole);
@@ -238,7 +242,8 @@ impl IndexedSegment<'_> {
             return Ok(self.whole.get_or_init(|| whole));
         }
         let whole = Rc::new(Box::pin(read_or_rebuild(shared, self.core, self.wanted)).await?);
-        // Of a segment that was closed meanwhile they may not be all; another file has others.
+        // Do not cache the entries if the segment was closed or replaced meanwhile, since they may
+        // be incomplete or stale.
         let is_closed = self.core.state.borrow().closed.contains_key(&self.segment);
         if self.is_current() && is_closed == self.wanted.is_closed {
             shared
@@ -262,7 +267,7 @@ impl IndexedSegment<'_> {
             .collect())
     }
 
-    /// Returns the largest timestamp, if the segment is closed and its index whole.
+    /// Returns the largest timestamp, if the segment is closed and its index is complete.
     pub(crate) fn max_timestamp(&self) -> Option<TimestampMs> {
         let last = self.last.or_else(|| self.whole.get()?.last().copied())?;
         (last.position == self.end.1).then_some(last.max_timestamp)
@@ -273,12 +278,12 @@ fn replaced() -> ReadError {
     io::Error::other("the log was truncated or compacted during the read").into()
 }
 
-/// Returns the length on disk of the segment that holds an offset.
+/// Returns the length on disk of the segment that contains `offset`.
 pub(crate) fn length_at(state: &LogState, offset: Offset) -> u64 {
     end_on_disk(state, segment_of(state, offset)).1
 }
 
-/// Returns a segment's index. That of a closed segment is rebuilt if its file is not complete.
+/// Returns a segment's index. An incomplete index of a closed segment is rebuilt first.
 async fn index_of<'a>(
     shared: &'a Shared,
     core: &'a LogCore,
@@ -288,7 +293,7 @@ async fn index_of<'a>(
         let state = core.state.borrow();
         let tail = state.indexes.get(&segment);
         let flushed = tail.map_or(0, |tail| tail.flushed);
-        // A truncation that left the segment as it is has left its index, too.
+        // A truncation that did not touch the segment has not touched its index either.
         let begun = tail.filter(|_| flushed > 0).map(|tail| tail.truncations);
         let end = end_on_disk(&state, segment);
         let wanted = Segment {
@@ -337,7 +342,7 @@ async fn index_of<'a>(
     Ok(index)
 }
 
-/// Returns the offset and position where a segment ends on disk.
+/// Returns the offset and position at which a segment ends on disk.
 fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
     match state.closed.get(&segment) {
         Some(&length) => {
@@ -352,7 +357,7 @@ fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
     }
 }
 
-/// What an index is read or made for.
+/// The state of the segment whose index is being read or rebuilt.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     key: IndexKey,
@@ -360,7 +365,7 @@ struct Segment {
     is_closed: bool,
     succession: Succession,
     epoch_max: LeaderEpoch,
-    /// Those of the log then.
+    /// The log's truncation count and revision at that time.
     truncations: u32,
     edition: u64,
 }
@@ -383,7 +388,8 @@ async fn read_or_rebuild(
         let read = runtime::read_file(&path, ByteCount(INDEX_SIZE_MAX)).await;
         entries = match read {
             Ok(bytes) => {
-                // That of a closed segment is there only if nothing of the segment was cut off since.
+                // A closed segment's index exists only if the segment has not been truncated since,
+                // so any truncation count is accepted.
                 let of_file = IndexKey::of_file(key.segment, &bytes);
                 let found = of_file.filter(|found| is_closed || *found == key);
                 let entries = found.and_then(|found| found.read(&bytes));
@@ -394,7 +400,7 @@ async fn read_or_rebuild(
         };
     }
     if !is_closed {
-        // The tail in memory has what is behind.
+        // The later entries are in memory.
         let flushed = core
             .state
             .borrow()
@@ -422,7 +428,8 @@ async fn read_or_rebuild(
     Ok(entries)
 }
 
-/// Writes the index of a closed segment, unless another file has taken its place or the log was cut.
+/// Writes the index of a closed segment, unless the segment was replaced or the log truncated
+/// meanwhile.
 async fn keep_index(
     shared: &Shared,
     core: &LogCore,
@@ -443,7 +450,7 @@ async fn keep_index(
         Ok(()) => {}
         Err(error) if is_dispensable(&error) => {}
         Err(error) => {
-            // The directory of a log that was removed meanwhile is gone.
+            // The log may have been removed meanwhile, along with its directory.
             core.check_online()?;
             return Err(shared.fail("index write", &error).into());
         }
@@ -459,7 +466,8 @@ fn is_unusable(error: &io::Error) -> bool {
     )
 }
 
-/// Makes the index of a closed segment from its batches, up to damage that cannot be passed.
+/// Rebuilds the index of a closed segment from its batches, stopping at damage that cannot be
+/// skipped.
 async fn rebuild(
     file: &SegmentFile,
     core: &LogCore,

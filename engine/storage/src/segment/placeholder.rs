@@ -1,15 +1,16 @@
-//! The file that takes the place of a missing segment.
+//! The placeholder file that replaces a missing segment.
 //!
 //! ```text
 //!   | marker | a hole, without disk space | batches that were still in memory or in the journal |
 //!   0        40                           length
 //! ```
 //!
-//! To every reader the marker is a damaged batch that says where the damage ends. So a missing segment is read,
-//! repaired and deleted like a damaged one, and the positions that the journal has for it stay valid. A client cannot
-//! forge a marker, because it counts only at position 0, where the broker writes a batch's base offset.
+//! Readers see the marker as a damaged batch with a known end. A missing segment is therefore read,
+//! repaired and deleted like a damaged one, and its positions in the journal stay valid. A client
+//! cannot forge a marker, because it is only recognized at position 0, where the broker writes a
+//! batch's base offset.
 //!
-//! *Layout*: docs/formats/segment.md.
+//! The format is described in docs/formats/segment.md.
 
 use std::io;
 use std::path::Path;
@@ -31,7 +32,7 @@ struct RawMarker {
     magic: [u8; 8],
     version: U32,
     size: U32,
-    /// Zero, where a batch has its format version.
+    /// Zero, at the position where a batch has its format version.
     reserved: U32,
     next: I64,
     length: U64,
@@ -42,23 +43,23 @@ const MARKER_SIZE: u32 = 40;
 const _: () = assert!(size_of::<RawMarker>() == MARKER_SIZE as usize);
 const _: () = assert!(size_of::<RawMarker>() < record::BATCH_HEADER_SIZE);
 
-/// Says how much of a segment is missing, from its start on.
+/// The extent of the missing prefix of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
-    /// The offset behind the missing records.
+    /// The offset after the missing records.
     pub(crate) next: Offset,
-    /// The position behind them.
+    /// The position after the missing records.
     pub(crate) length: u64,
 }
 
 impl Marker {
-    /// Returns the marker of a file that has nothing else.
+    /// Returns the marker for a file that contains nothing else.
     pub(crate) fn alone(next: Offset) -> Self {
         let length = MARKER_SIZE.into();
         Self { next, length }
     }
 
-    /// Parses the beginning of a segment; `None` if it is no placeholder.
+    /// Parses the start of a segment. Returns `None` if it is not a placeholder.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (raw, _) = RawMarker::read_from_prefix(bytes).ok()?;
         let marker = Self {
@@ -74,8 +75,8 @@ impl Marker {
         Ok(Self::parse(&beginning))
     }
 
-    /// Makes a segment's file a placeholder, durably. The file and the log's directory are created if they are
-    /// missing. Bytes behind the marker's length stay.
+    /// Durably turns a segment's file into a placeholder, creating the file and the log's directory
+    /// if necessary. Bytes after the marker's `length` are preserved.
     pub(crate) async fn put(self, directory: &Path, segment: Offset) -> io::Result<()> {
         runtime::create_dir_all(directory).await?;
         remove_if_there(&directory.join(index_name(segment))).await?;
@@ -86,7 +87,8 @@ impl Marker {
         for bytes in [&old[..], self.to_raw().as_bytes()] {
             block.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
         }
-        // Before the length, or a crash could leave zeros that do not say where they end.
+        // Write the marker before extending the file, or a crash could leave zeros of unknown
+        // extent.
         file.write_at_synced(block, 0).await?;
         file.set_len(size.max(self.length)).await?;
         file.sync_data().await?;

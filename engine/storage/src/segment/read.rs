@@ -1,11 +1,12 @@
-//! Reading a log's segments: finding a place by the index, and answering with ranges.
+//! Reads ranges of batches from a log's segments, using the index to find them.
 //!
-//! What this run wrote, or has read and checked, is sent by file. Anything else is read past the
-//! page cache first, checked batch by batch, and sent from memory: damage is never served, and a
-//! cold reader does not push others out of the page cache. So is what would keep more files open for
-//! clients than a store may have.
+//! Data that this run has written or validated is returned as a file range. Any other data is read
+//! with direct I/O, validated batch by batch, and returned from memory. Corrupt data is thus never
+//! served, and a cold reader does not evict other data from the page cache. The same path is used
+//! when too many files are already open for clients.
 //!
-//! A batch that is too large to be held, or for which the reader has no memory, is checked and then sent by file.
+//! A batch that is too large to hold in memory, or that exceeds the reader's memory limit, is
+//! validated and then returned as a file range.
 
 use record::{BATCH_HEADER_SIZE, Batches};
 use runtime::{Chunk, FileReader};
@@ -19,36 +20,39 @@ use crate::log_core::{LogCore, LogState, Place};
 use crate::read_buffers::ReadKind;
 use crate::shared::Shared;
 
-/// How much that is not yet checked is read at a time.
+/// The maximum amount of unvalidated data that is read at a time.
 const CHECKED_READ_SIZE_MAX: u64 = 1024 * 1024;
 
-/// How much a short walk reads at a time.
+/// The read size for short scans.
 pub(crate) const WALK_PIECE_SIZE: u64 = 16 * 1024;
 
-/// Whether the first batch of a read may be larger than the read.
+/// Whether the first batch of a read may exceed the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstBatch {
-    /// It is returned whole, however large: a consumer must get on.
+    /// The batch is returned regardless of its size, so that a consumer can make progress.
     Whole,
-    /// It is returned only if it is within the limit.
+    /// The batch is returned only if it is within the limit.
     WithinLimit,
 }
 
-/// How far a read goes.
+/// The limits of a read from one segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RangeLimits {
     pub(crate) size_max: u64,
     pub(crate) until: Offset,
-    /// What is done with a first batch that is larger; `None` if the read holds batches already.
+    /// The handling of a first batch that exceeds `size_max`, or `None` if the read already has
+    /// batches.
     pub(crate) first_batch: Option<FirstBatch>,
-    /// How much of the range may be returned in memory; `None` for the broker's own reads, which have no limit.
+    /// The maximum number of bytes to return in memory. It is `None` for the broker's own reads,
+    /// which have no limit.
     pub(crate) memory_max: Option<u64>,
 }
 
 impl RangeLimits {
     /// Returns the limits for a range that passes through memory.
     fn for_check(self, can_send_file: bool) -> Self {
-        // A read that has nothing yet gets a whole piece by file, because many small reads would cost more.
+        // The first range of a read is validated as a full piece and returned as a file range,
+        // because many small reads would cost more.
         let may_go_by_file = can_send_file && self.first_batch.is_some();
         let memory_max = self.memory_max.filter(|_| !may_go_by_file);
         let piece_max = CHECKED_READ_SIZE_MAX.min(memory_max.unwrap_or(u64::MAX));
@@ -59,24 +63,27 @@ impl RangeLimits {
     }
 }
 
-/// What a segment has for a read.
+/// The result of a read from one segment.
 #[derive(Debug)]
 pub(crate) enum RangeRead {
-    /// Batches, and the offset behind the last one.
+    /// Batches, and the offset after the last one.
     Batches(Chunk, Offset),
-    /// The same for batches that had to be read and checked for it.
+    /// Like `Batches`, but they had to be read from disk and validated.
     Checked(Chunk, Offset),
-    /// Nothing from the offset on: the read goes on at this one, in the next segment.
+    /// The segment has nothing from the requested offset on. The read continues at this offset, in
+    /// the next segment.
     GoOn(Offset),
-    /// Nothing within the limits.
+    /// No batch is within the limits.
     Nothing,
-    /// The next batches cannot be sent by file, and need this much memory.
+    /// The next batches cannot be returned as a file range, and need this much memory.
     NeedsMemory(u64),
 }
 
-/// Reads batches from the one that holds `from` on, or the first behind it, all from one segment file.
+/// Reads batches from one segment, starting with the one that contains `from` or the next one after
+/// it.
 ///
-/// *Errors*: [`ReadError::Corrupt`] if the first batch is damaged: a range ends before damage.
+/// The range ends before any damage. Fails with [`ReadError::Corrupt`] if the first batch is
+/// damaged.
 pub(crate) async fn read_range(
     shared: &Shared,
     core: &LogCore,
@@ -115,7 +122,7 @@ pub(crate) async fn read_range(
     }
 }
 
-/// Returns whether a reader in order has stopped at `from`, before batches that need no check.
+/// Returns whether a recent read ended at `from` and the following batches are already validated.
 fn continues_verified(state: &LogState, from: Offset) -> bool {
     state
         .cursor(from)
@@ -163,7 +170,8 @@ async fn read_segment(
         return Ok(RangeRead::Nothing);
     };
     let length = end.1 - start.1;
-    // One batch, larger than is held: it was checked in pieces when its end was looked for.
+    // This is a single batch that is too large to hold in memory. It was validated in pieces during
+    // the search for its end.
     let is_large = length > CHECKED_READ_SIZE_MAX && end.1 > verified;
     if is_large {
         note_verified(core, &open, start.1, length);
@@ -179,7 +187,7 @@ async fn read_segment(
         _ => read_checked(core, &open, start, length).await?,
     };
     if end.0 <= from {
-        // Index and batches disagree, which takes damage in several headers.
+        // The index and the batches disagree, which requires damage in several headers.
         let position = start.1;
         return Err(ReadError::Corrupt { segment, position });
     }
@@ -203,7 +211,8 @@ fn file_chunk(reader: FileReader, position: u64, (_, end): (Offset, u64)) -> Chu
     }
 }
 
-/// Returns the place that a read from `position` must not pass: that of `until`, of damage, or the file's end.
+/// Returns the boundary that a read from `position` must not pass: that of `until`, the start of
+/// damage, or the end of the file.
 async fn find_stop(
     open: &OpenSegment<'_>,
     position: u64,
@@ -213,13 +222,13 @@ async fn find_stop(
         return Ok(open.index.end);
     }
     match find(open, until).await? {
-        // What is before the damage is answered.
+        // Return the batches before the damage.
         Reached::Damage(place) if place.1 > position => Ok(place),
         reached => reached.sound(open.index.segment),
     }
 }
 
-/// Returns where a reader in order stopped in this segment.
+/// Returns the position of `from` in this segment, if a recent read ended there.
 fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     let state = core.state.borrow();
     let is_current = state.edition == open.edition;
@@ -227,7 +236,7 @@ fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     (place.segment == open.index.segment).then_some(place.position)
 }
 
-/// Notes something of a segment's file, unless another one has its place by now.
+/// Updates the log's state for a segment's file, unless the file has been replaced meanwhile.
 fn note(core: &LogCore, open: &OpenSegment<'_>, note: impl FnOnce(&mut LogState)) {
     let state = &mut *core.state.borrow_mut();
     if state.edition == open.edition {
@@ -242,8 +251,9 @@ fn note_verified(core: &LogCore, open: &OpenSegment<'_>, position: u64, length: 
     });
 }
 
-/// Returns where a log is cut that is to end at an offset below `written`, and the end that it gets: the
-/// first offset of the batch that holds it, or the offset itself if none does.
+/// Returns the position and the new end offset for a truncation to an offset below `written`. The
+/// new end is the base offset of the batch that contains `offset`, or `offset` itself if it is in a
+/// gap.
 pub(crate) async fn place_of(
     shared: &Shared,
     core: &LogCore,
@@ -264,10 +274,10 @@ pub(crate) async fn place_of(
     Ok((Place { segment, position }, end))
 }
 
-/// Where a walk to an offset ends: an offset and its position.
+/// The offset and position at which a scan for an offset ended.
 enum Reached {
     Goal((Offset, u64)),
-    /// The start of damage that the offset lies in, or cannot be found behind.
+    /// The start of damage that contains the offset or cannot be skipped.
     Damage((Offset, u64)),
 }
 
@@ -280,11 +290,11 @@ impl Reached {
     }
 }
 
-/// Walks from the index to the batch that holds an offset, or the first one behind it; returns where it
-/// starts: its first offset, or the offset itself if that lies in a gap before it. What the index knows is
-/// not read.
+/// Scans from the nearest index entry to the batch that contains `offset`, or the next one after
+/// it. Returns that batch's position and base offset, or `offset` itself if it is in a gap. Nothing
+/// is read if the index has an exact match.
 ///
-/// Damaged batches on the way are passed if it can be told where they end.
+/// Damaged batches on the way are skipped if their end can be determined.
 async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadError> {
     let index = &open.index;
     let entry = index.floor(offset).await?;
@@ -317,7 +327,7 @@ fn corrupt(index: &IndexedSegment<'_>, error: ScanError) -> ReadError {
     error.in_segment(index.segment)
 }
 
-/// Chooses where a range ends: between batches, within the limits if it can be.
+/// Chooses the end of a range: a batch boundary, within the limits if possible.
 async fn choose_end(
     open: &OpenSegment<'_>,
     start: (Offset, u64),
@@ -332,8 +342,9 @@ async fn choose_end(
     if entry.position > start.1 {
         return Ok(Some((entry.offset, entry.position)));
     }
-    // No entry in between: the batches are larger than the interval, or the limit is small. A read
-    // that holds something does without them: the disk would be asked for headers alone.
+    // There is no index entry in the range, because the batches are larger than the interval or the
+    // limit is small. A read that already has data stops here, since going on would read the disk
+    // only for headers.
     let Some(first_batch) = limits.first_batch else {
         return Ok(None);
     };
@@ -344,7 +355,7 @@ async fn choose_end(
         let found = match scanner.next().await {
             Ok(Some(found)) => found,
             Ok(None) => break,
-            // What is before the damage is answered.
+            // Return the batches before the damage.
             Err(ScanError::Damaged { .. }) if end.is_some() => break,
             Err(error) => return Err(corrupt(&open.index, error)),
         };
@@ -359,7 +370,8 @@ async fn choose_end(
     Ok(end)
 }
 
-/// Reads a range past the page cache and checks every batch; ends before the first damage.
+/// Reads a range with direct I/O and validates every batch. The result ends before the first
+/// damage.
 async fn read_checked(
     core: &LogCore,
     open: &OpenSegment<'_>,
@@ -367,7 +379,7 @@ async fn read_checked(
     length: u64,
 ) -> Result<(Chunk, (Offset, u64)), ReadError> {
     let file = &open.file.file;
-    // The header behind the range may refute a leap of its last batch.
+    // Also read the next header, which may contradict a [`Jump`] in the last batch.
     let with_header = length + ByteCount::from(BATCH_HEADER_SIZE).0;
     let wanted = ByteCount(with_header.min(open.index.end.1 - start.1));
     let mut bytes = file.read_at(start.1, wanted.as_usize()).await?.into_bytes();

@@ -6,12 +6,11 @@ use std::path::Path;
 use crate::layout::{any_segment_of, is_compacted_name};
 use crate::names::{remove_if_there, sync_if_there};
 
-/// Removes the segments in a log's directory, their indexes and what compaction left; synced.
-///
-/// Done again, it does what is left to do.
+/// Removes all segments, indexes and compacted files from a log's directory, and syncs it. This is
+/// idempotent.
 pub(crate) async fn remove_segments(directory: &Path) -> io::Result<()> {
     let listed = match runtime::list_dir(directory).await {
-        // Nothing was ever written out.
+        // The log was never written out.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
     };

@@ -1,12 +1,12 @@
-//! Putting what compaction left of some segments in their place.
+//! Replaces segments with a compacted file, or removes all of them when a log is reset.
 //!
 //! ```text
-//!   00000000000000000000.log     00000000000000000000.7.compacted    before: all are there
+//!   00000000000000000000.log     00000000000000000000.7.compacted    before
 //!   00000000000000000100.log
 //!   00000000000000000000.log                                         after: the new file has the first name
 //! ```
 //!
-//! The journal says beforehand that it is so. A crash on the way leaves what the next start finishes.
+//! The change is journaled first, so the next start completes it after a crash.
 
 use std::io;
 use std::path::Path;
@@ -16,9 +16,8 @@ use types::Offset;
 use crate::layout::{any_segment_of, compacted_name, index_name, segment_name};
 use crate::names::{list_if_there, remove_if_there, sync_if_there, unless_missing};
 
-/// Gives the file of a number the name of a segment, and removes those behind it up to `next`; synced.
-///
-/// Done again, it does what is left to do.
+/// Renames the compacted file `number` to `segment`, removes the following segments up to `next`,
+/// and syncs the directory. This is idempotent.
 pub(crate) async fn put_in_place(
     directory: &Path,
     segment: Offset,
@@ -27,7 +26,8 @@ pub(crate) async fn put_in_place(
 ) -> io::Result<()> {
     let new = directory.join(compacted_name(segment, number));
     if runtime::exists(&new).await? {
-        // It says where the batches of the old file stand, and must not come back beside the new one.
+        // The index describes the old file, and must not reappear next to the new one after a
+        // crash.
         remove_if_there(&directory.join(index_name(segment))).await?;
         sync_if_there(directory).await?;
         unless_missing(runtime::rename(&new, &directory.join(segment_name(segment))).await)?;

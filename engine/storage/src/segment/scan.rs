@@ -1,4 +1,4 @@
-//! Walking the batches of a segment file from a known place on.
+//! Scans the batches of a segment file from a known position.
 
 use std::io;
 
@@ -17,28 +17,24 @@ use super::succession::{Leap, Succession};
 use crate::error::ReadError;
 use crate::index::Indexed;
 
-/// How much is read at a time.
+/// The default size of one read, in bytes.
 const PIECE_SIZE: u64 = 256 * 1024;
 
-/// A larger batch is checked in pieces of this size, and never held as a whole.
+/// A larger batch is validated in pieces of this size, and never held in memory as a whole.
 const HELD_SIZE_MAX: u64 = 1024 * 1024;
 
-/// Why a walk ended before its end.
+/// The reason why a scan stopped early.
 #[derive(Debug, Error)]
 pub(crate) enum ScanError {
-    /// The file could not be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// No batch that continues the log stands here.
+    /// There is no valid batch that continues the log at this position.
     #[error("no valid batch at byte {position}")]
-    Damaged {
-        /// Where it should start.
-        position: u64,
-    },
+    Damaged { position: u64 },
 }
 
 impl ScanError {
-    /// Returns what a reader of the segment is told.
+    /// Converts the error to a [`ReadError`] for the given segment.
     pub(crate) fn in_segment(self, segment: Offset) -> ReadError {
         match self {
             Self::Io(error) => error.into(),
@@ -47,22 +43,21 @@ impl ScanError {
     }
 }
 
-/// A batch that was found and checked.
+/// A batch that a scan has validated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Found {
     pub(crate) position: u64,
     pub(crate) first: Offset,
     pub(crate) next: Offset,
     pub(crate) epoch: LeaderEpoch,
-    /// As the header has it: of an empty batch that of the records that it had.
+    /// The value in the header. For an empty batch it refers to the removed records.
     pub(crate) max_timestamp: TimestampMs,
     pub(crate) producer: Option<Producer>,
-    /// Whether compaction left no record in it.
+    /// Whether compaction has removed all its records.
     pub(crate) is_empty: bool,
 }
 
 impl Found {
-    /// Returns what an index notes of the batch.
     pub(crate) fn indexed(&self) -> Indexed {
         let max_timestamp = if self.is_empty {
             TimestampMs::NONE
@@ -78,13 +73,13 @@ impl Found {
     }
 }
 
-/// Walks batches: each must be whole, its checksum right, its first offset one that may follow, and
-/// its epoch not below the one before.
+/// Scans batches. Each must be complete, have a correct checksum and a base offset that can follow
+/// the previous batch, and not have a lower epoch than that batch.
 pub(crate) struct Scanner<'a> {
     file: &'a File,
-    /// Where the next batch starts.
+    /// The position of the next batch.
     position: u64,
-    /// Where the walk ends.
+    /// The position at which the scan ends.
     end: u64,
     next: Offset,
     epoch: LeaderEpoch,
@@ -95,10 +90,10 @@ pub(crate) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// Starts at `position`, where the batch with the first offset `next` stands, or one behind it in a
-    /// log with gaps ([`Scanner::with_succession`]).
+    /// Starts a scan at `position`, where the batch with base offset `next` is expected. In a log
+    /// with gaps ([`Scanner::with_continuity`]), the base offset may be higher.
     ///
-    /// `epoch` is the floor: a batch of an older one does not belong to the log any more.
+    /// `epoch` is the lowest valid epoch. A batch with an older one is no longer part of the log.
     pub(crate) fn new(
         file: &'a File,
         position: u64,
@@ -119,43 +114,43 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Expects batches to follow each other like this.
+    /// Sets whether offset gaps are allowed.
     pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
         self.succession = succession;
         self
     }
 
-    /// Takes a batch of a later epoch for damaged: the checksum does not cover the epoch.
+    /// Treats a batch with a later epoch than `latest` as damaged, since the checksum does not
+    /// cover the epoch.
     pub(crate) fn with_epoch_max(mut self, latest: LeaderEpoch) -> Self {
         self.epoch_max = Some(latest);
         self
     }
 
-    /// Reads at most `size` bytes at a time, for short walks.
+    /// Limits the read size to `size` bytes, for short scans.
     pub(crate) fn with_piece_size(mut self, size: u64) -> Self {
         self.piece_size = size.clamp(4096, PIECE_SIZE);
         self
     }
 
-    /// Returns where the walk stands: behind the last batch found.
+    /// Returns the position after the last batch found.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Returns the offset behind the last batch found.
+    /// Returns the offset after the last batch found.
     pub(crate) fn next_offset(&self) -> Offset {
         self.next
     }
 
-    /// Finds the next batch; `None` at the end.
-    ///
-    /// *Errors*: [`ScanError`]; the walk stands still then.
+    /// Returns the next batch, or `None` at the end. On an error the position is unchanged.
     pub(crate) async fn next(&mut self) -> Result<Option<Found>, ScanError> {
         let found = self.next_with(|_| ()).await?;
         Ok(found.map(|(found, _)| found))
     }
 
-    /// Finds the next batch and looks at it, unless it is too large to be held; `None` at the end.
+    /// Like [`Scanner::next`], but also calls `visit` on the batch, unless it is too large to hold
+    /// in memory.
     pub(crate) async fn next_with<T>(
         &mut self,
         look: impl FnOnce(&CheckedBatch<'_>) -> T,
@@ -194,7 +189,8 @@ impl<'a> Scanner<'a> {
         Ok(Some((found, Some(looked))))
     }
 
-    /// Finds the batch of `size` bytes at the walk's place, whose header has been read.
+    /// Validates the batch of `size` bytes at the current position in pieces. Its header must
+    /// already be buffered.
     async fn check_in_pieces(&mut self, size: u64) -> Result<Found, ScanError> {
         let damaged = || ScanError::Damaged {
             position: self.position,
@@ -220,7 +216,7 @@ impl<'a> Scanner<'a> {
         Ok(found)
     }
 
-    /// Reads the batch found last as a whole, however large.
+    /// Reads the whole of the last batch found, regardless of its size.
     pub(crate) async fn read_again(&self, found: &Found) -> Result<Bytes, ScanError> {
         let mut bytes = Vec::with_capacity(ByteCount(self.position - found.position).as_usize());
         for position in (found.position..self.position).step_by(ByteCount(HELD_SIZE_MAX).as_usize())
@@ -231,7 +227,8 @@ impl<'a> Scanner<'a> {
         Ok(bytes.into())
     }
 
-    /// Returns what is known of a sound batch at the walk's place; `None` if it does not continue the log.
+    /// Describes the valid batch at the current position. Returns `None` if its offset or epoch
+    /// does not continue the log.
     fn judge(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
         let (first, epoch) = (header.base_offset(), header.leader_epoch()?);
         let next = first.advance(offset_count);
@@ -251,7 +248,8 @@ impl<'a> Scanner<'a> {
         epoch >= self.epoch && self.epoch_max.is_none_or(|latest| epoch <= latest)
     }
 
-    /// Checks a [`Leap`] of the batch of `size` bytes at the walk's place against the next one.
+    /// If the batch of `size` bytes at the current position makes a [`Jump`], checks it against the
+    /// next batch.
     async fn check_leap(&self, found: &Found, size: u64) -> Result<(), ScanError> {
         let (position, before) = (self.position, (self.next, self.epoch));
         let leap = Leap::of(before, (found.first, found.next), found.epoch);
@@ -274,23 +272,25 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Goes on behind a batch.
+    /// Advances past a batch.
     fn pass(&mut self, found: &Found, size: u64) {
         self.position += size;
         self.next = found.next;
         self.epoch = found.epoch;
     }
 
-    /// Goes on at an offset of which it is known where its batch starts, or at the end.
+    /// Continues at a known batch boundary, or at the end.
     pub(crate) fn skip_to(&mut self, known: (Offset, u64)) {
         (self.next, self.position) = known;
     }
 
-    /// Goes on at the first sound batch behind damage, if what the damaged headers say of their sizes and records
-    /// can be; returns how large the damage is. A gap behind it counts as damaged: the records may belong there.
+    /// Skips to the first valid batch after damage, if the sizes and record counts in the damaged
+    /// headers are plausible. Returns the size of the damage. A gap after the damage counts as
+    /// damaged too, because the records may belong there.
     ///
-    /// `known` is an offset behind it, and where its batch starts or the segment ends: the walk has to
-    /// come to just there. A damaged size may lead into a record, where a client may have put batches.
+    /// `known` is a later batch boundary or the end of the segment, and the scan must arrive
+    /// exactly there. Otherwise a corrupt size could lead into a record in which a client has
+    /// embedded batches.
     pub(crate) async fn pass_damage(
         &mut self,
         known: (Offset, u64),
@@ -299,7 +299,8 @@ impl<'a> Scanner<'a> {
         let Some(end) = self.announced_end().await? else {
             return Ok(None);
         };
-        // Batches that contradict the header are passed with it: it cannot be told which side is right.
+        // Batches that contradict the damaged header are skipped with it, because either of them
+        // could be wrong.
         let claimed = BatchHeader::read(self.bytes()).ok();
         let claimed = claimed.and_then(BatchHeader::leader_epoch);
         let claimed = claimed.filter(|&epoch| self.allows_epoch(epoch));
@@ -326,7 +327,8 @@ impl<'a> Scanner<'a> {
         Ok(Some(self.position - start))
     }
 
-    /// Returns where the batch at the walk's place ends, by its header; `None` if that cannot be.
+    /// Returns the end of the batch at the current position according to its header, or `None` if
+    /// the header is implausible.
     async fn announced_end(&mut self) -> Result<Option<(Offset, u64)>, ScanError> {
         let size = self.batch_size().await?;
         if let Some(marker) = Marker::parse(self.bytes()).filter(|_| self.position == 0) {
@@ -341,7 +343,7 @@ impl<'a> Scanner<'a> {
         let last_delta = u32::try_from(header.last_offset_delta());
         let count = last_delta.ok().and_then(|last| last.checked_add(1));
         let end_from = |first: Offset| Offset::new(first.get().checked_add(count?.into())?);
-        // In a gap the header alone says where the batch starts.
+        // After a gap, only the header gives the batch's base offset.
         let announced = Some(header.base_offset()).filter(|&first| {
             end_from(first).is_some_and(|next| self.succession.allows(self.next, first, next))
         });
@@ -349,7 +351,8 @@ impl<'a> Scanner<'a> {
         Ok(next.map(|next| (next, self.position + size)))
     }
 
-    /// Returns the size of the batch at the walk's place, by its header; `None` if there is none.
+    /// Returns the size of the batch at the current position according to its header, or `None` if
+    /// the header is invalid.
     async fn batch_size(&mut self) -> Result<Option<u64>, ScanError> {
         if !self.holds(ByteCount::from(BATCH_HEADER_SIZE).0) {
             self.read(self.piece_size).await?;
@@ -362,12 +365,12 @@ impl<'a> Scanner<'a> {
         Ok(fits.then_some(size))
     }
 
-    /// Returns whether the piece holds `size` bytes at the walk's place.
+    /// Returns whether `size` bytes are buffered at the current position.
     fn holds(&self, size: u64) -> bool {
         ByteCount::of(self.bytes()).0 >= size
     }
 
-    /// Returns the bytes of the piece from the walk's place on.
+    /// Returns the buffered bytes from the current position on.
     fn bytes(&self) -> &[u8] {
         let Some((start, piece)) = &self.piece else {
             return &[];

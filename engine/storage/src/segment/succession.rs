@@ -1,22 +1,23 @@
-//! How the batches of a log follow each other: without gaps, until compaction removes some.
+//! Rules for the offsets of consecutive batches. A log has no gaps until compaction removes
+//! batches.
 
 use record::BatchHeader;
 use types::{LeaderEpoch, Offset};
 
-/// What a batch's first offset may be, seen from the one before.
+/// The base offsets that may follow a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Succession {
-    /// Each batch starts where the one before ends.
+    /// Each batch starts where the previous one ends.
     Gapless,
-    /// Batches may be missing; none reaches beyond this offset.
+    /// Batches may be missing.
     Gaps {
-        /// An offset behind all of them.
+        /// No batch extends beyond this offset.
         end: Offset,
     },
 }
 
 impl Succession {
-    /// Returns how batches below `end` follow each other.
+    /// Returns the rule for batches below `end`.
     pub(crate) fn below(end: Offset, has_gaps: bool) -> Self {
         if has_gaps {
             Self::Gaps { end }
@@ -25,7 +26,8 @@ impl Succession {
         }
     }
 
-    /// Returns whether a batch of the offsets from `first` to `next` may follow one that ends at `after`.
+    /// Returns whether a batch with the offsets from `first` to `next` may follow one that ends at
+    /// `after`.
     pub(crate) fn allows(self, after: Offset, first: Offset, next: Offset) -> bool {
         match self {
             Self::Gapless => first == after,
@@ -33,8 +35,8 @@ impl Succession {
         }
     }
 
-    /// Returns whether nothing is missing between the last batch, which ends at `after`, and the known
-    /// offset `end`.
+    /// Returns whether a last batch that ends at `after` is consistent with the known end offset
+    /// `end`.
     pub(crate) fn reaches(self, after: Offset, end: Offset) -> bool {
         match self {
             Self::Gapless => after == end,
@@ -43,19 +45,20 @@ impl Succession {
     }
 }
 
-/// A batch that begins later than the one before it ends, or with a later epoch.
+/// A batch that starts after a gap, or that has a later epoch than the previous one.
 ///
-/// The checksum covers neither field, so damage to them looks the same. Only the next batch can tell.
+/// The checksum covers neither field, so corruption of either looks the same. Only the next batch
+/// can reveal it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {
-    /// Where the batch would end without the leap, and its epoch.
+    /// The batch's end offset and epoch without the jump.
     least: (Offset, LeaderEpoch),
     claimed: (Offset, LeaderEpoch),
 }
 
 impl Leap {
-    /// Returns the leap of the batch from `first` to `next`, if it makes one. `before` is the end and the epoch of
-    /// the previous batch.
+    /// Returns the jump that the batch from `first` to `next` makes, if any. `before` is the end
+    /// offset and epoch of the previous batch.
     pub(crate) fn of(
         before: (Offset, LeaderEpoch),
         (first, next): (Offset, Offset),
@@ -66,7 +69,7 @@ impl Leap {
         (least != claimed).then_some(Self { least, claimed })
     }
 
-    /// Returns whether the next batch, which begins with these bytes, contradicts the leap.
+    /// Returns whether the next batch, which starts with these bytes, contradicts the jump.
     ///
     /// Either batch may be the damaged one, so neither is trusted.
     pub(crate) fn is_refuted_by(self, behind: &[u8]) -> bool {

@@ -10,11 +10,10 @@ use crate::log_core::LogCore;
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 
-/// Syncs every segment written to, and moves `synced` to where `written` stood at the start.
-///
-/// *Errors*: why the log is offline.
+/// Syncs every segment with unsynced writes, for a checkpoint, and advances `synced` to the value
+/// that `written` had at the start. Fails if the log is offline.
 pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
-    // One at a time: the second must not report what the first has not finished.
+    // Serialize syncs, so that a second one cannot return before the first has finished.
     let permit = core.syncing.acquire(1).await;
     core.check_online()?;
     let (segments, written, truncations) = {
@@ -26,9 +25,10 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
         let opened = shared.files.open(&shared.layout, &core.id, segment).await;
         let file = match opened {
             Ok(file) => file,
-            // Retention and truncation sync what they leave.
+            // Retention and truncation sync the files that they keep.
             Err(_) if is_gone(core, segment, truncations) => continue,
-            // Somebody has deleted it, with all that was to be synced. The next write or inspection reports that.
+            // The file was deleted externally, along with the data to sync. The next write or
+            // inspection reports that.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(shared.fail_log(core, "opening a segment", &error)),
         };
@@ -39,7 +39,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     }
     let moved = {
         let mut state = core.state.borrow_mut();
-        // A sync that began before a truncation says nothing about what stands there now.
+        // A sync that began before a truncation does not cover the records now at those offsets.
         let is_stale = state.truncations != truncations;
         if is_stale && !mutants::is_on(Mutant::StaleSyncMovesDurable) {
             return Ok(());
@@ -57,7 +57,7 @@ pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), 
     Ok(())
 }
 
-/// Returns whether a segment may have been deleted, or cut off, since.
+/// Returns whether a segment may have been deleted or truncated meanwhile.
 fn is_gone(core: &LogCore, segment: Offset, truncations: u32) -> bool {
     let state = core.state.borrow();
     let is_removed = core.progress.get().offline.is_some();

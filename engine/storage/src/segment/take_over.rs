@@ -4,9 +4,9 @@ use crate::log_core::LogCore;
 use crate::shared::Shared;
 use crate::tail::TailBatch;
 
-/// Moves `written` over batches that their segment has, once their frame is durable.
+/// Advances `written` past directly written batches once their frame is durable.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(crate) fn take_over(shared: &Shared, core: &LogCore) {
     let released = {
         let state = &mut *core.state.borrow_mut();
@@ -15,7 +15,7 @@ pub(crate) fn take_over(shared: &Shared, core: &LogCore) {
         let Some(direct) = written.take_if(|direct| direct.first < durable) else {
             return;
         };
-        // Nothing else could be written before it counted.
+        // No other write can have happened before the frame became durable.
         assert!(state.written <= direct.first);
         let ends = direct.batches.first().zip(direct.batches.last());
         let (batch, last) = ends.expect("a run has a batch");

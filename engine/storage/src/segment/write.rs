@@ -1,4 +1,5 @@
-//! Writing a log's tail into its segments: lazily, in large aligned pieces, one at a time.
+//! Writes a log's tail to its segments and syncs them. Writes are lazy, large and aligned, and each
+//! log has one in flight at a time.
 
 use std::io;
 use std::ops::Bound;
@@ -17,17 +18,18 @@ use crate::files::SegmentFile;
 use crate::log_core::{LogCore, Place};
 use crate::shared::Shared;
 
-/// How much is written at a time.
+/// The maximum size of one write, in bytes.
 pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
 
-/// The first reservation of a segment; each further one doubles it, up to the largest step.
+/// The first preallocation of a segment. Each further one doubles the file, up to the maximum step.
 const ALLOCATION_MIN: u64 = 16 * 1024;
 const ALLOCATION_STEP_MAX: u64 = 8 * 1024 * 1024;
 
-/// How often a segment is opened again if somebody deletes it, or its directory, at that very moment.
+/// The number of times that opening a segment is retried if the file or its directory is being
+/// deleted externally.
 const REOPENINGS_MAX: usize = 8;
 
-/// Batches that stand one behind the other in one segment.
+/// Consecutive batches in one segment.
 struct Piece {
     place: Place,
     batches: Vec<Bytes>,
@@ -35,10 +37,9 @@ struct Piece {
     next: Offset,
 }
 
-/// Writes a log's batches below `until` that are durable into its segments.
+/// Writes a log's durable batches below `until` to its segments. Fails if the log is offline.
 ///
-/// *Errors*: why the log is offline. A full disk is waited for: what was accepted stands in the
-/// journal meanwhile.
+/// If the disk is full, this waits for space. The batches are safe in the journal meanwhile.
 pub(crate) async fn write_out(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -52,9 +53,9 @@ pub(crate) async fn write_out(
     Ok(())
 }
 
-/// Why an attempt to write ended early.
+/// The reason why a write attempt ended early.
 pub(super) enum Stop {
-    /// There is no room for the segment, or for more of it. Nothing is half done.
+    /// There is no space to create or extend the segment. The attempt can be repeated.
     Full(io::Error),
     Offline(Offline),
 }
@@ -65,8 +66,8 @@ impl From<Offline> for Stop {
     }
 }
 
-/// Repeats an attempt while the disk is full. The log's `io` permit is free between the attempts, so that a
-/// deletion can remove the segment that is waiting for room.
+/// Repeats an attempt while the disk is full. The log's `io` permit is released between attempts,
+/// so that a deletion can remove the segment that is waiting for space.
 pub(super) async fn while_full(
     shared: &Shared,
     core: &LogCore,
@@ -83,7 +84,7 @@ pub(super) async fn while_full(
 }
 
 async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> Result<(), Stop> {
-    // One write in flight per log, over all paths.
+    // Only one write per log may be in flight, on any path.
     let permit = core.io.acquire(1).await;
     loop {
         core.check_online()?;
@@ -105,15 +106,15 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     Ok(())
 }
 
-/// Closes the segment being written, because batches of `next_segment` come next.
+/// Closes the segment being written, so that writing can continue with `next_segment`.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(super) async fn close_written(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
     next_segment: Offset,
 ) -> Result<(), Stop> {
-    // It is kept open, so that it does not matter if somebody deletes it now.
+    // Keep the file open, so that an external deletion cannot make the close fail.
     let _file = open_segment(shared, core).await?;
     Ok(flush::close_segment(shared, core, next_segment).await?)
 }
@@ -127,7 +128,7 @@ async fn open_segment(shared: &Shared, core: &LogCore) -> Result<Rc<SegmentFile>
         let segment = core.state.borrow().written_at.segment;
         let created = shared.files.create(&shared.layout, &core.id, segment).await;
         if created.is_err() {
-            // Its name may not be durable.
+            // The directory entry may not be durable.
             shared.files.forget(core.id.incarnation, Some(segment));
         }
         created
@@ -177,7 +178,7 @@ fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
     Some(piece)
 }
 
-/// Returns the segment behind the one being written, if that one has all its batches.
+/// Returns the next segment, if all batches of the current one have been written.
 fn segment_behind(core: &LogCore) -> Option<Offset> {
     let state = core.state.borrow();
     let behind = (Bound::Excluded(state.written_at.segment), Bound::Unbounded);
@@ -185,10 +186,10 @@ fn segment_behind(core: &LogCore) -> Option<Offset> {
     (state.written >= next && state.written_at.position > 0).then_some(next)
 }
 
-/// Opens the segment that `written_at` stands in, and reserves space for `size` bytes from there on;
-/// returns what stands before them in their first block, too.
+/// Opens the segment that contains `written_at`, and preallocates `size` bytes from there. Also
+/// returns the existing content of the first block.
 ///
-/// The caller holds the log's `io` permit.
+/// The caller must hold the log's `io` permit.
 pub(super) async fn prepare(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
@@ -242,7 +243,7 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
     Ok(())
 }
 
-/// Returns what stands in the block of `position` before it.
+/// Returns the bytes that precede `position` in its block.
 async fn take_partial(core: &LogCore, file: &SegmentFile, position: u64) -> io::Result<Vec<u8>> {
     let floor = block_floor(position);
     let size = ByteCount(position - floor).as_usize();
@@ -262,7 +263,7 @@ async fn take_partial(core: &LogCore, file: &SegmentFile, position: u64) -> io::
     Ok(partial.to_vec())
 }
 
-/// Reserves space up to `end`.
+/// Preallocates space up to `end`.
 async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64) -> io::Result<()> {
     if file.allocated.get() >= end {
         return Ok(());
@@ -271,7 +272,7 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
     let needed = block_ceil(end);
     let largest = block_ceil(core.state.borrow().config.segment_size_max.0);
     let step = from.clamp(ALLOCATION_MIN, ALLOCATION_STEP_MAX);
-    // What is kept back for a full disk is given out sparingly.
+    // On a full disk, use no more of the released reserve than necessary.
     let to = if shared.space.is_full() {
         needed
     } else {
