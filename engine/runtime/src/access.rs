@@ -1,29 +1,30 @@
-//! Files that belong to somebody else: found by asking, not by failing at them later.
+//! Up-front permission checks on files and directories.
 
 use std::io;
 use std::path::Path;
 
 use crate::contract::Denied;
 
-/// Tells whether a file or directory is denied.
+/// Checks whether this process lacks read or write access to a file or directory.
 ///
-/// *Errors*: as [`find_denied`].
+/// Fails like [`find_denied`].
 pub async fn denied(path: &Path) -> io::Result<Option<Denied>> {
     ambient!(denied(path).await)
 }
 
-/// Finds something that is denied: the directory itself, or else a file in it. Looks no deeper.
+/// Returns the directory itself if it is inaccessible, or else its first inaccessible entry. Does
+/// not recurse.
 ///
-/// *Errors*: the directory cannot be looked at for another reason, or is not there.
-/// *Cost*: two system calls for each name, on a helper thread.
+/// Fails if the directory is missing or cannot be read for a reason other than permissions. Makes
+/// two system calls per entry, on a helper thread.
 pub async fn find_denied(directory: &Path) -> io::Result<Option<Denied>> {
     ambient!(find_denied(directory).await)
 }
 
-/// Lists what is denied in a directory and below it; what stands below a directory that is denied is
-/// not looked at. Needs no shard.
+/// Recursively lists the inaccessible paths in a data directory, without descending into
+/// inaccessible directories. Can be called outside a shard.
 ///
-/// *Errors*: a directory cannot be looked at for another reason, or is not there.
+/// Fails if a directory is missing or cannot be read for a reason other than permissions.
 pub fn denied_below(directory: &Path) -> io::Result<Vec<Denied>> {
     #[cfg(feature = "uring")]
     return crate::uring::denied_below(directory);

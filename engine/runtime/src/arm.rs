@@ -1,16 +1,16 @@
-//! Which arm is in force on this thread, and the macros that forward to it.
+//! The current thread's backend, and the macros that dispatch to it.
 //!
-//! The launcher sets the arm once per shard thread; the simulator sets it around every poll.
+//! The launcher sets the backend once per shard thread. The simulator sets it around every poll.
 
 use std::cell::Cell;
 
-/// The backend that answers on this thread.
+/// Identifies a backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The real kernel.
+    /// The real kernel, through io_uring.
     #[cfg(feature = "uring")]
     Uring,
-    /// The simulated machine.
+    /// The deterministic simulator.
     #[cfg(feature = "sim")]
     Sim,
 }
@@ -19,22 +19,24 @@ thread_local! {
     static CURRENT: Cell<Option<Kind>> = const { Cell::new(None) };
 }
 
-/// Returns the arm in force.
+/// Returns the current thread's backend.
 ///
-/// *Panics*: on a thread that is neither a shard nor polled by a simulation.
+/// Panics if called outside a shard or a simulated node.
 pub(crate) fn current() -> Kind {
     CURRENT
         .get()
         .expect("the runtime is used from a shard or a simulated node")
 }
 
-/// Sets the arm of this thread and returns the one before.
+/// Sets the current thread's backend and returns the previous one.
 pub(crate) fn replace(kind: Option<Kind>) -> Option<Kind> {
     CURRENT.replace(kind)
 }
 
-/// Evaluates an expression of the ambient arm's module: `ambient!(now())`; with a name in front the
-/// result is wrapped in that enum's variant: `ambient!(Arm => File::open(path, mode).await?)`.
+/// Evaluates an expression in the current backend's module, as in `dispatch!(now())`.
+///
+/// The form `dispatch!(FileBackend => File::open(path, mode).await?)` also wraps the result in the
+/// matching variant of the named enum.
 macro_rules! ambient {
     ($wrap:ident => $($call:tt)*) => {
         match $crate::arm::current() {
@@ -54,8 +56,8 @@ macro_rules! ambient {
     };
 }
 
-/// Declares the private enum behind a public type: one variant per arm, each holding the arm's
-/// type of the given name.
+/// Declares the private enum behind a public type. It has one variant per backend, which holds that
+/// backend's type of the given name.
 macro_rules! arms {
     ($(#[$meta:meta])* $visibility:vis $name:ident$(<$($generic:ident),+>)? of $type:ident) => {
         $(#[$meta])*
@@ -68,8 +70,8 @@ macro_rules! arms {
     };
 }
 
-/// Evaluates the same expression for whichever arm a value holds; with a name after `as` the result
-/// is wrapped in that enum's variant.
+/// Evaluates the same expression for whichever backend's variant a value holds. With `as Enum`, the
+/// result is wrapped in the matching variant of that enum.
 macro_rules! on_arm {
     ($value:expr, $enum:ident, $inner:ident => $call:expr) => {
         match $value {

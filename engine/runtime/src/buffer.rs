@@ -1,4 +1,4 @@
-//! Memory for direct I/O: exclusive buffers to write from, shared ones that a read returned.
+//! Buffers for direct I/O: exclusively owned ones for writes, and shared ones returned by reads.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -8,25 +8,25 @@ use types::size::BLOCK_SIZE;
 
 arms! { pub(crate) AlignedBufferArm of AlignedBuffer }
 
-/// A buffer for one direct write: exclusive, aligned to a block, always of defined content.
+/// A block-aligned, fully initialized buffer for one direct write.
 ///
-/// *Units*: its length is a multiple of [`BLOCK_SIZE`] and never zero.
+/// Its length is a non-zero multiple of [`BLOCK_SIZE`].
 pub struct AlignedBuffer(pub(crate) AlignedBufferArm);
 
 impl AlignedBuffer {
-    /// Takes a buffer of `len` zero bytes.
+    /// Allocates a buffer of `len` zero bytes.
     ///
-    /// *Panics*: if `len` is zero or not a multiple of [`BLOCK_SIZE`].
+    /// Panics if `len` is zero or not a multiple of [`BLOCK_SIZE`].
     pub fn zeroed(len: usize) -> Self {
         Self::filled(len, |_| 0)
     }
 
-    /// Takes a buffer of `len` bytes that `fill` writes from the start on, and clears what is behind
-    /// the number of bytes that it returns.
+    /// Allocates a buffer of `len` bytes and calls `fill`, which writes a prefix and returns its
+    /// length. The rest is zeroed.
     ///
-    /// `fill` sees what was there before, and must write over all of what it counts: it goes to disk.
+    /// `fill` sees stale memory and must overwrite the whole prefix, or stale bytes end up on disk.
     ///
-    /// *Panics*: as [`AlignedBuffer::zeroed`]; if `fill` counts more than there is.
+    /// Panics like [`AlignedBuffer::zeroed`], or if `fill` returns more than `len`.
     pub fn filled(len: usize, fill: impl FnOnce(&mut [u8]) -> usize) -> Self {
         let block = usize::try_from(BLOCK_SIZE).expect("a block is small");
         assert!(len > 0, "an aligned buffer is not empty");
@@ -65,14 +65,14 @@ impl fmt::Debug for AlignedBuffer {
 
 arms! { #[derive(Clone)] pub(crate) ReadBufferArm of ReadBuffer }
 
-/// What a direct read returned: shorter than asked for at the end of the file.
+/// The result of a direct read, which is shorter than requested at the end of the file.
 ///
-/// *Cost*: a clone shares the memory.
+/// Clones share the memory.
 #[derive(Clone)]
 pub struct ReadBuffer(pub(crate) ReadBufferArm);
 
 impl ReadBuffer {
-    /// Copies the content into shareable bytes.
+    /// Copies the content into a [`Bytes`], which can be sent to other shards.
     pub fn into_bytes(self) -> Bytes {
         Bytes::copy_from_slice(&self)
     }

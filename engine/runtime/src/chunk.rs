@@ -1,4 +1,4 @@
-//! What is sent to a peer: bytes in memory or a range of a file.
+//! Outgoing data: bytes in memory or a range of a file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,23 +8,23 @@ use types::ByteCount;
 
 use crate::file::FileReader;
 
-/// A piece of an answer. `Send`: a fetch crosses cores as descriptors, not as data.
+/// A piece of a response. It is `Send`, so a fetch can pass file descriptors between shards instead
+/// of copying data.
 #[derive(Clone, Debug)]
 pub enum Chunk {
-    /// Bytes in memory, shared.
+    /// Reference-counted bytes in memory.
     Memory(Bytes),
-    /// A range of a file, sent without passing through user memory where the arm can.
+    /// A range of a file, sent zero-copy if the backend supports it.
     File {
         reader: FileReader,
-        /// Where the range starts, in bytes.
+        /// The start of the range, in bytes.
         position: u64,
-        /// How many bytes it has; all of them must have been written.
+        /// The length in bytes. The whole range must already be written.
         length: u64,
     },
 }
 
 impl Chunk {
-    /// Returns the number of bytes.
     pub fn size(&self) -> ByteCount {
         match self {
             Self::Memory(bytes) => ByteCount::of(bytes),
@@ -32,14 +32,13 @@ impl Chunk {
         }
     }
 
-    /// Returns whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.size() == ByteCount::ZERO
     }
 
-    /// Returns the bytes; those of a file are read.
+    /// Returns the bytes, reading them from the file if necessary.
     ///
-    /// *Errors*: what the file system says; `UnexpectedEof` for a file that is shorter than it was.
+    /// Fails on an I/O error, or with `UnexpectedEof` if the file has been truncated.
     pub async fn read(self) -> io::Result<Bytes> {
         match self {
             Self::Memory(bytes) => Ok(bytes),
@@ -64,7 +63,7 @@ const _: () = {
     sendable::<Chunk>();
 };
 
-/// The chunks of one connection that wait to be sent, in order, none of them empty.
+/// A connection's unsent chunks, in order. None of them is empty.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     chunks: VecDeque<Chunk>,
@@ -72,7 +71,7 @@ pub(crate) struct SendQueue {
 }
 
 impl SendQueue {
-    /// Appends a chunk; an empty one is dropped.
+    /// Appends a chunk, unless it is empty.
     pub(crate) fn push(&mut self, chunk: Chunk) {
         if !chunk.is_empty() {
             self.size += chunk.size().0;
@@ -80,7 +79,6 @@ impl SendQueue {
         }
     }
 
-    /// Returns the chunk to be sent next.
     pub(crate) fn front(&self) -> Option<&Chunk> {
         self.chunks.front()
     }
@@ -94,25 +92,23 @@ impl SendQueue {
         })
     }
 
-    /// Returns the number of chunks.
     #[cfg(any(feature = "uring", test))]
     pub(crate) fn len(&self) -> usize {
         self.chunks.len()
     }
 
-    /// Returns whether all is sent.
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    /// Returns the bytes that wait.
+    /// Returns the total number of queued bytes.
     pub(crate) fn size(&self) -> ByteCount {
         ByteCount(self.size)
     }
 
-    /// Takes the first `count` bytes off the queue: they were sent.
+    /// Removes the first `count` bytes after they have been sent.
     ///
-    /// *Panics*: if fewer are queued.
+    /// Panics if fewer bytes are queued.
     pub(crate) fn advance(&mut self, mut count: u64) {
         assert!(count <= self.size, "more was sent than was queued");
         self.size -= count;

@@ -1,37 +1,38 @@
-//! Descriptors: how many the process may have, and waiting for one.
+//! File descriptor limits, and retrying when descriptors run out.
 //!
-//! A process without a free descriptor, or a kernel without memory for one, says nothing of a disk. So
-//! whatever opens something here waits until it can, and fails for other reasons alone. Who keeps files
-//! open for later hears of it by [`descriptors_ran_out`], and closes some.
+//! Running out of descriptors, or of kernel memory for them, is not a disk failure. Every open in
+//! this crate therefore retries until a descriptor is available, and only fails for other reasons.
+//! Code that caches open files waits on [`descriptor_shortage`] and closes some.
 //!
-//! No wait holds a descriptor: what opens two lets go of the first before it tries again.
+//! No descriptor is held while waiting: code that opens two releases the first before it retries.
 
 use std::io;
 use std::time::Duration;
 
-/// What one open [`crate::File`] takes; the first synced write adds one, and so does the first cached one.
+/// The descriptors used by one open [`crate::File`]: a direct one, and a buffered one for its
+/// readers.
 ///
-/// A direct descriptor, and a buffered one for its readers.
+/// The first synced write and the first cached write each add another.
 pub const FILE_DESCRIPTORS: u64 = 2;
 
-/// What a shard takes besides the files that its user opens: rings, timers, its poller, its helper
-/// threads' short work, files that consumers read directly.
+/// The descriptors that a shard needs for itself: rings, timers, the poller, short operations on
+/// helper threads, and files opened for direct reads by consumers.
 pub const SHARD_DESCRIPTORS: u64 = 64;
 
-/// How long an opening waits before it is tried again: doubled from the first to the last. What is closed
-/// in answer is closed in the shard's next turn.
+/// The initial backoff before an open is retried. It doubles up to the maximum. Files that are
+/// dropped in response to a shortage are closed in the shard's next turn.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The numbers of the errors that say so. *Source*: errno(3), open(2).
+/// Linux error numbers that indicate a shortage. See errno(3) and open(2).
 const ENOMEM: i32 = 12;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// Raises the soft limits of what this process needs (open files, locked memory) to the hard ones, and
-/// returns how many descriptors it may have.
+/// Raises the soft limits on open files and locked memory to the hard limits, and returns the new
+/// limit on open files.
 ///
-/// [`crate::launch`] does it too. Children inherit it.
+/// [`crate::launch`] also does this. Child processes inherit the limits.
 pub fn raise_limits() -> u64 {
     #[cfg(feature = "uring")]
     return crate::uring::raise_limits();
@@ -39,14 +40,13 @@ pub fn raise_limits() -> u64 {
     u64::MAX
 }
 
-/// Waits until something on this shard, from this call on, finds no descriptor to open a file with.
+/// Waits until the next time that an open on this shard runs out of descriptors.
 pub async fn descriptors_ran_out() {
     ambient!(shortages()).counted.changed().await;
 }
 
-/// Opens something, as often as it takes to have a descriptor for it.
-///
-/// *Errors*: every other one, at once.
+/// Calls `open`, retrying with backoff while descriptors are exhausted. Any other error is returned
+/// immediately.
 pub(crate) async fn opening<T>(open: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
     let mut pause = PAUSE_MIN;
     loop {
@@ -65,7 +65,7 @@ pub(crate) async fn opening<T>(open: impl AsyncFn() -> io::Result<T>) -> io::Res
     }
 }
 
-/// Returns whether there was no descriptor, or no memory for one.
+/// Returns whether an error means that descriptors, or kernel memory for them, are exhausted.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE))
 }

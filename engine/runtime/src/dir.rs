@@ -1,7 +1,8 @@
-//! Directories and small whole files.
+//! Directory operations, permission checks, lock files, and small files that are read or replaced
+//! whole.
 //!
-//! A name that was created, renamed or removed is durable after [`sync_dir`] of its directory;
-//! until then it may vanish or come back at a power failure.
+//! A create, rename or remove is only durable after [`sync_dir`] on the parent directory. Until
+//! then, a power failure may undo it.
 
 use std::fmt;
 use std::io;
@@ -11,66 +12,66 @@ use types::ByteCount;
 
 use crate::contract::{DirEntry, DiskSpace, LockError};
 
-/// Creates a directory and its missing parents, durably: every directory it changed is synced.
+/// Creates a directory and its missing parents, and syncs every directory that changed.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
     ambient!(create_dir_all(path).await)
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub async fn sync_dir(path: &Path) -> io::Result<()> {
     ambient!(sync_dir(path).await)
 }
 
 /// Lists a directory, sorted by name.
 ///
-/// *Errors*: `InvalidData` for a name that is not UTF-8.
+/// Fails with `InvalidData` if a name is not UTF-8.
 pub async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     ambient!(list_dir(path).await)
 }
 
-/// Returns whether a name stands for anything.
+/// Returns whether a file or directory exists.
 pub async fn exists(path: &Path) -> io::Result<bool> {
     ambient!(exists(path).await)
 }
 
-/// Removes a file's name.
+/// Unlinks a file.
 pub async fn remove_file(path: &Path) -> io::Result<()> {
     ambient!(remove_file(path).await)
 }
 
-/// Removes a directory and all below it.
+/// Removes a directory recursively.
 pub async fn remove_dir_all(path: &Path) -> io::Result<()> {
     ambient!(remove_dir_all(path).await)
 }
 
-/// Gives a file or directory another name, atomically replacing a file of that name.
+/// Renames a file or directory, atomically replacing any file at `to`.
 pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     ambient!(rename(from, to).await)
 }
 
-/// Returns the room on the disk that holds `path`.
+/// Returns the size and free space of the file system that contains `path`.
 pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     ambient!(disk_space(path).await)
 }
 
 /// Reads a whole file of at most `size_max` bytes.
 ///
-/// *Errors*: `InvalidData` for a larger file, before its content is read.
+/// Fails with `InvalidData` if the file is larger, before reading its content.
 pub async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
     ambient!(read_file(path, size_max).await)
 }
 
-/// Replaces a file as a whole: after a crash it holds the old content or the new, never a mixture.
+/// Replaces a file atomically and durably. After a crash, it has either the old content or the new.
 ///
-/// Written under a temporary name (the path with `.new` appended), synced, renamed, and the
-/// directory synced: durable when it returns.
+/// The content is written to the path with `.new` appended, synced and renamed. Then the directory
+/// is synced.
 pub async fn write_file_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     ambient!(write_file_durably(path, content).await)
 }
 
 arms! { DirLockArm of DirLock }
 
-/// An exclusive lock between processes, held until it is dropped.
+/// An exclusive inter-process lock, released on drop.
 #[must_use = "dropping the lock releases it"]
 pub struct DirLock(DirLockArm);
 
@@ -80,10 +81,10 @@ impl fmt::Debug for DirLock {
     }
 }
 
-/// Takes an exclusive lock on the file at `path`, created when missing, and writes this process's
-/// number into it. Never waits.
+/// Locks the file at `path` exclusively without blocking, and writes this process's ID to it. The
+/// file is created if it is missing.
 ///
-/// The lock goes with the process, however it ends; the file stays.
+/// The lock is released however the process exits. The file is not removed.
 pub async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
     Ok(DirLock(ambient!(DirLockArm => lock_file(path).await?)))
 }

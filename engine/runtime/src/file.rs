@@ -1,4 +1,4 @@
-//! Direct-I/O files of one shard, and their shareable readers.
+//! Shard-local direct I/O files, and readers that can be shared between shards.
 
 use std::fmt;
 use std::io;
@@ -13,52 +13,50 @@ use crate::contract::{OpenMode, Synced, is_disk_full};
 
 arms! { FileArm of File }
 
-/// A file read and written past the page cache.
+/// A file that is read and written with direct I/O, bypassing the page cache.
 ///
-/// 1. Reads see every write that has completed.
-/// 2. A write is durable when a [`File::sync_data`] that began after its completion has returned,
-///    or when [`File::write_at_synced`] returned; a new name also needs [`crate::sync_dir`].
-/// 3. Without a sync, any 512-byte sector of a write may be lost at a power failure, and later
-///    writes may survive earlier ones.
-/// 4. After a failed write or sync nothing is known about the sectors concerned, and no later sync
-///    makes it known: take the file out of service.
-/// 5. Of two writes in flight on one block either may win: never have two.
+/// 1. Reads see every completed write.
+/// 2. A write is durable once a [`File::sync_data`] that began after it completed has returned, or
+///    once [`File::write_at_synced`] has returned. A new file also needs [`crate::sync_dir`].
+/// 3. Without a sync, a power failure may lose any 512-byte sector of a write, and may keep later
+///    writes while losing earlier ones.
+/// 4. After a failed write or sync, the affected sectors are undefined and no later sync repairs
+///    them. The caller must take the file offline.
+/// 5. Two writes to the same block must never be in flight together, because either may win.
 ///
-/// Any number of operations may be in flight at a time. Dropping a file closes it in the background.
+/// Any number of operations may be in flight. Dropping a file closes it in the background.
 pub struct File(FileArm);
 
 impl File {
-    /// Opens a file, and with it the buffered descriptor of [`File::reader`].
+    /// Opens a file, along with the buffered descriptor behind [`File::reader`].
     ///
-    /// Waits while the process has no descriptor for it, as everything here does that opens something.
-    /// A created name is durable after [`crate::sync_dir`] of its directory.
+    /// Like every open in this crate, this waits while the process is out of descriptors. A new
+    /// file is only durable after [`crate::sync_dir`] on its directory.
     pub async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         Ok(Self(ambient!(FileArm => File::open(path, mode).await?)))
     }
 
-    /// Writes the whole buffer; see the type for durability.
+    /// Writes the whole buffer at byte `position`, which must be a multiple of [`BLOCK_SIZE`]. See
+    /// [`File`] for durability.
     ///
-    /// *Units*: `position` in bytes, a multiple of [`BLOCK_SIZE`].
-    /// *Errors*: the kernel's, [`is_disk_full`] among them; a write that it cut short goes on, and what
-    /// it says then is the cause. `WriteZero` if it gives none.
+    /// Fails with the kernel's error (see also [`is_disk_full`]). A short write is continued, so
+    /// that the kernel reports the underlying cause. If it makes no progress and reports none, the
+    /// error is `WriteZero`.
     pub async fn write_at(&self, buffer: AlignedBuffer, position: u64) -> io::Result<()> {
         let written = self.try_write_at(buffer, position, Synced::No).await;
         written.map_err(|(_, error)| error)
     }
 
-    /// Writes the whole buffer and returns when it is durable.
+    /// Like [`File::write_at`], but returns only once the data is durable.
     ///
-    /// *Units* and *Errors*: as [`File::write_at`].
-    /// *Cost*: one write with the kernel's per-write sync; other writes are not covered by it.
+    /// This is a single `O_DSYNC` write, so it does not make other writes durable.
     pub async fn write_at_synced(&self, buffer: AlignedBuffer, position: u64) -> io::Result<()> {
         let written = self.try_write_at(buffer, position, Synced::Yes).await;
         written.map_err(|(_, error)| error)
     }
 
-    /// Writes the whole buffer, or gives it back with the error: on a full disk it can be written again
-    /// when there is room.
-    ///
-    /// *Units* and *Errors*: as [`File::write_at`].
+    /// Like [`File::write_at`], but returns the buffer on failure, so that a write to a full disk
+    /// can be retried once space is freed.
     pub async fn try_write_at(
         &self,
         mut buffer: AlignedBuffer,
@@ -78,7 +76,7 @@ impl File {
             if written == buffer.len() {
                 return Ok(());
             }
-            // Direct I/O goes on at the start of a block.
+            // Direct I/O must resume at a block boundary.
             let next = written - written % ByteCount(BLOCK_SIZE).as_usize();
             if next == done && is_stuck {
                 let message = format!("{written} of {} bytes were written", buffer.len());
@@ -90,7 +88,8 @@ impl File {
         }
     }
 
-    /// Writes a buffer from one of its blocks on; returns it, and how much was written.
+    /// Writes the buffer from the block-aligned index `from`. Returns the buffer and the number of
+    /// bytes written.
     async fn write_from(
         &self,
         buffer: AlignedBuffer,
@@ -114,28 +113,31 @@ impl File {
         }
     }
 
-    /// Reads up to `len` bytes at any position; fewer only at the end of the file.
+    /// Reads `len` bytes at any position, aligned or not. The result is only shorter at the end of
+    /// the file.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
         Ok(ReadBuffer(on_arm!(
             &self.0, FileArm as ReadBufferArm, file => file.read_at(position, len).await?
         )))
     }
 
-    /// Makes every completed write and the file's size durable.
+    /// Makes all completed writes and the file size durable.
     ///
-    /// *Errors*: never to be retried (see 4 above).
+    /// A failed sync must never be retried (rule 4 on [`File`]).
     pub async fn sync_data(&self) -> io::Result<()> {
         on_arm!(&self.0, FileArm, file => file.sync_data().await)
     }
 
-    /// Reserves space for a range, which reads as zeros until written, and extends the size over it.
+    /// Allocates space for a range and extends the file to cover it. The range reads as zeros until
+    /// it is written.
     ///
-    /// *Errors*: [`is_disk_full`]; the file is as long as it was then, and takes no more.
+    /// If the disk is full (see [`is_disk_full`]), the file keeps its previous size and space
+    /// usage.
     pub async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         let size = self.size().await?;
         let allocated = on_arm!(&self.0, FileArm, file => file.allocate(position, len).await);
         if allocated.as_ref().is_err_and(is_disk_full) {
-            // The kernel keeps what it had found until then.
+            // The kernel keeps a partial allocation, so release it.
             match self.set_len(size).await {
                 Err(error) if !is_disk_full(&error) => return Err(error),
                 Ok(()) | Err(_) => {}
@@ -144,32 +146,32 @@ impl File {
         allocated
     }
 
-    /// Sets the size: cuts, or extends with zeros that take no space.
+    /// Truncates the file, or extends it with a sparse range of zeros.
     pub async fn set_len(&self, len: u64) -> io::Result<()> {
         on_arm!(&self.0, FileArm, file => file.set_len(len).await)
     }
 
-    /// Returns the size in bytes.
     pub async fn size(&self) -> io::Result<u64> {
         on_arm!(&self.0, FileArm, file => file.size().await)
     }
 
-    /// Returns the size in bytes, or `None` if the file was deleted while it is open.
+    /// Returns the size in bytes, or `None` if the file has been unlinked since it was opened.
     pub fn linked_size(&self) -> io::Result<Option<u64>> {
         on_arm!(&self.0, FileArm, file => file.linked_size())
     }
 
-    /// Returns whether somebody holds a reader of this file: its descriptor would outlive the file.
+    /// Returns whether a [`FileReader`] still exists, which would keep a descriptor open after this
+    /// file is closed.
     pub fn has_readers(&self) -> bool {
         on_arm!(&self.0, FileArm, file => file.has_readers())
     }
 
-    /// Returns a reader that outlives this file and may be sent to other shards.
+    /// Returns a reader that can outlive this file and be sent to other shards.
     pub fn reader(&self) -> FileReader {
         FileReader(on_arm!(&self.0, FileArm as FileReaderArm, file => file.reader()))
     }
 
-    /// Closes the file and reports what the kernel says to it.
+    /// Closes the file and, unlike a drop, reports any error.
     pub async fn close(self) -> io::Result<()> {
         on_arm!(self.0, FileArm, file => file.close().await)
     }
@@ -190,16 +192,17 @@ fn assert_aligned(position: u64) {
 
 arms! { #[derive(Clone)] pub(crate) FileReaderArm of FileReader }
 
-/// A buffered, read-only view of a file, for sending ranges of it: `Send`, `Sync`, cheap to clone.
+/// A buffered, read-only handle for sending ranges of a file. It is `Send`, `Sync` and cheap to
+/// clone.
 ///
-/// It keeps the file's bytes reachable after [`File::close`] and after the name is removed. A range
-/// may be read or sent once the write that filled it has completed.
+/// It stays valid after [`File::close`] and after the file is unlinked. A range can be read or sent
+/// as soon as the write that filled it has completed.
 #[derive(Clone)]
 pub struct FileReader(pub(crate) FileReaderArm);
 
 impl FileReader {
-    /// Reads up to `len` bytes through the page cache, without stalling the shard; fewer only at the
-    /// end of the file.
+    /// Reads `len` bytes through the page cache without blocking the shard. The result is only
+    /// shorter at the end of the file.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         on_arm!(&self.0, FileReaderArm, reader => reader.read_at(position, len).await)
     }

@@ -1,19 +1,19 @@
-//! The reading half of a connection: whole frames, each a 4-byte big-endian length and that many
+//! The read half of a connection. Each frame is a 4-byte big-endian length followed by that many
 //! bytes.
 //!
-//! The kernel writes straight into the block that frames are cut from. How large the block is
-//! follows what the connection has really sent:
+//! The kernel writes directly into a block, and frames are split off it without copying. The block
+//! size adapts to what the peer has actually sent:
 //!
-//! ```text
-//!   between frames   what recent reads took, or the last frame's size, 4 KiB to `read_ahead_max`
-//!   inside a frame   what is missing, but at most what is here already, or the last frame's size;
-//!                    all of it once there is a mebibyte: more is never copied
-//! ```
+//! - Between frames, it follows recent reads or the last frame's size, from 4 KiB to
+//!   `READ_SIZE_MAX`.
+//! - Within a frame, the block grows by the missing bytes, but by no more than the larger of the
+//!   bytes received so far and the last frame's size. Once 1 MiB has arrived, the whole rest is
+//!   reserved, so no more than that is ever copied.
 //!
-//! So frames of one size each arrive in one block of their own, and a length that is announced and
-//! not sent costs next to nothing. A reader that waits between frames holds no block at all, and a
-//! small frame alone in a large block is copied out of it, so that one that is kept for long (a
-//! fetch that waits for data) keeps little memory.
+//! Frames of a steady size therefore arrive in one block each, and announcing a large frame without
+//! sending it costs almost no memory. A reader that is idle between frames holds no block. A small
+//! frame that is alone in a large block is copied out, so that a long-lived request, such as a
+//! waiting fetch, does not pin the block.
 
 use std::cell::Cell;
 use std::fmt;
@@ -25,41 +25,40 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use types::ByteCount;
 
-/// The bytes before each frame that say its length.
+/// The size of a frame's length prefix.
 const LENGTH_SIZE: usize = 4;
 
-/// The least that is read at once.
+/// The minimum buffer size for a read.
 const READ_SIZE_MIN: usize = 4 * 1024;
 
-/// The most that earlier frames entitle a connection to have allocated for the next one at once; who has
-/// sent so much of a frame has earned the rest.
+/// The most that is allocated up front for a frame based on the size of earlier frames. Once this
+/// much of a frame has arrived, the rest is allocated at once.
 const EARNED_SIZE_MAX: usize = 1024 * 1024;
 
-/// How many times its size a frame may keep allocated when it is alone in its block.
+/// A frame that is alone in its block is copied out if the block is more than this many times its
+/// size.
 const BLOCK_SHARE_MAX: usize = 16;
 
-/// The largest block kept for the next reader of the shard.
+/// The largest block that is kept for reuse by the shard's next reader.
 const SPARE_SIZE_MAX: usize = 256 * 1024;
 
 thread_local! {
-    /// One block that a waiting reader gave back: most reads of a shard use it in turn.
+    /// A block released by an idle reader. Most reads on a shard take turns using it.
     static SPARE: Cell<Option<BytesMut>> = const { Cell::new(None) };
 }
 
-/// Frees the block kept for the next reader: its size decides how much that one reads at once, so a
-/// simulation must not inherit one.
+/// Frees the spare block. Its size determines how much the next reader reads at once, so inheriting
+/// one would make a simulation non-deterministic.
 #[cfg(feature = "sim")]
 pub(crate) fn free_spare() {
     SPARE.take();
 }
 
-/// A frame's announced length is negative or above the limit.
+/// A frame's length prefix is negative or above the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of {length} bytes exceeds the limit of {size_max}")]
 pub struct InvalidLength {
-    /// The length field.
     pub length: i32,
-    /// The limit.
     pub size_max: ByteCount,
 }
 
@@ -81,7 +80,7 @@ impl Default for ConnectionLimits {
 
 arms! { pub(crate) ReadArm of ReadHalf }
 
-/// The reading half of a connection.
+/// The read half of a connection.
 pub struct FrameReader {
     half: ReadArm,
     buffer: BytesMut,
@@ -103,28 +102,32 @@ impl FrameReader {
         }
     }
 
-    /// Reads as little ahead as possible while the flag is set: those bytes stay in memory while their frame waits.
+    /// Minimizes read-ahead while the flag is set, because bytes that are read ahead stay in memory
+    /// while their frame waits.
     pub fn read_little_while(&mut self, is_memory_short: Rc<Cell<bool>>) {
         self.is_memory_short = Some(is_memory_short);
     }
 
-    /// Returns the first bytes of the next frame, if they have arrived.
+    /// Returns the first `N` bytes of the next frame's body, if they have arrived.
     pub fn peek<const N: usize>(&self) -> Option<[u8; N]> {
         self.buffer.get(LENGTH_SIZE..)?.first_chunk().copied()
     }
 
-    /// Takes the reader apart; the bytes that were read and not taken share no block with a frame.
+    /// Returns the socket half and a copy of the unconsumed bytes. The copy shares no block with
+    /// earlier frames.
     pub(crate) fn into_parts(self) -> (ReadArm, BytesMut) {
         (self.half, BytesMut::from(&self.buffer[..]))
     }
 
-    /// Waits for the next whole frame and returns it without its length; `None` at an end between
-    /// frames. May be dropped and called again: nothing is lost.
+    /// Waits for the next frame and returns its body, or `None` on EOF between frames. This method
+    /// is cancel-safe.
     ///
-    /// *Errors*: `InvalidData` with an [`InvalidLength`] for a length that is negative or above `size_max`,
-    /// before anything is allocated for it; `UnexpectedEof` for an end within a frame. The connection is then of no
-    /// more use.
-    /// *Cost*: frames that arrive together share one block, freed when the last of them is dropped.
+    /// Fails with `InvalidData` wrapping an [`InvalidLength`] if the length is negative or above
+    /// `size_max`, before allocating for it, and with `UnexpectedEof` on EOF within a frame. The
+    /// connection is unusable after an error.
+    ///
+    /// Frames that arrive together share one block, which is freed when the last of them is
+    /// dropped.
     pub async fn frame(&mut self, size_max: ByteCount) -> io::Result<Option<Bytes>> {
         loop {
             let announced = self.announced(size_max)?;
@@ -139,15 +142,15 @@ impl FrameReader {
                     Err(io::ErrorKind::UnexpectedEof.into())
                 };
             }
-            // The rest may arrive as fast as it is read.
+            // The rest may arrive as fast as it is read, so this loop might never block.
             crate::yield_if_due().await;
         }
     }
 
-    /// Waits until the next frame's length is here and returns it; `None` at an end between frames.
-    /// The frame stays to be read by [`FrameReader::frame`]: memory can be found for it first.
+    /// Waits for the next frame's length and returns it, or `None` on EOF between frames. The frame
+    /// is left for [`FrameReader::frame`], so the caller can reserve memory for it first.
     ///
-    /// *Errors*: as [`FrameReader::frame`].
+    /// Fails like [`FrameReader::frame`].
     pub async fn announced_size(&mut self, size_max: ByteCount) -> io::Result<Option<ByteCount>> {
         loop {
             if let Some(size) = self.announced(size_max)? {
@@ -163,14 +166,14 @@ impl FrameReader {
         }
     }
 
-    /// Returns whether a whole frame has been read already: serve all that arrived, then flush once.
+    /// Returns whether a complete frame is buffered. This lets a caller handle all buffered
+    /// requests and then flush once.
     pub fn has_frame(&self) -> bool {
         let announced = self.announced(ByteCount(u64::MAX));
         matches!(announced, Ok(Some(size)) if self.buffer.len() - LENGTH_SIZE >= size)
     }
 
-    /// Waits for whatever arrives next, of any size; `None` at the end. For protocols that are not
-    /// framed.
+    /// Waits for any bytes, and returns `None` on EOF. This is for unframed protocols.
     pub async fn bytes(&mut self) -> io::Result<Option<Bytes>> {
         if self.buffer.is_empty() && self.fill(None).await? == 0 {
             return Ok(None);
@@ -178,7 +181,7 @@ impl FrameReader {
         Ok(Some(self.buffer.split().freeze()))
     }
 
-    /// Reads the next frame's length, if it is here.
+    /// Parses the next frame's length, if it is buffered.
     fn announced(&self, size_max: ByteCount) -> io::Result<Option<usize>> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_SIZE>() else {
             return Ok(None);
@@ -198,7 +201,7 @@ impl FrameReader {
             return None;
         }
         self.buffer.advance(LENGTH_SIZE);
-        // Sizes that vary are remembered by their larger ones.
+        // Track a decaying maximum, so that blocks fit the larger frames when sizes vary.
         self.frame_size = size.max(self.frame_size - self.frame_size / 8);
         let alone = self.buffer.len() == size;
         if alone && size * BLOCK_SHARE_MAX < self.buffer.capacity() {
@@ -209,8 +212,8 @@ impl FrameReader {
         Some(self.buffer.split_to(size).freeze())
     }
 
-    /// Reads what has arrived behind what is buffered; `whole` is how much the buffer shall hold in
-    /// the end, if that is known. Returns the bytes read, 0 at the end.
+    /// Appends available bytes to the buffer and returns their count, or 0 on EOF. `whole` is the
+    /// size of the current frame including its prefix, if known.
     async fn fill(&mut self, whole: Option<usize>) -> io::Result<usize> {
         poll_fn(|context| self.poll_fill(context, whole)).await
     }
@@ -234,7 +237,7 @@ impl FrameReader {
         polled
     }
 
-    /// Makes room for the next read, as the module's table says.
+    /// Reserves capacity for the next read, following the rules in the module documentation.
     fn make_room(&mut self, whole: Option<usize>) {
         let buffered = self.buffer.len();
         let missing = whole.map_or(0, |whole| whole - buffered);
@@ -245,7 +248,7 @@ impl FrameReader {
             }
             (READ_SIZE_MIN, missing.max(1))
         } else if !is_short && missing <= self.read_size {
-            // Between frames, or near the end of one: take along what follows.
+            // Between frames or near the end of one, read ahead into the next frames.
             let like_the_last = (LENGTH_SIZE + self.frame_size).min(self.read_size_max);
             let wanted = self.read_size.max(like_the_last);
             (wanted, missing.max(wanted / 4))
@@ -256,7 +259,7 @@ impl FrameReader {
                 missing
             };
             let wanted = missing.min(earned.max(buffered));
-            // What was not earned is given as the block fills.
+            // If the rest exceeds the allowed size, grow the block only when it is nearly full.
             let least = if missing <= earned {
                 missing
             } else {
@@ -270,7 +273,7 @@ impl FrameReader {
         if buffered == 0
             && let Some(spare) = SPARE.take()
         {
-            // Not a much larger one: a small frame that stays would keep all of it.
+            // Skip a much larger block, because a small long-lived frame would pin all of it.
             if (wanted..=2 * wanted).contains(&spare.capacity()) {
                 self.buffer = spare;
                 return;
@@ -280,7 +283,8 @@ impl FrameReader {
         self.buffer.reserve(wanted);
     }
 
-    /// Learns from a read between frames, of `count` bytes into room for `room`.
+    /// Adjusts the read size after a read between frames returned `count` bytes into `spare` bytes
+    /// of capacity.
     fn adapt(&mut self, count: usize, room: usize) {
         if count == room {
             self.read_size = (self.read_size * 2).min(self.read_size_max);
@@ -289,13 +293,13 @@ impl FrameReader {
         }
     }
 
-    /// Gives the block back while there is nothing to read into it.
+    /// Releases the block while the reader is idle and has nothing buffered.
     fn release(&mut self) {
         if !self.buffer.is_empty() {
             return;
         }
         let mut block = std::mem::take(&mut self.buffer);
-        // Only a block that no frame shares any more is worth keeping.
+        // The block can only be reused if no frame still refers to it.
         let unshared = block.try_reclaim(READ_SIZE_MIN);
         if unshared && block.capacity() <= SPARE_SIZE_MAX {
             SPARE.set(Some(block));
@@ -322,7 +326,7 @@ mod tests {
     const SIZE_MAX: ByteCount = ByteCount::mib(100);
     const MOMENT: Duration = Duration::from_millis(50);
 
-    /// Makes a connection; returns a reader, the writer it reads from, and what keeps both alive.
+    /// Returns a connected reader and writer, and a guard that keeps the other two halves alive.
     async fn pair() -> (FrameReader, ChunkWriter, impl Drop) {
         struct Rest(
             #[expect(dead_code, reason = "kept alive")] FrameReader,

@@ -1,4 +1,4 @@
-//! An owner for tasks: it starts them, waits for them, and cancels what is left when it goes.
+//! A set of tasks that are joined or cancelled together.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::contract::Queue;
 use crate::task::Task;
 use crate::watch::Watch;
 
-/// Tasks with one owner. Dropping the group cancels those that still run.
+/// Owns a set of tasks. Dropping the group cancels those that are still running.
 #[derive(Default)]
 pub struct TaskGroup {
     tasks: RefCell<BTreeMap<u64, Task<()>>>,
@@ -19,7 +19,7 @@ pub struct TaskGroup {
 
 struct Progress {
     running: Watch<usize>,
-    /// Tasks that have ended and whose handles the group still holds.
+    /// Finished tasks whose handles have not been dropped yet.
     ended: RefCell<Vec<u64>>,
     started: RefCell<u64>,
 }
@@ -35,12 +35,11 @@ impl Default for Progress {
 }
 
 impl TaskGroup {
-    /// Makes a group without tasks.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Starts a task of the group.
+    /// Spawns a task that belongs to this group.
     pub fn spawn<F: Future<Output = ()> + 'static>(&self, queue: Queue, future: F) {
         self.reap();
         let key = {
@@ -50,7 +49,8 @@ impl TaskGroup {
         };
         self.progress.running.update(|running| *running += 1);
         let progress = Rc::clone(&self.progress);
-        // Boxed first: an async block keeps what it captures beside what it awaits, twice the size.
+        // Box the future first. The async block would otherwise store it twice, once as a capture
+        // and once while awaiting it.
         let future = Box::pin(future);
         let task = crate::spawn(queue, async move {
             future.await;
@@ -60,17 +60,16 @@ impl TaskGroup {
         self.tasks.borrow_mut().insert(key, task);
     }
 
-    /// Returns how many tasks run.
+    /// Returns the number of running tasks.
     pub fn len(&self) -> usize {
         self.progress.running.get()
     }
 
-    /// Returns whether no task runs.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Waits until no task of the group runs; more may be started meanwhile.
+    /// Waits until no task is running, including tasks that are spawned during the wait.
     pub async fn join_all(&self) {
         self.progress
             .running
@@ -79,7 +78,6 @@ impl TaskGroup {
         self.reap();
     }
 
-    /// Cancels every task.
     pub fn cancel_all(&self) {
         let tasks = self.tasks.take();
         drop(tasks);
@@ -87,7 +85,7 @@ impl TaskGroup {
         self.progress.running.set(0);
     }
 
-    /// Lets go of the handles of tasks that have ended.
+    /// Drops the handles of finished tasks.
     fn reap(&self) {
         let ended = self.progress.ended.take();
         let mut tasks = self.tasks.borrow_mut();

@@ -1,12 +1,12 @@
-//! Several futures of one kind within one task: all of them.
+//! Combinators that run several futures concurrently within one task.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Runs futures together and returns their results in order.
+/// Runs futures concurrently and returns their outputs in order.
 ///
-/// *Cost*: one allocation for each; whenever one is woken all are polled.
+/// Each future is boxed, and every wake-up polls all unfinished ones.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<Running<F>> = futures.into_iter().map(Running::new).collect();
     poll_fn(|context| {

@@ -1,36 +1,37 @@
-//! Cores and the kernel: the one crate that names the operating system.
+//! The broker's only interface to the operating system: tasks, clocks, randomness, direct I/O
+//! files, directories, TCP, and the mesh between shards.
 //!
-//! Tasks, clocks, randomness, direct-I/O files, directories, TCP and the mesh between shards. Public
-//! types are concrete; behind each stands a private enum with one arm per backend:
+//! Public types are concrete. Each wraps a private enum with one variant per backend:
 //!
 //! ```text
-//!   storage, server, riverrun
-//!        |  File, Connection, spawn, now ...        (this crate's public items: docs and dispatch)
+//!   storage, server, broker
+//!        |  File, Connection, spawn, now ...        (public API: documentation and dispatch)
 //!        v
 //!   +---------+----------------+
-//!   |  uring  |      sim       |                    (features, additive)
+//!   |  uring  |      sim       |                    (additive Cargo features)
 //!   | glommio | one OS thread, |
 //!   | kernel  | virtual time,  |
 //!   |         | seeded faults  |
 //!   +---------+----------------+
 //! ```
 //!
-//! The arm in force is ambient: the launcher sets it for the thread of each shard, the simulator
-//! for the time it polls a node's task. So `runtime::spawn`, `runtime::now` and `File::open` are
-//! plain functions, and no type parameter for the backend appears anywhere.
+//! The current backend is thread-local. The launcher sets it on each shard's thread, and the
+//! simulator sets it while it polls a task. This keeps `runtime::spawn`, `runtime::now` and
+//! `File::open` plain functions, with no backend type parameter.
 //!
-//! # What may be assumed
+//! # Guarantees
 //!
-//! 1. A shard is one thread: everything here is that shard's alone unless it says `Send`.
-//! 2. A task runs until it awaits something that is not ready. Long work calls [`yield_if_due`].
-//! 3. Dropping a future cancels the wait; a write or sync that was under way may still take effect.
-//! 4. A panic in a task ends the process: it is a broken invariant.
-//! 5. Every error of the outside world is a value of [`std::io::Error`].
+//! 1. A shard is one thread. Every type here is shard-local unless it is documented as `Send`.
+//! 2. A task runs until it awaits something that is not ready. Long computations must call
+//!    [`yield_if_due`].
+//! 3. Dropping a future cancels the wait, but a write or sync in flight may still take effect.
+//! 4. A panic in a task indicates a broken invariant and ends the process.
+//! 5. Every external failure is reported as a [`std::io::Error`].
 //!
-//! What each arm offers stands in the module `contract`. Independent of the arm, and written once, are
-//! [`Watch`], [`oneshot()`], [`LocalQueue`], [`Semaphore`], [`TaskGroup`], [`LongWork`], [`join_all()`],
-//! [`race()`], [`timeout()`], frame parsing and the growth of read buffers ([`FrameReader`]), and the queue
-//! of chunks to send (`SendQueue`).
+//! The `contract` module lists the items that a backend must provide. The synchronization
+//! primitives ([`Watch`], [`oneshot()`], [`LocalQueue`], [`Semaphore`]), [`TaskGroup`],
+//! [`BlockingWork`], the combinators ([`join_all()`], [`race()`], [`timeout()`]), framing
+//! ([`FrameReader`]) and the send queue are shared by both backends.
 
 #[cfg(not(any(feature = "uring", feature = "sim")))]
 compile_error!("the runtime needs at least one arm: feature `uring` or `sim`");

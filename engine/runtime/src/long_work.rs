@@ -1,7 +1,7 @@
-//! Work of a shard that takes long, on a helper thread: one piece at a time.
+//! Runs a shard's long blocking jobs on a helper thread, one at a time.
 //!
-//! A shard has two helper threads, and files are opened and read there too: one piece of long work leaves
-//! the other thread to them. What a piece takes in memory, a shard takes once.
+//! A shard has two helper threads, which also open and read files. Running one job at a time leaves
+//! a thread free for that, and limits the memory in use to that of one job per shard.
 
 use std::fmt;
 use std::rc::Rc;
@@ -12,9 +12,9 @@ use crate::oneshot::oneshot;
 use crate::semaphore::Semaphore;
 use crate::task::offload;
 
-/// The turn of one shard's long work. A clone shares it.
+/// A shard's queue of blocking jobs. Clones share the queue.
 ///
-/// Invariant: one piece is worked on at a time, also when those who asked for pieces are gone.
+/// At most one job runs at a time, even if its caller has stopped waiting.
 #[derive(Clone)]
 pub struct LongWork(Rc<Inner>);
 
@@ -24,7 +24,6 @@ struct Inner {
 }
 
 impl LongWork {
-    /// Makes the turn of a shard on which nothing is worked.
     pub fn new() -> Self {
         Self(Rc::new(Inner {
             turn: Semaphore::new(1),
@@ -32,17 +31,18 @@ impl LongWork {
         }))
     }
 
-    /// Waits for the turn, first come first served, and returns what the work gives.
+    /// Runs `work` after all jobs that were submitted earlier, and returns its result.
     ///
-    /// The work must not use this crate: it is not on a shard. Dropping the future before the turn has
-    /// come drops the work; after that the work goes on to its end, and the turn with it.
+    /// `work` does not run on a shard, so it must not use this crate. Dropping the future cancels a
+    /// job that is still queued. A job that has started runs to completion before the next one
+    /// starts.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let turn = self.0.turn.acquire(1).await;
         let (sender, receiver) = oneshot();
         self.0.tasks.spawn(Queue::Latency, async move {
             let result = offload(work).await;
             drop(turn);
-            // Nobody may want it any more.
+            // The caller may have stopped waiting.
             sender.send(result).ok();
         });
         receiver.await.expect("the group lives as long as this")

@@ -1,4 +1,4 @@
-//! Bounded request and response between the shards of a node.
+//! Bounded request-response channels between the shards of a node.
 
 use std::fmt;
 use std::future::Future;
@@ -11,54 +11,53 @@ use crate::contract::PeerGone;
 
 arms! { pub(crate) MeshArm<Q, R> of Mesh }
 
-/// One shard's end of the mesh: calls out, and takes what others call.
+/// One shard's endpoint of the mesh, which sends and receives requests. Clones share the endpoint.
 ///
-/// 1. Requests of one shard to one other arrive in the order they were put.
-/// 2. A shard that does not take its requests stops those who call it, and nobody else.
-/// 3. A call to one's own shard works like any other.
-///
-/// *Cost*: a clone shares the end.
+/// 1. Requests from one shard to another arrive in the order in which they were enqueued.
+/// 2. A shard that stops receiving requests blocks only its own callers.
+/// 3. A shard can call itself like any other shard.
 pub struct Mesh<Q: Send + 'static, R: Send + 'static>(pub(crate) MeshArm<Q, R>);
 
 impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
-    /// Returns the shard this end belongs to.
+    /// Returns the ID of the local shard.
     pub fn id(&self) -> ShardId {
         on_arm!(&self.0, MeshArm, mesh => mesh.id())
     }
 
-    /// Returns how many shards the node has.
+    /// Returns the number of shards in the node.
     pub fn shards(&self) -> u16 {
         on_arm!(&self.0, MeshArm, mesh => mesh.shards())
     }
 
-    /// Returns whether a shard has time for more work.
+    /// Returns whether a shard's load is low enough to take more work.
     ///
-    /// *Panics*: if there is no such shard.
+    /// Panics if there is no such shard.
     pub fn has_time(&self, to: ShardId) -> bool {
         assert!(to.0 < self.shards(), "there is no shard {to}");
         on_arm!(&self.0, MeshArm, mesh => mesh.has_time(to))
     }
 
-    /// Returns whether a shard has time for the work of one more connection; that one is counted.
+    /// Returns whether a shard can take one more connection, and counts that connection toward its
+    /// load.
     ///
-    /// *Panics*: if there is no such shard.
+    /// Panics if there is no such shard.
     pub fn admits(&self, to: ShardId) -> bool {
         assert!(to.0 < self.shards(), "there is no shard {to}");
         on_arm!(&self.0, MeshArm, mesh => mesh.admits(to))
     }
 
-    /// Puts a request into a shard's queue, waiting while that is full, and returns its reply to
-    /// come. When this returns, the request's place in the order is fixed.
+    /// Enqueues a request for a shard, waiting while the queue is full, and returns a future for
+    /// the response. The request's order is fixed once this returns.
     ///
-    /// *Panics*: if there is no such shard.
+    /// Panics if there is no such shard.
     pub async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
         assert!(to.0 < self.shards(), "there is no shard {to}");
         Reply(on_arm!(&self.0, MeshArm as ReplyArm, mesh => mesh.call(to, request).await))
     }
 
-    /// Waits for the next request; `None` when this end is closed and all that arrived is taken.
+    /// Waits for the next request. Returns `None` once this endpoint is closed and drained.
     ///
-    /// Exactly one task of a shard takes requests.
+    /// Only one task per shard may call this.
     pub async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
         on_arm!(&self.0, MeshArm, mesh => {
             let (from, request, responder) = mesh.incoming().await?;
@@ -66,7 +65,7 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         })
     }
 
-    /// Stops taking requests: later calls to this shard answer [`PeerGone`].
+    /// Stops accepting requests. Later calls to this shard fail with [`PeerGone`].
     pub fn close(&self) {
         on_arm!(&self.0, MeshArm, mesh => mesh.close());
     }
@@ -86,9 +85,9 @@ impl<Q: Send + 'static, R: Send + 'static> fmt::Debug for Mesh<Q, R> {
 
 arms! { ReplyArm<R> of Reply }
 
-/// The answer to a call, when it comes.
+/// A future for the response to a call.
 ///
-/// Dropping it does not take the request back.
+/// Dropping it does not cancel the request.
 #[must_use = "a reply resolves only when it is awaited"]
 pub struct Reply<R: Send + 'static>(ReplyArm<R>);
 
@@ -102,14 +101,14 @@ impl<R: Send + 'static> Future for Reply<R> {
 
 arms! { ResponderArm<R> of Responder }
 
-/// Where the answer to one request goes: at any later time, from any task of the shard asked.
+/// Sends the response to one request. Any task on the receiving shard may do so, at any later time.
 ///
-/// Dropping it unanswered tells the caller [`PeerGone`].
+/// Dropping it without responding fails the call with [`PeerGone`].
 #[must_use = "dropping a responder answers that the peer is gone"]
 pub struct Responder<R: Send + 'static>(ResponderArm<R>);
 
 impl<R: Send + 'static> Responder<R> {
-    /// Answers the request; a caller that has gone is no error.
+    /// Sends the response. It is discarded if the caller has stopped waiting.
     pub fn respond(self, response: R) {
         on_arm!(self.0, ResponderArm, responder => responder.respond(response));
     }

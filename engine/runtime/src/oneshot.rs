@@ -1,4 +1,4 @@
-//! One value from one task to another of the same shard.
+//! A channel that carries a single value between two tasks on the same shard.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// The sender went without sending.
+/// The sender was dropped without sending a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the sender was dropped without sending")]
 pub struct Dropped;
@@ -19,17 +19,17 @@ enum State<T> {
     ReceiverGone,
 }
 
-/// Makes a pair for one value.
+/// Creates a channel for a single value.
 pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
     let state = Rc::new(RefCell::new(State::Waiting(None)));
     (Sender(Rc::clone(&state)), Receiver(state))
 }
 
-/// Sends the one value.
+/// The sending half of a [`oneshot()`] channel.
 pub struct Sender<T>(Rc<RefCell<State<T>>>);
 
 impl<T> Sender<T> {
-    /// Sends the value; gives it back if the receiver has gone.
+    /// Sends the value, or returns it if the receiver has been dropped.
     pub fn send(self, value: T) -> Result<(), T> {
         let before = {
             let mut state = self.0.borrow_mut();
@@ -73,7 +73,7 @@ impl<T> fmt::Debug for Sender<T> {
     }
 }
 
-/// The value to come.
+/// The receiving half of a [`oneshot()`] channel. It is a future for the value.
 #[must_use = "a receiver resolves only when it is awaited"]
 pub struct Receiver<T>(Rc<RefCell<State<T>>>);
 
@@ -100,7 +100,7 @@ impl<T> Future for Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        // The value, if it was sent, is dropped after the borrow has ended.
+        // Drop a value that was already sent only after the `RefCell` borrow has ended.
         let _before = self.0.replace(State::ReceiverGone);
     }
 }

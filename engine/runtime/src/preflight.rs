@@ -1,4 +1,4 @@
-//! What the machine must offer before a shard can start, each lack with its remedy.
+//! Checks of the system requirements for starting a shard.
 
 use std::path::Path;
 
@@ -6,8 +6,8 @@ use crate::contract::Check;
 #[cfg(not(feature = "uring"))]
 use crate::contract::Outcome;
 
-/// Raises the limits of the process, then checks kernel version, io_uring, locked memory and processors.
-/// Never panics; needs no shard.
+/// Raises the process's resource limits, then checks the kernel version, io_uring, locked memory
+/// and CPUs. Never panics, and can be called outside a shard.
 pub fn preflight() -> Vec<Check> {
     #[cfg(feature = "uring")]
     return crate::uring::preflight();
@@ -18,8 +18,8 @@ pub fn preflight() -> Vec<Check> {
     }]
 }
 
-/// Checks direct I/O with fdatasync in a data directory, which must exist. Never panics; needs no
-/// shard.
+/// Checks that direct I/O and fdatasync work in an existing data directory. Never panics, and can
+/// be called outside a shard.
 pub fn check_data_dir(path: &Path) -> Check {
     #[cfg(feature = "uring")]
     let outcome = crate::uring::direct_io(path);

@@ -1,31 +1,31 @@
-//! What the process knows and takes of its machine.
+//! Process-wide state: the boot ID, resource usage and signals.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use types::{BLOCK_SIZE, ByteCount};
 
-/// Returns which boot of its machine the process runs in: another one after every power failure; `None`
-/// where the kernel does not tell.
+/// Returns an ID that changes whenever the machine reboots, or `None` if the kernel does not
+/// provide one.
 ///
-/// What was written and not synced is still there after a crash of the process in the same boot.
+/// If the ID is the same after a process crash, unsynced writes have survived.
 pub fn boot_id() -> Option<NonZeroU64> {
     ambient!(boot_id())
 }
 
-/// Returns the resident memory of the process; `None` where the kernel does not tell.
+/// Returns the process's resident memory, or `None` if it is unavailable.
 ///
-/// *Source*: proc(5), the second field of `/proc/self/statm`, in pages.
-/// *Cost*: one read of a file that the kernel makes on the spot.
+/// This reads the second field of `/proc/self/statm`, which is in pages (see proc(5)). It does no
+/// disk I/O.
 pub fn resident_memory() -> Option<ByteCount> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
-    // The page size of every machine that this runs on is a block.
+    // The page size equals the block size on every supported machine.
     Some(ByteCount(pages * BLOCK_SIZE))
 }
 
-/// Returns the memory that the process may use: the lowest limit of its control groups, or the memory of the
-/// machine; `None` where the kernel does not tell.
+/// Returns the lowest cgroup memory limit of the process, capped at the machine's memory, or `None`
+/// if neither is available.
 pub fn memory_limit() -> Option<ByteCount> {
     #[cfg(feature = "uring")]
     return crate::uring::memory_limit();
@@ -33,30 +33,30 @@ pub fn memory_limit() -> Option<ByteCount> {
     None
 }
 
-/// What the process takes, as proc(5) tells it.
+/// The process's resource usage, from proc(5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessUsage {
-    /// The time of all its threads on processors, in steps of 10 ms.
+    /// The CPU time of all threads, with a resolution of 10 ms.
     pub cpu_time: Duration,
-    /// When it was started, since 1970.
+    /// The start time, measured from the Unix epoch.
     pub started_at: Duration,
     pub open_files: u64,
     pub open_files_max: u64,
 }
 
-/// Returns what the process takes; `None` where the kernel does not tell.
+/// Returns the process's resource usage, or `None` if it is unavailable.
 ///
-/// *Cost*: a look at each open descriptor: call it by [`crate::offload`].
+/// This lists every open descriptor, so call it through [`crate::offload`].
 pub fn process_usage() -> Option<ProcessUsage> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let boot = std::fs::read_to_string("/proc/stat").ok()?;
     let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
     let open_files = std::fs::read_dir("/proc/self/fd").ok()?.count();
-    // The name of the program may hold anything, even blanks and brackets.
+    // The command name can contain any character, including spaces and parentheses.
     let (_, fields) = stat.rsplit_once(')')?;
     let ticks = |field: usize| {
         let ticks = fields.split_whitespace().nth(field - 3)?;
-        // A tick is 10 ms for every program, whatever the kernel's own are.
+        // Ticks in procfs are always 10 ms (`USER_HZ`), regardless of the kernel's tick rate.
         Some(Duration::from_millis(10 * ticks.parse::<u64>().ok()?))
     };
     let booted = boot.lines().find_map(|line| line.strip_prefix("btime "))?;
@@ -67,7 +67,7 @@ pub fn process_usage() -> Option<ProcessUsage> {
     Some(ProcessUsage {
         cpu_time: ticks(14)? + ticks(15)?,
         started_at: Duration::from_secs(booted.trim().parse().ok()?) + ticks(22)?,
-        // That of the list itself is not one of them.
+        // Exclude the descriptor that was used to list the directory.
         open_files: u64::try_from(open_files).ok()?.saturating_sub(1),
         open_files_max: limit.parse().unwrap_or(u64::MAX),
     })
@@ -82,7 +82,7 @@ mod tests {
         let usage = process_usage().unwrap();
         let now = std::time::SystemTime::now();
         let now = now.duration_since(std::time::UNIX_EPOCH).unwrap();
-        // The kernel's time of boot is in whole seconds.
+        // The kernel reports the boot time in whole seconds.
         assert!(usage.started_at <= now + Duration::from_secs(1));
         assert!(usage.started_at + Duration::from_hours(24) > now);
         let file = std::fs::File::open("/dev/null").unwrap();

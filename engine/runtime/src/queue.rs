@@ -1,4 +1,4 @@
-//! A bounded first-in-first-out queue between tasks of one shard.
+//! A bounded FIFO queue between tasks on the same shard.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -8,23 +8,21 @@ use std::task::{Context, Poll};
 
 use crate::waiters::Waiters;
 
-/// The queue was closed; the item comes back.
+/// The queue is closed. Contains the rejected item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the queue is closed")]
 pub struct Closed<T>(pub T);
 
-/// Why an item was not taken at once; it comes back.
+/// An error from [`LocalQueue::try_push`]. Contains the rejected item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TryPushError<T> {
-    /// The queue holds as many items as it may.
     #[error("the queue is full")]
     Full(T),
-    /// The queue was closed.
     #[error("the queue is closed")]
     Closed(T),
 }
 
-/// A bounded queue. Pushers and poppers are served in the order they came.
+/// A bounded queue. Blocked producers and consumers are woken in FIFO order.
 pub struct LocalQueue<T> {
     items: RefCell<VecDeque<T>>,
     capacity: usize,
@@ -34,9 +32,9 @@ pub struct LocalQueue<T> {
 }
 
 impl<T> LocalQueue<T> {
-    /// Makes an empty queue for up to `capacity` items.
+    /// Creates a queue that holds up to `capacity` items.
     ///
-    /// *Panics*: if `capacity` is zero.
+    /// Panics if `capacity` is zero.
     pub fn new(capacity: usize) -> Self {
         assert!(capacity > 0, "a queue holds at least one item");
         Self {
@@ -70,7 +68,7 @@ impl<T> LocalQueue<T> {
         .await
     }
 
-    /// Appends an item if there is room now.
+    /// Appends an item without waiting.
     pub fn try_push(&self, item: T) -> Result<(), TryPushError<T>> {
         if self.closed.get() {
             return Err(TryPushError::Closed(item));
@@ -86,7 +84,8 @@ impl<T> LocalQueue<T> {
         Ok(())
     }
 
-    /// Takes the first item, waiting while the queue is empty; `None` when it is closed and empty.
+    /// Removes the first item, waiting while the queue is empty. Returns `None` once the queue is
+    /// closed and drained.
     pub async fn pop(&self) -> Option<T> {
         let mut place = Place::new(&self.poppers);
         poll_fn(move |context| {
@@ -103,14 +102,14 @@ impl<T> LocalQueue<T> {
         .await
     }
 
-    /// Takes the first item if there is one now.
+    /// Removes the first item without waiting.
     pub fn try_pop(&self) -> Option<T> {
         let item = self.items.borrow_mut().pop_front()?;
         wake_first(&self.pushers);
         Some(item)
     }
 
-    /// Closes the queue: nothing more is taken in, what is inside can still be taken out.
+    /// Rejects further pushes. Items that are already queued can still be popped.
     pub fn close(&self) {
         self.closed.set(true);
         let (pushers, poppers) = (
@@ -121,17 +120,14 @@ impl<T> LocalQueue<T> {
         poppers.wake();
     }
 
-    /// Returns how many items wait.
     pub fn len(&self) -> usize {
         self.items.borrow().len()
     }
 
-    /// Returns whether no item waits.
     pub fn is_empty(&self) -> bool {
         self.items.borrow().is_empty()
     }
 
-    /// Returns whether it was closed.
     pub fn is_closed(&self) -> bool {
         self.closed.get()
     }
@@ -150,7 +146,8 @@ fn wake_first(waiters: &RefCell<Waiters>) {
     }
 }
 
-/// A future's place among the waiters: given up, or passed on if it was woken in vain, on drop.
+/// A future's entry in a wait list. Dropping it removes the entry, and passes any unused wake-up on
+/// to the next waiter.
 struct Place<'a> {
     waiters: &'a RefCell<Waiters>,
     key: Option<u64>,
@@ -165,7 +162,7 @@ impl<'a> Place<'a> {
         self.waiters.borrow_mut().register(&mut self.key, context);
     }
 
-    /// Leaves with what was waited for.
+    /// Leaves the wait list after succeeding, which consumes any wake-up.
     fn leave(&mut self) {
         if let Some(key) = self.key.take() {
             self.waiters.borrow_mut().remove(key);

@@ -1,25 +1,23 @@
-//! Several futures within one task: whichever ends first.
+//! Combinators that wait for the first of two futures.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The result of the one of two futures that ended first.
+/// The output of whichever future won a [`race()`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Either<A, B> {
-    /// The first one.
     Left(A),
-    /// The second one.
     Right(B),
 }
 
-/// The time was up before the future ended.
+/// The error returned when a [`timeout()`] expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out")]
 pub struct Elapsed;
 
-/// Runs two futures until one ends, and drops the other. If both could end, the left one does.
+/// Runs two futures until one completes, and drops the other. The left one wins if both are ready.
 pub async fn race<A: Future, B: Future>(left: A, right: B) -> Either<A::Output, B::Output> {
     let mut left = pin!(left);
     let mut right = pin!(right);
@@ -32,7 +30,7 @@ pub async fn race<A: Future, B: Future>(left: A, right: B) -> Either<A::Output, 
     .await
 }
 
-/// Runs a future for at most a duration; it is dropped when the time is up.
+/// Runs a future for at most `duration`, and drops it if the timeout expires.
 pub async fn timeout<F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
     match race(future, crate::sleep(duration)).await {
         Either::Left(output) => Ok(output),

@@ -8,17 +8,17 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-/// A lookup is polled, so that its thread needs nothing of the shard and may outlive it.
+/// Lookups are polled, so that the lookup thread needs no waker and can outlive the shard.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(20);
 
 type Lookup = Arc<OnceLock<io::Result<Vec<IpAddr>>>>;
 
-/// Runs each lookup on a thread of its own, because a silent name server blocks it for many seconds. The threads of
-/// [`crate::offload`] also open files.
+/// Runs each lookup on its own thread. An unresponsive name server can block a lookup for many
+/// seconds, and the threads behind [`crate::offload`] are needed to open files.
 ///
-/// There is at most one thread for each name. A lookup goes on when its caller gives up, and the next caller gets
-/// its result.
+/// There is at most one thread per host name. A lookup continues if its caller stops waiting, and
+/// the next caller gets the result.
 #[derive(Debug)]
 pub struct Resolver {
     look_up: fn(&str) -> io::Result<Vec<IpAddr>>,
@@ -32,7 +32,7 @@ impl Default for Resolver {
 }
 
 impl Resolver {
-    /// Makes a resolver that calls a blocking function in place of the system's.
+    /// Creates a resolver that calls the given blocking function instead of the system resolver.
     pub fn with(look_up: fn(&str) -> io::Result<Vec<IpAddr>>) -> Self {
         Self {
             look_up,
@@ -40,7 +40,8 @@ impl Resolver {
         }
     }
 
-    /// Returns all addresses of a host, at least one, in the system's order. An IP address needs no lookup.
+    /// Returns a host's addresses in the system resolver's order. The list is never empty. An IP
+    /// address is returned without a lookup.
     pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = host.parse() {
             return Ok(vec![SocketAddr::new(ip, port)]);

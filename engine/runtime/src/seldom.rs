@@ -1,13 +1,13 @@
-//! Messages that many events would cause.
+//! Rate limiting for log messages.
 
 use crate::throttle::Throttle;
 
-/// Lets such a message be logged once a minute.
+/// Limits a recurring log message to once a minute.
 #[derive(Debug, Default)]
 pub struct Seldom(Throttle);
 
 impl Seldom {
-    /// Returns whether to say it now; if so, not again for a minute.
+    /// Returns whether to log now.
     pub fn is_due(&self) -> bool {
         self.0.is_due(crate::now())
     }

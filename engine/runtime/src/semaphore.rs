@@ -1,4 +1,4 @@
-//! Permits shared by the tasks of one shard: memory budgets, bounded concurrency.
+//! A shard-local semaphore, used for memory budgets and concurrency limits.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,9 +8,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// A number of permits, given out first come first served. A clone shares them.
+/// A FIFO semaphore. Clones share the permits.
 ///
-/// A large request at the front is not overtaken by small ones behind it.
+/// Small requests never overtake a large one that is waiting ahead of them.
 #[derive(Clone)]
 pub struct Semaphore(Rc<RefCell<State>>);
 
@@ -28,7 +28,6 @@ struct Waiting {
 }
 
 impl Semaphore {
-    /// Makes a semaphore with all its permits available.
     pub fn new(permits: u64) -> Self {
         Self(Rc::new(RefCell::new(State {
             capacity: permits,
@@ -38,9 +37,9 @@ impl Semaphore {
         })))
     }
 
-    /// Waits for `permits` and takes them until the result is dropped.
+    /// Waits for `permits` and holds them until the result is dropped.
     ///
-    /// *Panics*: if that is more than there are in all.
+    /// Panics if `permits` exceeds the capacity.
     pub fn acquire(&self, permits: u64) -> impl Future<Output = Permit> + use<> {
         let capacity = self.0.borrow().capacity;
         assert!(
@@ -54,7 +53,7 @@ impl Semaphore {
         }
     }
 
-    /// Takes `permits` if they are available now and nobody waits.
+    /// Acquires `permits` if they are available and there are no waiters.
     pub fn try_acquire(&self, permits: u64) -> Option<Permit> {
         let mut state = self.0.borrow_mut();
         if !state.waiting.is_empty() || state.available < permits {
@@ -67,12 +66,11 @@ impl Semaphore {
         })
     }
 
-    /// Returns the permits that are not taken.
     pub fn available(&self) -> u64 {
         self.0.borrow().available
     }
 
-    /// Returns the permits there are in all.
+    /// Returns the total number of permits, whether held or available.
     pub fn capacity(&self) -> u64 {
         self.0.borrow().capacity
     }
@@ -84,7 +82,7 @@ impl fmt::Debug for Semaphore {
     }
 }
 
-/// Permits taken; dropping it gives them back.
+/// Permits acquired from a [`Semaphore`]. They are released on drop.
 #[must_use = "dropping a permit gives it back"]
 pub struct Permit {
     state: Rc<RefCell<State>>,
@@ -92,14 +90,14 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Returns how many permits it stands for.
+    /// Returns the number of permits held.
     pub fn permits(&self) -> u64 {
         self.permits
     }
 
-    /// Gives back all but `permits` of it.
+    /// Releases all but `permits` of the held permits.
     ///
-    /// *Panics*: if it stands for fewer.
+    /// Panics if fewer are held.
     pub fn shrink_to(&mut self, permits: u64) {
         assert!(permits <= self.permits, "a permit does not grow");
         let surplus = self.permits - permits;
@@ -120,14 +118,14 @@ impl fmt::Debug for Permit {
     }
 }
 
-/// Returns permits and hands them to those at the front of the line.
+/// Releases permits and grants them to the first waiters.
 fn give_back(state: &RefCell<State>, permits: u64) {
     state.borrow_mut().available += permits;
     grant(state);
 }
 
-/// Serves the front of the line as far as the permits reach: takes the permits for each, takes it
-/// off the line and wakes it. A future not in the line any more owns its permits.
+/// Grants permits to waiters in FIFO order for as long as enough are available. A waiter that has
+/// been removed from the queue owns its permits.
 fn grant(state: &RefCell<State>) {
     loop {
         let waker = {
@@ -216,7 +214,7 @@ impl Drop for Acquire {
         if let Some(place) = place {
             state.waiting.remove(place);
             drop(state);
-            // A large request that leaves the front lets smaller ones pass.
+            // Removing a large request from the front may unblock smaller ones.
             grant(&self.state);
         } else {
             drop(state);

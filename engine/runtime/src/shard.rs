@@ -1,4 +1,4 @@
-//! Starting one executor per core and waiting for all of them.
+//! Preflight checks, launching one executor per core, and stall statistics.
 
 use std::future::Future;
 use std::io;
@@ -6,8 +6,8 @@ use std::io;
 use crate::contract::{LaunchError, LaunchOptions};
 use crate::mesh::Mesh;
 
-/// Returns the cores this process may use: its affinity, cut to the control group's CPU quota
-/// (rounded up), never empty.
+/// Returns the cores that this process may use: its affinity mask, limited to the cgroup CPU quota
+/// rounded up. The list is never empty.
 pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     #[cfg(feature = "uring")]
     return crate::uring::allowed_cpus();
@@ -15,19 +15,20 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     Err(io::Error::from(io::ErrorKind::Unsupported))
 }
 
-/// Registers the process for the memory barrier that a shard needs before it sleeps.
+/// Registers the process for the membarrier(2) call that a shard makes before it sleeps.
 ///
-/// [`launch`] does it too. While the process has one thread this takes microseconds, later 15 ms: call it
-/// before the first thread starts.
+/// [`launch`] also does this. Registration takes microseconds while the process is single-threaded
+/// and 15 ms afterwards, so call this before starting any thread.
 pub fn register_memory_barrier() {
     #[cfg(feature = "uring")]
     crate::uring::register_memory_barrier();
 }
 
-/// Starts one shard per entry of `options.cpus`, runs `main` on each, and blocks until every one has
-/// returned. Signals for [`crate::next_signal`] are blocked first: call it before other threads start.
+/// Starts one shard per entry of `options.cpus`, runs `main` on each, and blocks until all have
+/// returned. It first blocks the signals that [`crate::next_signal`] reads, so call it before
+/// starting other threads.
 ///
-/// *Errors*: the first failure; the other shards are told by their mesh ([`crate::PeerGone`]).
+/// Returns the first failure. The other shards see that failure as [`crate::PeerGone`].
 pub fn launch<Q, R, M, F>(options: &LaunchOptions, main: M) -> Result<(), LaunchError>
 where
     Q: Send + 'static,

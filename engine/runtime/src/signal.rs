@@ -1,21 +1,22 @@
-//! Signals to the process.
+//! Signal handling.
 
 use std::io;
 
 use crate::contract::Signal;
 
-/// Waits for the next signal. For the first shard alone: a signal is told once.
+/// Waits for the next signal. Signals are only delivered to shard 0, and each only once.
 pub async fn next_signal() -> Signal {
     ambient!(next_signal().await)
 }
 
-/// Keeps signals from this thread and from those that it starts from now on: what [`next_signal`] tells,
-/// and what a write to a terminal or a large file may bring.
+/// Blocks signals on this thread and on threads that it starts later. This covers the signals that
+/// [`next_signal`] returns, and those raised by writing to a terminal or beyond the file size
+/// limit.
 ///
-/// [`crate::launch`] does the same. Threads that are there before need it: a signal that one of them takes
-/// ends the process.
+/// [`crate::launch`] also does this. Threads that start earlier need this call, because a signal
+/// that is delivered to one of them would terminate the process.
 ///
-/// *Errors*: none on Linux.
+/// Never fails on Linux.
 pub fn hold_signals() -> io::Result<()> {
     #[cfg(feature = "uring")]
     return crate::uring::hold_signals();

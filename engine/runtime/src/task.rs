@@ -1,4 +1,4 @@
-//! Tasks of one shard: spawning, sleeping, yielding, and work for the blocking pool.
+//! Shard-local tasks: spawning, sleeping, yielding, and offloading blocking work.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,15 +11,15 @@ use crate::contract::Queue;
 
 arms! { TaskArm<T> of Task }
 
-/// A spawned task: a future of its result.
+/// A handle to a spawned task, and a future for its output.
 ///
-/// Dropping it cancels the task; [`Task::detach`] lets the task run on without an owner. Prefer to
-/// [`race`](crate::race()) futures inside one task: cancelling a spawned one costs more.
+/// Dropping it cancels the task, unless [`Task::detach`] was called. Cancelling a task costs more
+/// than dropping a future, so prefer to [`race`](crate::race()) futures within one task.
 #[must_use = "dropping a task cancels it"]
 pub struct Task<T>(TaskArm<T>);
 
 impl<T> Task<T> {
-    /// Lets the task run to its end on its own.
+    /// Lets the task run to completion without an owner.
     pub fn detach(self) {
         on_arm!(self.0, TaskArm, task => task.detach());
     }
@@ -33,9 +33,9 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Starts a future as a task of this shard.
+/// Spawns a task on the current shard.
 ///
-/// *Panics*: a panic in the future is a broken invariant and ends the process.
+/// A panic in the task indicates a broken invariant and ends the process.
 pub fn spawn<F>(queue: Queue, future: F) -> Task<F::Output>
 where
     F: Future + 'static,
@@ -44,26 +44,27 @@ where
     Task(ambient!(TaskArm => spawn(queue, future)))
 }
 
-/// Lets I/O be polled if this shard's turn has lasted long (about 200 microseconds).
+/// Yields so that I/O can be polled, if the shard's current turn has exceeded about 200
+/// microseconds.
 ///
-/// *Cost*: one reading of the clock when the turn is young.
+/// Otherwise it only costs one clock read.
 pub async fn yield_if_due() {
     ambient!(yield_if_due().await);
 }
 
-/// Waits for a time to pass.
 pub async fn sleep(duration: Duration) {
     sleep_until(crate::now().after(duration)).await;
 }
 
-/// Waits until a point in time; returns at once if it has passed.
+/// Waits until `deadline`, returning immediately if it has passed.
 pub async fn sleep_until(deadline: Monotonic) {
     ambient!(sleep_until(deadline).await);
 }
 
-/// Runs blocking work on the shard's pool of helper threads and returns its result.
+/// Runs blocking work on one of the shard's helper threads and returns its result.
 ///
-/// The simulator runs it in place. The work must not use this crate: it is not on a shard.
+/// The work does not run on a shard, so it must not use this crate. The simulator runs it on its
+/// own thread after a short virtual delay.
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     ambient!(offload(work).await)
 }

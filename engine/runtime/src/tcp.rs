@@ -1,7 +1,8 @@
-//! TCP: listeners, connections, and the writing half; the reading half is [`FrameReader`].
+//! TCP listeners, connections and their write halves. The read half is [`FrameReader`].
 //!
-//! A connection is accepted on one shard and may be handed, as [`Accepted`], to the shard that shall
-//! own it; between two frames it may be handed on. Nagle's algorithm is off on every connection.
+//! A connection is accepted on one shard and can be moved, as an [`Accepted`], to the shard that
+//! will own it. It can be moved again between frames. Nagle's algorithm is disabled on every
+//! connection.
 
 use std::fmt;
 use std::io;
@@ -17,23 +18,25 @@ use crate::frame::{ConnectionLimits, FrameReader, ReadArm};
 
 arms! { ListenerArm of Listener }
 
-/// A listening socket of one shard.
+/// A shard-local listening socket.
 pub struct Listener(ListenerArm);
 
 impl Listener {
-    /// Listens on an address; port 0 lets the system choose one.
+    /// Listens on an address. With port 0, the system chooses a port.
     ///
-    /// *Errors*: `AddrInUse` when another socket listens there: never shared, see [`bind_retrying`].
+    /// Ports are never shared, so this fails with `AddrInUse` if another socket is listening there.
+    /// See [`bind_retrying`].
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         Ok(Self(ambient!(ListenerArm => Listener::bind(address)?)))
     }
 
-    /// Returns the address listened on, with the port the system chose.
+    /// Returns the bound address, including the port that the system chose.
     pub fn local_addr(&self) -> SocketAddr {
         on_arm!(&self.0, ListenerArm, listener => listener.local_addr())
     }
 
-    /// Waits for the next connection; waits inside when the process is out of descriptors or memory.
+    /// Waits for the next connection. If the process is out of descriptors or memory, this retries
+    /// instead of failing.
     pub async fn accept(&self) -> io::Result<Accepted> {
         let arm = on_arm!(
             &self.0, ListenerArm as AcceptedArm, listener => listener.accept().await?
@@ -51,8 +54,8 @@ impl fmt::Debug for Listener {
     }
 }
 
-/// Binds as [`Listener::bind`] does, trying again for one second while the address is in use: after
-/// a kill the kernel takes a moment to let go of it.
+/// Like [`Listener::bind`], but retries for one second while the address is in use. The kernel
+/// takes a moment to release the port of a killed process.
 pub async fn bind_retrying(address: SocketAddr) -> io::Result<Listener> {
     const PATIENCE: Duration = Duration::from_secs(1);
     const PAUSE: Duration = Duration::from_millis(20);
@@ -69,25 +72,24 @@ pub async fn bind_retrying(address: SocketAddr) -> io::Result<Listener> {
 
 arms! { AcceptedArm of Accepted }
 
-/// An accepted connection that no shard owns at this time: `Send`. Dropping it closes the connection.
+/// An accepted connection that no shard currently owns. It is `Send`, and dropping it closes the
+/// connection.
 pub struct Accepted {
     arm: AcceptedArm,
-    /// What a shard that owned it has read and not used.
+    /// Bytes that the previous owner read but did not consume.
     unread: BytesMut,
 }
 
 impl Accepted {
-    /// Returns the other side's address.
     pub fn peer_addr(&self) -> SocketAddr {
         on_arm!(&self.arm, AcceptedArm, accepted => accepted.peer_addr())
     }
 
-    /// Returns the address that was dialled.
     pub fn local_addr(&self) -> SocketAddr {
         on_arm!(&self.arm, AcceptedArm, accepted => accepted.local_addr())
     }
 
-    /// Makes this shard the owner.
+    /// Registers the connection with the current shard.
     pub fn into_connection(self, limits: ConnectionLimits) -> io::Result<Connection> {
         let (peer, local) = (self.peer_addr(), self.local_addr());
         let unread = self.unread;
@@ -119,8 +121,8 @@ impl Accepted {
         }
     }
 
-    /// Takes the connection off all shards, for a thread that may wait for it; `None` of a simulated one. What was
-    /// read of it is lost.
+    /// Converts the connection to a blocking stream for use outside the shards, discarding any
+    /// buffered bytes. Returns `None` in the simulator.
     pub fn into_stream(self) -> io::Result<Option<std::net::TcpStream>> {
         match self.arm {
             #[cfg(feature = "uring")]
@@ -130,11 +132,11 @@ impl Accepted {
         }
     }
 
-    /// Puts a connection's halves together again, so that another shard can own it; what was read
-    /// and not taken goes along.
+    /// Recombines a connection's halves, so that it can move to another shard. Unconsumed bytes
+    /// move with it.
     ///
-    /// *Errors*: the connection is broken.
-    /// *Panics*: if something is still to be sent, or the halves are not of one connection.
+    /// Fails if the connection is broken. Panics if the writer has unsent chunks, or if the halves
+    /// belong to different connections.
     pub async fn reunite(reader: FrameReader, writer: ChunkWriter) -> io::Result<Self> {
         assert!(writer.queue.is_empty(), "what is queued has been flushed");
         let (read, unread) = reader.into_parts();
@@ -172,7 +174,7 @@ const _: () = {
 
 arms! { WriteArm of WriteHalf }
 
-/// A connection of this shard.
+/// A connection owned by the current shard.
 pub struct Connection {
     peer: SocketAddr,
     local: SocketAddr,
@@ -184,7 +186,7 @@ pub struct Connection {
 
 /// Opens a connection.
 ///
-/// *Errors*: `ConnectionRefused` when nobody listens there.
+/// Fails with `ConnectionRefused` if nothing is listening on the address.
 pub async fn connect(address: SocketAddr, limits: ConnectionLimits) -> io::Result<Connection> {
     match crate::arm::current() {
         #[cfg(feature = "uring")]
@@ -215,27 +217,28 @@ pub async fn connect(address: SocketAddr, limits: ConnectionLimits) -> io::Resul
 }
 
 impl Connection {
-    /// Returns the other side's address.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Returns this side's address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Returns what tells how far the other side has come, whatever the halves wait for.
+    /// Returns a handle to the connection's byte counters, which can be read while both halves are
+    /// blocked.
     pub fn traffic(&self) -> Traffic {
         Traffic(on_arm!(&self.write, WriteArm as TrafficArm, half => half.traffic()))
     }
 
-    /// Has the connection fail once the other machine has acknowledged nothing for so long, also while it is idle.
+    /// Makes the connection fail if the peer acknowledges nothing for `limit`. Keepalive probes
+    /// extend this to idle connections.
     pub fn limit_silence(&self, limit: Duration) -> io::Result<()> {
         match &self.write {
             #[cfg(feature = "uring")]
             WriteArm::Uring(half) => half.limit_silence(limit),
-            // The simulated network delivers as soon as it is healed.
+            // The simulated network has no retransmission backoff. It delivers as soon as the link
+            // is restored.
             #[cfg(feature = "sim")]
             WriteArm::Sim(_) => {
                 let _ = limit;
@@ -244,9 +247,9 @@ impl Connection {
         }
     }
 
-    /// Parts the connection into its directions, to be driven by two tasks.
+    /// Splits the connection into halves that separate tasks can drive.
     ///
-    /// Dropping both without [`ChunkWriter::close`] aborts the connection.
+    /// Dropping both without calling [`ChunkWriter::close`] resets the connection.
     pub fn split(self) -> (FrameReader, ChunkWriter) {
         let reader = FrameReader::new(self.read, self.unread, self.limits);
         let writer = ChunkWriter {
@@ -265,11 +268,11 @@ impl fmt::Debug for Connection {
 
 arms! { TrafficArm of Traffic }
 
-/// The counts of a connection's bytes. Does not keep it open.
+/// A handle to a connection's byte counters. It does not keep the connection open.
 pub struct Traffic(TrafficArm);
 
 impl Traffic {
-    /// Counts now; nothing once the connection is over.
+    /// Returns the current counters, or zeros once the connection is closed.
     pub fn now(&self) -> Transferred {
         on_arm!(&self.0, TrafficArm, traffic => traffic.now()).unwrap_or_default()
     }
@@ -281,31 +284,31 @@ impl fmt::Debug for Traffic {
     }
 }
 
-/// The writing half of a connection.
+/// The write half of a connection.
 ///
-/// Chunks are queued, then flushed together: adjacent memory chunks leave in one system call, file
-/// ranges without passing through user memory.
+/// Chunks are queued and then flushed together. Adjacent memory chunks are sent in one system call,
+/// and file ranges are sent zero-copy.
 pub struct ChunkWriter {
     half: WriteArm,
     queue: SendQueue,
 }
 
 impl ChunkWriter {
-    /// Appends a chunk to what is to be sent; no I/O.
+    /// Queues a chunk without doing any I/O.
     pub fn queue(&mut self, chunk: Chunk) {
         self.queue.push(chunk);
     }
 
-    /// Returns the bytes that are queued and not yet taken by the kernel.
+    /// Returns the number of queued bytes that the kernel has not accepted yet.
     pub fn queued(&self) -> ByteCount {
         self.queue.size()
     }
 
-    /// Sends all that is queued; returns when the kernel has taken it.
+    /// Sends all queued chunks, and returns once the kernel has accepted them.
     ///
-    /// May be dropped and called again: what was taken is off the queue, so [`ChunkWriter::queued`]
-    /// tells whether a flush that was cut short made progress.
-    /// *Errors*: after one, the connection is of no more use.
+    /// This method is cancel-safe. Accepted bytes leave the queue immediately, so
+    /// [`ChunkWriter::queued`] shows whether a cancelled flush made progress. The connection is
+    /// unusable after an error.
     pub async fn flush(&mut self) -> io::Result<()> {
         if self.queue.is_empty() {
             return Ok(());
@@ -314,7 +317,7 @@ impl ChunkWriter {
         on_arm!(&mut self.half, WriteArm, half => half.send(queue).await)
     }
 
-    /// Sends all that is queued, then ends this direction: the peer reads the end after the data.
+    /// Flushes, then shuts down writing. The peer sees EOF after the data.
     pub async fn close(mut self) -> io::Result<()> {
         self.flush().await?;
         on_arm!(self.half, WriteArm, half => half.finish().await)

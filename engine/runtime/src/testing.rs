@@ -1,17 +1,19 @@
-//! Tests that run on both arms: the simulator is kinder than the kernel.
+//! Helpers for running a test on both backends, because the simulator is more forgiving than the
+//! kernel.
 
 use std::future::Future;
 use std::path::PathBuf;
 
-/// Declares a test that runs on every arm that the testing crate has the feature for.
+/// Declares a test that runs on every backend that is enabled in the calling crate.
 ///
-/// The body is a closure without captures that takes the path of a fresh, empty directory and
-/// returns a future. It becomes a module with one `#[test]` per arm: `name::sim` (several seeds) and
-/// `name::uring` (one shard, a directory below the system's temporary one, or below
-/// `RIVERRUN_TEST_DIR`). The crate must have features `sim` and `uring` that forward to this one's.
+/// The body is a non-capturing closure that takes the path of an empty directory and returns a
+/// future. The macro expands to a module with one `#[test]` per backend. `name::sim` runs several
+/// seeds. `name::uring` runs on one shard, in a directory under `RIVERRUN_TEST_DIR` or the system's
+/// temporary directory. The calling crate must have `sim` and `uring` features that forward to this
+/// crate's.
 ///
 /// ```text
-/// runtime::both_arms!(a_write_is_read_back, |dir| async move {
+/// runtime::both_backends!(a_write_is_read_back, |dir| async move {
 ///     let file = File::open(&dir.join("f"), OpenMode::CreateNew).await.unwrap();
 /// });
 /// ```
@@ -38,7 +40,8 @@ macro_rules! both_arms {
     };
 }
 
-/// Returns how many seeds a test runs: `full` if `RIVERRUN_FULL` is set, as in `.ci/run --full`, and otherwise a fifth.
+/// Returns the number of seeds that a test should run: `full` if `RIVERRUN_FULL` is set, as in
+/// `.ci/run --full`, and a fifth of that otherwise.
 pub fn seeds(full: u64) -> u64 {
     if std::env::var_os("RIVERRUN_FULL").is_some() {
         full
@@ -47,9 +50,9 @@ pub fn seeds(full: u64) -> u64 {
     }
 }
 
-/// Runs a test body on simulated nodes, one per seed; a failure names its seed.
+/// Runs a test body on a simulated node once per seed. A failure prints its seed.
 ///
-/// *Panics*: as the body does, or if it waits for something that cannot happen.
+/// Panics if the body panics or deadlocks.
 #[cfg(feature = "sim")]
 pub fn on_sim<M, F>(name: &'static str, body: M)
 where
@@ -72,9 +75,9 @@ where
     }
 }
 
-/// Runs a test body on one shard of the real kernel.
+/// Runs a test body on one io_uring shard.
 ///
-/// *Panics*: as the body does, or if the shard cannot start.
+/// Panics if the body panics or the shard cannot start.
 #[cfg(feature = "uring")]
 pub fn on_uring<M, F>(name: &'static str, body: M)
 where

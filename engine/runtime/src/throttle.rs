@@ -1,21 +1,22 @@
-//! Saying the same thing seldom enough to be read.
+//! Rate limiting for log messages.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use types::Monotonic;
 
-/// How long something that was said is not said again.
+/// The minimum interval between two occurrences of a message.
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// Tells once a minute that it is time.
+/// Limits a recurring log message to once a minute.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     last: Cell<Option<Monotonic>>,
 }
 
 impl Throttle {
-    /// Returns whether a minute has passed since it last did; if so, not again for another.
+    /// Returns whether the message should be logged now. After returning true, it returns false for
+    /// a minute.
     pub(crate) fn is_due(&self, now: Monotonic) -> bool {
         let last = self.last.get();
         let is_due = last.is_none_or(|last| now.since(last) >= INTERVAL);

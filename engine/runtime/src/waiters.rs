@@ -1,13 +1,13 @@
-//! The wakers of futures that wait for one thing, in the order they came.
+//! A FIFO wait list of wakers.
 
 use std::collections::BTreeMap;
 use std::task::{Context, Waker};
 
-/// Waiting futures, each under a key of its own.
+/// The futures that wait for one condition, each under a unique key.
 ///
-/// A future keeps its key in an `Option`, registers at each pending poll, and removes itself when
-/// it is dropped. Being woken removes the key from here, so that [`Waiters::remove`] tells a future
-/// that was woken and never polled again to pass the wake-up on.
+/// A future stores its key in an `Option`, registers on every pending poll, and removes itself on
+/// drop. Waking a future removes its key. From the result of [`Waiters::remove`], a future that is
+/// dropped after being woken can therefore detect that it must pass the wake-up on.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     wakers: BTreeMap<u64, Waker>,
@@ -15,7 +15,7 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    /// Adds a future or refreshes its waker; the place in the order is kept.
+    /// Adds a waiter, or updates its waker without changing its position.
     pub(crate) fn register(&mut self, key: &mut Option<u64>, context: &Context<'_>) {
         let key = *key.get_or_insert_with(|| {
             self.next += 1;
@@ -30,28 +30,28 @@ impl Waiters {
         }
     }
 
-    /// Takes a future off; returns whether it was still waiting (was not woken).
+    /// Removes a waiter. Returns false if it had already been woken.
     pub(crate) fn remove(&mut self, key: u64) -> bool {
         self.wakers.remove(&key).is_some()
     }
 
-    /// Takes the first future off, for its waker to be called once nothing is borrowed.
+    /// Removes the first waiter. The caller wakes it after releasing any `RefCell` borrow.
     pub(crate) fn pop(&mut self) -> Option<Waker> {
         self.wakers.pop_first().map(|(_, waker)| waker)
     }
 
-    /// Takes all futures off, for their wakers to be called once nothing is borrowed.
+    /// Removes all waiters. The caller wakes them after releasing any `RefCell` borrow.
     pub(crate) fn take(&mut self) -> Woken {
         Woken(std::mem::take(&mut self.wakers))
     }
 }
 
-/// Futures taken off, to be woken.
+/// Waiters that have been removed and must be woken.
 #[must_use]
 pub(crate) struct Woken(BTreeMap<u64, Waker>);
 
 impl Woken {
-    /// Wakes every task once, however many futures of it waited one after the other.
+    /// Wakes the waiters, coalescing consecutive ones that belong to the same task.
     pub(crate) fn wake(self) {
         let mut last: Option<Waker> = None;
         for waker in self.0.into_values() {

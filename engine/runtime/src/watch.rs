@@ -1,4 +1,4 @@
-//! A value that tasks of one shard wait on: high watermarks, states, counters.
+//! A shard-local value that tasks can wait on, such as a high watermark, a state or a counter.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::waiters::Waiters;
 
 /// A value whose changes can be awaited.
 ///
-/// Every change wakes every waiter; a waiter sees the latest value, not each one between.
+/// Every change wakes all waiters. A waiter sees the latest value and may miss intermediate ones.
 pub struct Watch<T> {
     value: RefCell<T>,
     changes: Cell<u64>,
@@ -18,7 +18,6 @@ pub struct Watch<T> {
 }
 
 impl<T: Clone> Watch<T> {
-    /// Makes a watch with its first value.
     pub fn new(value: T) -> Self {
         Self {
             value: RefCell::new(value),
@@ -27,25 +26,25 @@ impl<T: Clone> Watch<T> {
         }
     }
 
-    /// Returns the value.
     pub fn get(&self) -> T {
         self.value.borrow().clone()
     }
 
-    /// Replaces the value and wakes those who wait.
+    /// Replaces the value and wakes all waiters.
     pub fn set(&self, value: T) {
         self.value.replace(value);
         self.notify();
     }
 
-    /// Changes the value in place and wakes those who wait.
+    /// Modifies the value in place and wakes all waiters.
     pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let result = change(&mut self.value.borrow_mut());
         self.notify();
         result
     }
 
-    /// Waits until the value satisfies a condition and returns it; at once if it does already.
+    /// Waits until the value satisfies a condition, and returns it. Completes immediately if it
+    /// already does.
     pub fn wait_until<C: FnMut(&T) -> bool>(&self, condition: C) -> impl Future<Output = T> {
         WaitUntil {
             watch: self,
@@ -54,7 +53,7 @@ impl<T: Clone> Watch<T> {
         }
     }
 
-    /// Waits for the next change after this call and returns the value then.
+    /// Waits for the first change after this call, and returns the latest value.
     pub fn changed(&self) -> impl Future<Output = T> {
         let seen = self.changes.get();
         self.wait_until(move |_| self.changes.get() != seen)
@@ -79,7 +78,7 @@ struct WaitUntil<'a, T, C> {
     key: Option<u64>,
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T, C> Unpin for WaitUntil<'_, T, C> {}
 
 impl<T: Clone, C: FnMut(&T) -> bool> Future for WaitUntil<'_, T, C> {

@@ -1,8 +1,8 @@
-//! How often a shard stopped turning.
+//! Stall statistics.
 
 use crate::contract::Stalls;
 
-/// Returns what the watchdog saw of this shard; nothing in the simulator.
+/// Returns the current shard's stall statistics, which are always zero in the simulator.
 pub fn stalls() -> Stalls {
     ambient!(stalls())
 }

@@ -1,75 +1,74 @@
-//! What is said of files and directories.
+//! Types that describe files and directories.
 
 use std::io;
 use std::path::PathBuf;
 
 use types::ByteCount;
 
-/// How a file is opened.
+/// The access and creation mode for opening a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// For reading and writing; it must exist.
+    /// Read and write. The file must exist.
     Existing,
-    /// For reading and writing; it is created when missing.
+    /// Read and write. The file is created if it is missing.
     Create,
-    /// For reading and writing; it must not exist yet.
+    /// Read and write. The file must not exist yet.
     CreateNew,
-    /// For reading; it must exist.
+    /// Read only. The file must exist.
     ReadOnly,
 }
 
 /// Whether a write is durable when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Synced {
-    /// As [`crate::File::write_at_synced`].
+    /// A synced direct write, like [`crate::File::write_at_synced`].
     Yes,
-    /// As [`crate::File::write_at`].
+    /// An unsynced direct write, like [`crate::File::write_at`].
     No,
-    /// Not before [`crate::File::sync_data`], but the page cache has it: it outlives this process.
+    /// A write to the page cache. It survives a process crash, but is only durable after
+    /// [`crate::File::sync_data`].
     ///
-    /// *Cost*: a copy, on this thread; the disk is not waited for.
+    /// The data is copied on the calling thread, without waiting for the disk.
     Cached,
 }
 
-/// What a name in a directory stands for.
+/// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
     Directory,
-    /// A file, or anything else that is no directory.
+    /// A regular file, or anything else that is not a directory.
     File,
 }
 
-/// One name in a directory.
+/// An entry in a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
-    /// The name within the directory.
+    /// The file name, without the directory's path.
     pub name: String,
-    /// What it stands for.
     pub kind: EntryKind,
 }
 
 impl DirEntry {
-    /// Returns whether it is a directory.
     pub fn is_dir(&self) -> bool {
         self.kind == EntryKind::Directory
     }
 }
 
-/// The room on a disk.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     pub total: ByteCount,
-    /// What an unprivileged writer has left.
+    /// The space available to an unprivileged process.
     pub free: ByteCount,
 }
 
-/// Why a lock was not given.
+/// An error from [`crate::lock_file`].
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process holds it.
+    /// Another process holds the lock.
     #[error("held by process {pid}")]
     HeldBy {
-        /// The number that the holder wrote into the file; 0 if it could not be read.
+        /// The process ID recorded in the lock file, or 0 if it could not be read.
         pid: u32,
     },
     /// The file could not be opened, locked or written.
@@ -77,22 +76,20 @@ pub enum LockError {
     Io(#[from] io::Error),
 }
 
-/// A file or directory that this process may not read and write.
+/// A file or directory to which this process lacks read or write access.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} belongs to user {owner}, this process runs as user {user}")]
 pub struct Denied {
-    /// The file or directory.
     pub path: PathBuf,
-    /// Whose it is, by number.
+    /// The owner's user ID.
     pub owner: u32,
-    /// Who this process is, by number.
+    /// The effective user ID of this process.
     pub user: u32,
-    /// What the kernel says.
     #[source]
     pub source: io::Error,
 }
 
-/// Returns whether an error says that a disk has no room left, or whoever writes no share of it.
+/// Returns whether an error means that the disk is full or a disk quota is exceeded.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),

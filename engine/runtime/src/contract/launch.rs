@@ -1,36 +1,36 @@
-//! How shards are started, and why they may fail.
+//! Options and errors for launching shards.
 
 use std::io;
 
 use types::{ByteCount, ShardId};
 
-/// How shards are started.
+/// Options for [`crate::launch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaunchOptions {
-    /// The core of each shard, in order of shard: one shard per entry.
+    /// The core of each shard, indexed by shard ID. One shard is started per entry.
     pub cpus: Vec<usize>,
-    /// Whether each shard is bound to its core.
     pub pinning: Pinning,
     /// The memory for direct I/O that each shard registers with the kernel.
     pub io_memory: ByteCount,
-    /// The congestion control of accepted connections; the system's default if `None`.
+    /// The TCP congestion control algorithm for accepted connections, or `None` for the system
+    /// default.
     pub tcp_congestion: Option<String>,
 }
 
-/// Whether shards are bound to their cores.
+/// Whether shards are pinned to their cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pinning {
-    /// Each shard runs on its core alone.
+    /// Each shard runs only on its own core.
     Pinned,
-    /// The kernel places them: for tests and for machines shared with others.
+    /// The kernel schedules shards freely. This suits tests and shared machines.
     Unpinned,
-    /// Pinned if there is a shard for every core of the process's affinity. With fewer, nothing says which
-    /// cores are meant, and every such process on the machine would choose the same ones.
+    /// Pinned only if there is a shard for every core in the process's affinity mask. With fewer
+    /// shards, every such process on the machine would pin itself to the same cores.
     IfAllCores,
 }
 
 impl Default for LaunchOptions {
-    /// One unpinned shard with little memory: what a test needs.
+    /// One unpinned shard with little memory, which is enough for a test.
     fn default() -> Self {
         Self {
             cpus: vec![0],
@@ -41,32 +41,19 @@ impl Default for LaunchOptions {
     }
 }
 
-/// Why shards did not start or end well.
+/// An error from [`crate::launch`].
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
-    /// No core was given, or more than a node may have.
+    /// The shard count is zero or above the limit.
     #[error("the number of shards is {count}; it must be from 1 to {count_max}")]
-    ShardCount {
-        /// How many were asked for.
-        count: usize,
-        /// How many are possible.
-        count_max: u16,
-    },
-    /// This build has no arm for the real kernel.
+    ShardCount { count: usize, count_max: u16 },
+    /// This build lacks the `uring` feature.
     #[error("this build does not support io_uring")]
     NotBuilt,
     /// An executor could not be started.
     #[error("shard {shard} cannot start")]
-    Start {
-        shard: ShardId,
-        /// What the kernel or the executor said.
-        source: io::Error,
-    },
-    /// A task panicked and took its shard down (in a build where panics unwind).
+    Start { shard: ShardId, source: io::Error },
+    /// A task panicked and stopped its shard. This only happens in builds where panics unwind.
     #[error("shard {shard} panicked: {message}")]
-    Panicked {
-        shard: ShardId,
-        /// What the panic said.
-        message: String,
-    },
+    Panicked { shard: ShardId, message: String },
 }

@@ -1,44 +1,43 @@
-//! One requirement of a shard, and whether the machine meets it.
+//! Results of preflight checks.
 
-/// How the file is named that is written for a trial, before the number of the process: one that was
-/// killed in the middle may leave it behind.
+/// The name prefix of the file that the direct I/O check writes. The process ID follows. A process
+/// that is killed during the check may leave the file behind.
 pub const TRIAL_PREFIX: &str = ".preflight-";
 
-/// One requirement and whether the machine meets it.
+/// The result of one preflight check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// What was looked at, in a few words.
+    /// A short name for the requirement.
     pub name: &'static str,
-    /// What was found.
     pub outcome: Outcome,
 }
 
-/// What a check found.
+/// Whether the machine meets a requirement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is met.
+    /// The requirement is met.
     Ok {
-        /// What was found, for a table.
+        /// The observed value, short enough for a table cell.
         detail: String,
     },
-    /// It is not met: the node cannot start.
+    /// The requirement is not met, so the node cannot start.
     Failed {
-        /// What is missing.
+        /// A description of the problem.
         what: String,
-        /// What to do about it, in one line.
+        /// A one-line suggestion for fixing it.
         fix: String,
     },
-    /// The disk has no room to try it: a node starts, and writes again when there is some.
+    /// The disk is too full to run the check. The node can still start, and resumes writing once
+    /// space is freed.
     Full {
-        /// What failed.
+        /// A description of the problem.
         what: String,
-        /// What to do about it, in one line.
+        /// A one-line suggestion for fixing it.
         fix: String,
     },
 }
 
 impl Check {
-    /// Returns whether the requirement is met.
     pub fn is_ok(&self) -> bool {
         matches!(self.outcome, Outcome::Ok { .. })
     }

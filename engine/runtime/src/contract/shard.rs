@@ -1,50 +1,51 @@
-//! What the tasks of a shard choose and are told.
+//! Types that tasks use to interact with their shard.
 
 use std::time::Duration;
 
-/// Which share of the shard's time a task draws on.
+/// The scheduling class of a task, which determines its share of the shard's CPU time.
 ///
-/// Shares only matter when more is runnable than the core can run; none starves another.
+/// Shares only matter when the core is saturated. No queue starves another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Queue {
-    /// Answers that someone waits for: connections, commit rounds.
+    /// Work that a client is waiting for, such as connections and commit rounds.
     Latency,
-    /// Bulk transfer: cold reads, replication catch-up.
+    /// Bulk transfers, such as cold reads and replica catch-up.
     Throughput,
-    /// Work nobody waits for: checkpoints, retention.
+    /// Maintenance work, such as checkpoints and retention.
     Background,
 }
 
-/// The shard that was asked is gone, or dropped the request without an answer.
+/// The target shard has stopped, or dropped the request without responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the shard has stopped")]
 pub struct PeerGone;
 
-/// What a signal asks for.
+/// A signal that the process handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM: a service manager asks to end.
+    /// SIGTERM, usually a stop request from a service manager.
     Terminate,
-    /// SIGINT: a person at the terminal asks to end.
+    /// SIGINT, usually Ctrl-C at a terminal.
     Interrupt,
-    /// SIGHUP: the terminal is gone, or somebody wants the configuration to be read again.
+    /// SIGHUP: the terminal was closed, or a configuration reload was requested.
     HangUp,
 }
 
-/// What the watchdog saw of one shard since its start.
+/// A shard's stall statistics since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalls {
-    /// How often the shard did not turn for longer than the watchdog allows.
+    /// The number of turns that exceeded the watchdog's stall threshold.
     pub count: u64,
-    /// The longest time it did not turn.
+    /// The duration of the longest stall.
     pub longest: Duration,
 }
 
-/// What the other side of a connection has done since it was opened.
+/// A connection's byte counters since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Transferred {
-    /// Bytes that came from there.
+    /// Bytes received from the peer.
     pub received: u64,
-    /// Bytes that were taken there: a sender sees room for more only when many were.
+    /// Bytes acknowledged by the peer. This shows progress sooner than writability, which only
+    /// returns once much of the send buffer has drained.
     pub taken: u64,
 }

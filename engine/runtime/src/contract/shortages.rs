@@ -1,4 +1,4 @@
-//! The times that a descriptor was missing.
+//! The state of file descriptor shortages.
 
 use crate::throttle::Throttle;
 use crate::watch::Watch;

@@ -1,4 +1,4 @@
-//! Buffers of the simulated machine: plain memory, aligned as real ones are.
+//! Simulated I/O buffers: heap memory with the same alignment as real ones.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use bytes::Bytes;
 /// The alignment of direct I/O, in bytes.
 const ALIGNMENT: usize = 4096;
 
-/// What stands in memory that nobody has written to.
+/// The fill byte for new buffers, which exposes code that relies on them being zeroed.
 const STALE: u8 = 0xA5;
 
-/// Memory with its start on a block boundary.
+/// A buffer that starts on a block boundary.
 pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,

@@ -1,4 +1,4 @@
-//! Virtual time: it passes when nothing can be done at once, and a little with every poll.
+//! Virtual time. It advances slightly with every poll, and jumps ahead when no task is ready.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,14 +12,14 @@ use super::context::Context;
 use super::executor::{Event, EventKey};
 use super::world::World;
 
-/// What every wall clock shows at the start: 2026-01-01 00:00:00 UTC.
+/// The initial wall clock time of every host: 2026-01-01 00:00:00 UTC.
 const WALL_CLOCK_START_MS: i64 = 1_767_225_600_000;
 
 pub(crate) fn now() -> Monotonic {
     Context::with(|context| Monotonic::from_start(context.world.executor.now()))
 }
 
-/// Virtual time costs nothing to read.
+/// Virtual time is free to read, so the coarse clock is exact.
 pub(crate) fn recently() -> Monotonic {
     now()
 }

@@ -1,4 +1,4 @@
-//! Which simulation, host and shard the code that runs now belongs to.
+//! Tracks the simulation, host and shard of the currently running code.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -14,7 +14,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Context>> = const { RefCell::new(None) };
 }
 
-/// Where code runs.
+/// The simulation, host and shard on which code runs.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) world: Rc<World>,
@@ -31,8 +31,8 @@ impl Context {
         }
     }
 
-    /// Makes this the place where code runs, and the simulator the arm in force, until the result
-    /// is dropped.
+    /// Makes this the current context, and the simulator the current backend, until the guard is
+    /// dropped.
     pub(crate) fn enter(self) -> Entered {
         Entered {
             arm: arm::replace(Some(arm::Kind::Sim)),
@@ -40,12 +40,11 @@ impl Context {
         }
     }
 
-    /// Returns where the code that asks runs.
     pub(crate) fn current() -> Self {
         Self::with(Self::clone)
     }
 
-    /// Lends out where the code that asks runs.
+    /// Calls a function with the current context.
     pub(crate) fn with<R>(use_it: impl FnOnce(&Self) -> R) -> R {
         CURRENT.with_borrow(|current| {
             let context = current.as_ref();
@@ -60,7 +59,7 @@ impl fmt::Debug for Context {
     }
 }
 
-/// Restores on drop what was in force before.
+/// Restores the previous context and backend on drop.
 #[must_use]
 pub(crate) struct Entered {
     arm: Option<arm::Kind>,
@@ -70,17 +69,17 @@ pub(crate) struct Entered {
 impl Drop for Entered {
     fn drop(&mut self) {
         arm::replace(self.arm);
-        // The context that ends is dropped after the borrow has.
+        // Drop the old context only after the `RefCell` borrow has ended.
         let _ended = CURRENT.replace(self.context.take());
     }
 }
 
-/// Does something `delay` from now, whether or not the caller still waits for it, and returns its
-/// result.
+/// Runs `work` after `delay` and returns its result. The work runs even if the caller stops
+/// waiting.
 pub(crate) async fn after<T: 'static>(delay: Duration, work: impl FnOnce() -> T + 'static) -> T {
     let (sender, receiver) = oneshot();
     let event = Event::Run(Box::new(move || {
-        // A caller that has gone misses the result, not the effect.
+        // If the caller has stopped waiting, the work still takes effect.
         let _unwanted = sender.send(work()).err();
     }));
     Context::with(|context| context.world.executor.schedule(delay, event));

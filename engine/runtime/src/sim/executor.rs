@@ -1,13 +1,13 @@
-//! Turns of the simulated machine: tasks that are ready, events that are due, and virtual time.
+//! The simulator's scheduler: ready tasks, timed events and virtual time.
 //!
-//! ```text
-//!   1. an event that is due happens
-//!   2. else one of the ready tasks, drawn by the seed, is polled and takes a little time
-//!   3. else time jumps to the next event
-//!   4. else the machine is quiet: nothing can happen any more
-//! ```
+//! Each turn does the first of the following that applies:
 //!
-//! Here is no notion of hosts, disks or sockets: those schedule events.
+//! 1. Fire an event that is due.
+//! 2. Poll a randomly chosen ready task, which takes a little virtual time.
+//! 3. Advance time to the next event and fire it.
+//! 4. Stop, because no further progress is possible.
+//!
+//! Disks and sockets are implemented elsewhere, by scheduling events.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,45 +23,46 @@ use types::ShardId;
 
 use super::rng::{Rng, mix};
 
-/// What a poll takes at least and at most: so a task that spins until a deadline reaches it.
+/// The minimum and maximum virtual duration of a poll. It is not zero, so that a task that spins
+/// until a deadline reaches it.
 const POLL_TIME: (Duration, Duration) = (Duration::from_nanos(200), Duration::from_micros(1));
 
-/// A host of the simulated network, by the order of its making.
+/// Identifies a simulated host, in order of creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HostId(pub(crate) usize);
 
-/// Whose task it is.
+/// The host and shard that a task runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) host: HostId,
     pub(crate) shard: ShardId,
 }
 
-/// A task, by the order of its making; never used twice.
+/// Identifies a task. IDs are assigned sequentially and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskId(u64);
 
-/// The future that the caller of the simulation waits for; it is polled in turn with the tasks.
+/// The ID of the future passed to `Simulation::block_on`, which is scheduled like any other task.
 pub(crate) const MAIN: TaskId = TaskId(0);
 
 pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Something that happens at a point in time.
+/// An action scheduled for a point in virtual time.
 pub(crate) enum Event {
-    /// A waiting task goes on.
+    /// Wakes a task.
     Wake(Waker),
-    /// The machine does something.
+    /// Runs a callback, such as the completion of a disk operation.
     Run(Box<dyn FnOnce()>),
 }
 
-/// Where an event stands in the order: its time, then the order of scheduling.
+/// Orders events by time, and then by the order in which they were scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EventKey {
     at: Duration,
     number: u64,
 }
 
-/// What happens next.
+/// The next step of the simulation.
 pub(crate) enum Turn {
     Poll(TaskId),
     Happen(Event),
@@ -70,11 +71,11 @@ pub(crate) enum Turn {
 struct Entry {
     owner: Owner,
     waker: Waker,
-    /// Absent while it is being polled.
+    /// `None` while the task is being polled.
     future: Option<TaskFuture>,
 }
 
-/// The tasks, the events and the clock.
+/// Owns the tasks, the event queue and the virtual clock.
 pub(crate) struct Executor {
     ready: Arc<Mutex<Vec<Arc<TaskWaker>>>>,
     tasks: RefCell<BTreeMap<TaskId, Entry>>,
@@ -100,27 +101,26 @@ impl Executor {
         }
     }
 
-    /// Reads the virtual time since the start.
+    /// Returns the virtual time since the start of the simulation.
     pub(crate) fn now(&self) -> Duration {
         self.now.get()
     }
 
-    /// Draws by chance.
+    /// Calls a function with the seeded random number generator.
     pub(crate) fn draw<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
         draw(&mut self.rng.borrow_mut())
     }
 
-    /// Adds a fact to the trace, by which two runs are compared.
+    /// Mixes a value into the trace hash, which is used to compare runs.
     pub(crate) fn record(&self, fact: u64) {
         self.trace.set(mix(self.trace.get() ^ mix(fact)));
     }
 
-    /// Returns the hash of all that was recorded.
     pub(crate) fn trace_hash(&self) -> u64 {
         self.trace.get()
     }
 
-    /// Adds a task, ready to be polled.
+    /// Adds a task and marks it ready.
     pub(crate) fn add(&self, owner: Owner, future: TaskFuture) -> TaskId {
         self.tasks_made.set(self.tasks_made.get() + 1);
         let id = TaskId(self.tasks_made.get());
@@ -135,7 +135,7 @@ impl Executor {
         id
     }
 
-    /// Makes a waker that puts a task among the ready ones.
+    /// Creates a waker that adds a task to the ready list.
     pub(crate) fn waker(&self, id: TaskId) -> Waker {
         Waker::from(Arc::new(TaskWaker {
             id,
@@ -144,14 +144,14 @@ impl Executor {
         }))
     }
 
-    /// Puts a task among the ready ones, if it is still there.
+    /// Marks a task ready, if it still exists.
     pub(crate) fn wake(&self, id: TaskId) {
         if let Some(entry) = self.tasks.borrow().get(&id) {
             entry.waker.wake_by_ref();
         }
     }
 
-    /// Takes a task's future out for polling; `None` if the task has gone.
+    /// Takes a task's future out for polling. Returns `None` if the task no longer exists.
     pub(crate) fn take(&self, id: TaskId) -> Option<(Owner, Waker, TaskFuture)> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.get_mut(&id)?;
@@ -159,7 +159,7 @@ impl Executor {
         Some((entry.owner, entry.waker.clone(), future))
     }
 
-    /// Puts a polled future back; returns it if its task was cancelled meanwhile.
+    /// Puts a polled future back, or returns it if its task was cancelled during the poll.
     pub(crate) fn put_back(&self, id: TaskId, future: TaskFuture) -> Option<TaskFuture> {
         match self.tasks.borrow_mut().get_mut(&id) {
             Some(entry) => {
@@ -170,14 +170,15 @@ impl Executor {
         }
     }
 
-    /// Removes a task; the caller drops what is left of it once nothing is borrowed.
+    /// Removes a task and returns its future, so that the caller can drop it outside the `RefCell`
+    /// borrow.
     #[must_use]
     pub(crate) fn remove(&self, id: TaskId) -> Option<TaskFuture> {
         self.tasks.borrow_mut().remove(&id)?.future
     }
 
-    /// Removes all tasks of some owners, in the order they were made; the caller drops what is left
-    /// of them.
+    /// Removes the tasks of all matching owners, and returns their futures in order of creation for
+    /// the caller to drop.
     #[must_use]
     pub(crate) fn remove_all(&self, of: impl Fn(Owner) -> bool) -> Vec<(Owner, TaskFuture)> {
         let mut tasks = self.tasks.borrow_mut();
@@ -187,12 +188,10 @@ impl Executor {
             .collect()
     }
 
-    /// Schedules an event `delay` from now.
     pub(crate) fn schedule(&self, delay: Duration, event: Event) -> EventKey {
         self.schedule_at(self.now().saturating_add(delay), event)
     }
 
-    /// Schedules an event at a point in time.
     pub(crate) fn schedule_at(&self, at: Duration, event: Event) -> EventKey {
         self.events_made.set(self.events_made.get() + 1);
         let number = self.events_made.get();
@@ -201,17 +200,17 @@ impl Executor {
         key
     }
 
-    /// Takes an event back; returns it if it has not happened.
+    /// Cancels an event, and returns it if it has not fired.
     pub(crate) fn unschedule(&self, key: EventKey) -> Option<Event> {
         self.events.borrow_mut().remove(&key)
     }
 
-    /// Removes the first event that is left.
+    /// Removes the earliest event without firing it.
     pub(crate) fn remove_event(&self) -> Option<Event> {
         self.events.borrow_mut().pop_first().map(|(_, event)| event)
     }
 
-    /// Decides what happens next; `None` when the machine is quiet or `limit` would be passed.
+    /// Chooses the next turn. Returns `None` if the simulation is idle or would run past `limit`.
     pub(crate) fn next_turn(&self, limit: Duration) -> Option<Turn> {
         let due = self.events.borrow().keys().next().copied();
         if let Some(key) = due
@@ -233,12 +232,12 @@ impl Executor {
         Some(self.happen(key))
     }
 
-    /// Lets time pass to a point that no event stands before.
+    /// Advances the clock. No event may be scheduled before `time`.
     pub(crate) fn pass_to(&self, time: Duration) {
         self.now.set(self.now().max(time));
     }
 
-    /// Returns whether anything can happen at all.
+    /// Returns whether no task is ready and no event is scheduled.
     pub(crate) fn is_quiet(&self) -> bool {
         self.lock_ready().is_empty() && self.events.borrow().is_empty()
     }
@@ -281,7 +280,7 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).expect("a simulation ends within 500 years")
 }
 
-/// Puts its task among the ready ones, once until it is polled.
+/// Adds its task to the ready list, at most once per poll.
 struct TaskWaker {
     id: TaskId,
     queued: AtomicBool,

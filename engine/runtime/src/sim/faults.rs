@@ -1,4 +1,4 @@
-//! What may go wrong, as a plan: on a disk, on the network.
+//! Fault injection plans for disks and the network.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use types::ByteCount;
 
 use super::rng::Rng;
 
-/// What is asked of a disk.
+/// A kind of disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// Opening, or creating, a file.
+    /// Opening or creating a file.
     Open,
     /// A direct read, or a read through a [`crate::FileReader`].
     Read,
@@ -18,45 +18,44 @@ pub enum Operation {
     Write,
     /// A sync of a file's data.
     Sync,
-    /// Reserving space or changing the size.
+    /// Allocating space or changing a file's size.
     Resize,
-    /// A change of names: create a directory, rename, remove.
+    /// A namespace change: creating a directory, renaming or removing.
     Name,
     /// A sync of a directory.
     SyncDir,
 }
 
-/// How an operation fails.
+/// A fault to inject into a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskError {
-    /// The device answers EIO. A write's sectors may or may not hold the new bytes.
+    /// The operation fails with `EIO`. Each sector of a failed write may hold the old or the new
+    /// bytes.
     Io,
-    /// A write ends early, and says how early; other operations answer EIO.
+    /// A write returns a short count. Other operations fail with `EIO`.
     Short,
-    /// There is no room for it, whatever else there is room for: a new name takes some, and so may bytes
-    /// that are written over.
+    /// The operation fails as if the disk were full, regardless of the free space. Real file
+    /// systems can need space even for a new directory entry or an overwrite.
     Full,
-    /// It succeeds, this much later.
+    /// The operation succeeds after this additional delay.
     Delay(Duration),
 }
 
-/// One fault, for operations counted from the time the plan is set.
+/// A planned fault. Matching operations are counted from the time that the plan is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskFault {
-    /// Which operations are meant.
     pub operation: Operation,
-    /// Only files whose path contains this; all files if empty.
+    /// Restricts the fault to paths that contain this string. An empty string matches every path.
     pub path_contains: String,
-    /// How many matching operations succeed first.
+    /// The number of matching operations that succeed first.
     pub after: u64,
-    /// How many then fail.
+    /// The number of matching operations that then fail.
     pub times: u64,
-    /// How they fail.
     pub error: DiskError,
 }
 
 impl DiskFault {
-    /// Plans one failure: the `after`-th matching operation, counted from 0.
+    /// Plans a single failure, which follows `after` successful operations.
     pub fn once(operation: Operation, after: u64, error: DiskError) -> Self {
         Self {
             operation,
@@ -68,29 +67,29 @@ impl DiskFault {
     }
 }
 
-/// Whose the room on a disk is.
+/// The kind of limit that a disk's capacity represents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bound {
-    /// All of the disk's: when it is spent the answer is ENOSPC.
+    /// The size of the device. Exceeding it fails with `ENOSPC`.
     #[default]
     Disk,
-    /// A quota: EDQUOT.
+    /// A quota. Exceeding it fails with `EDQUOT`.
     Quota,
 }
 
-/// A node's disk: its size, its speed, and its faults.
+/// The capacity, latency and faults of a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskPlan {
-    /// The faults, each counting on its own.
+    /// The faults to inject. Each counts operations independently.
     pub faults: Vec<DiskFault>,
-    /// The space for files' content.
+    /// The space available for file content.
     pub capacity: ByteCount,
     pub bound: Bound,
-    /// The least and the most an operation takes.
+    /// The minimum and maximum latency of operations other than syncs.
     pub latency: (Duration, Duration),
-    /// The least and the most a sync takes.
+    /// The minimum and maximum latency of a sync.
     pub sync_latency: (Duration, Duration),
-    /// How many operations in a thousand take ten times as long.
+    /// The share of operations, per mille, that take ten times as long.
     pub slow_permille: u16,
 }
 
@@ -128,7 +127,7 @@ impl DiskPlan {
         struck
     }
 
-    /// Draws how long an operation takes.
+    /// Picks a random latency for an operation.
     pub(crate) fn delay(&self, operation: Operation, rng: &mut Rng) -> Duration {
         let (least, most) = match operation {
             Operation::Sync | Operation::SyncDir => self.sync_latency,
@@ -143,14 +142,14 @@ impl DiskPlan {
     }
 }
 
-/// The network between all hosts.
+/// The behaviour of the network between all hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkPlan {
-    /// The least and the most a piece of data is under way.
+    /// The minimum and maximum one-way latency.
     pub latency: (Duration, Duration),
-    /// What one direction of a connection holds between writer and reader.
+    /// The number of unread bytes that one direction of a connection can buffer.
     pub window: ByteCount,
-    /// How many writes in ten thousand reset their connection instead.
+    /// The number of writes in ten thousand that reset their connection.
     pub reset_per_ten_thousand: u16,
 }
 

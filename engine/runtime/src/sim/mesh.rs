@@ -1,4 +1,4 @@
-//! The mesh between the shards of a simulated node: bounded queues, one per sender and target.
+//! The mesh of a simulated node, with one bounded queue per ordered pair of shards.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use crate::contract::PeerGone;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::waiters::Waiters;
 
-/// Requests that may wait in one direction between two shards. Small, so that full queues are met.
+/// The capacity of each queue. It is small so that tests exercise backpressure.
 const QUEUE_MAX: usize = 16;
 
 struct Call<Q, R> {
@@ -23,7 +23,7 @@ struct Call<Q, R> {
     answer: Sender<R>,
 }
 
-/// What others have asked one shard.
+/// The pending requests for one shard.
 struct Inbox<Q, R> {
     /// One queue per sender.
     queues: RefCell<Vec<VecDeque<Call<Q, R>>>>,
@@ -52,7 +52,7 @@ impl<Q, R> Inbox<Q, R> {
         woken.1.wake();
     }
 
-    /// Takes a request: of the senders that have one waiting, the seed draws.
+    /// Takes a request from a randomly chosen non-empty queue.
     fn take(&self) -> Option<(ShardId, Call<Q, R>)> {
         let mut queues = self.queues.borrow_mut();
         let waiting: Vec<usize> = (0..queues.len())
@@ -75,11 +75,11 @@ impl<Q, R> Inbox<Q, R> {
     }
 }
 
-/// One shard's end.
+/// One shard's endpoint of the mesh.
 pub(crate) struct Mesh<Q, R> {
     own: ShardId,
     inboxes: Rc<Vec<Inbox<Q, R>>>,
-    /// Closes this shard's inbox when the last clone of its end is dropped.
+    /// Closes this shard's inbox when the last clone of the endpoint is dropped.
     presence: Rc<Presence<Q, R>>,
 }
 
@@ -101,7 +101,7 @@ impl<Q, R> Drop for Presence<Q, R> {
 }
 
 impl<Q, R> Mesh<Q, R> {
-    /// Makes the ends of all shards of a node.
+    /// Creates the endpoints for all shards of a node.
     pub(crate) fn ends(shards: u16) -> Vec<Self> {
         let inboxes: Vec<_> = (0..shards).map(|_| Inbox::new(shards)).collect();
         let inboxes = Rc::new(inboxes);
@@ -148,7 +148,7 @@ impl<Q, R> Mesh<Q, R> {
         let mut key = None;
         poll_fn(|context| {
             if inbox.closed.get() {
-                // Dropping the call tells the caller.
+                // Dropping the call fails it with `PeerGone`.
                 call = None;
                 return Poll::Ready(());
             }
@@ -205,7 +205,7 @@ impl<Q, R> fmt::Debug for Mesh<Q, R> {
     }
 }
 
-/// The answer to a call.
+/// A future for the response to a call.
 pub(crate) struct Reply<R>(Receiver<R>);
 
 impl<R> Future for Reply<R> {
@@ -216,12 +216,12 @@ impl<R> Future for Reply<R> {
     }
 }
 
-/// Where an answer goes.
+/// Sends the response to one request.
 pub(crate) struct Responder<R>(Sender<R>);
 
 impl<R> Responder<R> {
     pub(crate) fn respond(self, response: R) {
-        // A caller that has gone needs no answer.
+        // The caller may have stopped waiting.
         let _unwanted = self.0.send(response).err();
     }
 }

@@ -1,19 +1,20 @@
-//! The simulated machine: hosts with disks and clocks, a network, one thread, virtual time, one seed.
+//! The deterministic simulator. Hosts, disks, clocks and a network run on one thread in virtual
+//! time.
 //!
 //! ```text
-//!   Simulation ----- drives ----> executor: ready tasks (drawn by the seed), events, virtual time
+//!   Simulation ----- drives ----> executor: ready tasks (in seeded order), events, virtual time
 //!       |                             ^              ^              ^
 //!       | nodes                       | polls        | events       | events
 //!       v                             |              |              |
 //!   Host = shards + mesh ---------- task           disk          network
 //! ```
 //!
-//! Everything that could differ between two runs is drawn from the seed: which ready task is polled
-//! next, how long an operation takes, where a read is cut, what a power failure leaves. So a run is
-//! repeated by its seed, and [`Simulation::trace_hash`] proves it.
+//! The seed determines everything that could differ between two runs: the order of polls,
+//! latencies, short reads, and the data that survives a power failure. A seed therefore reproduces
+//! its run, which [`Simulation::trace_hash`] verifies.
 //!
-//! It is kinder than a kernel: no operation is interrupted half-way without being told to
-//! ([`DiskPlan`], [`NetworkPlan`]). Every test of storage and server runs on both arms.
+//! The simulator is more forgiving than a kernel, because operations only fail when a [`DiskPlan`]
+//! or [`NetworkPlan`] makes them. For that reason, storage and server tests run on both backends.
 
 mod buffer;
 mod clock;

@@ -1,4 +1,4 @@
-//! A node of the simulation, as the test that drives it sees it.
+//! The handle through which a test controls a simulated node.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,16 +13,18 @@ use super::faults::DiskPlan;
 use super::world::Host;
 use crate::contract::{Shortages, Signal, Stalls};
 
-/// How a node stops.
+/// A kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process is killed: what it wrote stays, synced or not; writes under way are done or not.
+    /// The process is killed. Completed writes survive even if unsynced, and writes in flight may
+    /// or may not.
     Process,
-    /// The power fails: what was not synced survives or not, sector by sector and name by name.
+    /// The power fails. Each unsynced sector and directory entry may or may not survive.
     Power,
 }
 
-/// A node: its disk, address and clock outlive its crashes. A clone is the same node.
+/// A simulated node, whose disk, address and clock persist across crashes. Clones refer to the same
+/// node.
 #[derive(Clone)]
 pub struct NodeHandle {
     pub(crate) host: Rc<Host>,
@@ -33,73 +35,74 @@ impl NodeHandle {
         &self.host.name
     }
 
-    /// Returns the address at which other hosts reach a port of it.
+    /// Returns the address at which other hosts reach the given port on this node.
     pub fn address(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.host.address.into(), port)
     }
 
-    /// Returns whether any shard's main has not returned.
+    /// Returns whether `main` is still running on any shard.
     pub fn is_running(&self) -> bool {
         self.host.running.get() > 0
     }
 
-    /// Sets what its disk does from now on; faults count from here.
+    /// Replaces the disk's plan. The new faults count operations from this point.
     pub fn set_disk(&self, plan: DiskPlan) {
         self.host.disk.set_plan(plan);
     }
 
-    /// Leaves it descriptors for so many files beside those that are open now; `None` for as many as it
-    /// wants, as at first.
+    /// Allows the node to open `count` more files than it has open now. `None`, the default,
+    /// removes the limit.
     pub fn leave_descriptors(&self, count: Option<u64>) {
         self.host.disk.leave_descriptors(count);
     }
 
-    /// Returns how many operations its disk was given so far: a place to crash at.
+    /// Returns the number of disk operations submitted so far. Tests use it to choose a crash
+    /// point.
     pub fn disk_operations(&self) -> u64 {
         self.host.disk.operations()
     }
 
-    /// Copies its disk at this instant, as a snapshot of a volume does.
+    /// Takes a point-in-time copy of the disk, like a volume snapshot.
     pub fn copy_disk(&self) -> DiskImage {
         self.host.disk.copy()
     }
 
-    /// Replaces the content of its disk, durably.
+    /// Durably replaces the content of the disk.
     ///
-    /// *Panics*: if it is running.
+    /// Panics if the node is running.
     pub fn restore_disk(&self, image: &DiskImage) {
         assert!(!self.is_running(), "{} is running", self.name());
         self.host.disk.restore(image);
     }
 
-    /// Returns the path and the size of every file on its disk.
+    /// Returns the path and size of every file on the disk.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         self.host.disk.files()
     }
 
-    /// Inverts one byte of a file, durably, whether or not the node runs.
+    /// Durably inverts one byte of a file. The node may be running.
     ///
-    /// *Panics*: if the file has no such byte.
+    /// Panics if the file has no such byte.
     pub fn damage(&self, path: &Path, position: u64) {
         self.host.disk.damage(path, position);
     }
 
-    /// Sends it a signal, which [`crate::next_signal`] returns.
+    /// Sends the node a signal, which [`crate::next_signal`] returns.
     pub fn signal(&self, signal: Signal) {
         let signals = Rc::clone(&self.host.signals.borrow());
-        // More signals than a process can remember are one.
+        // Excess signals are dropped, much as the kernel coalesces pending ones.
         let _forgotten = signals.try_push(signal).err();
     }
 
-    /// Sets how many shards its next start gives it.
+    /// Sets the number of shards for the node's next start.
     ///
-    /// *Panics*: if there is none.
+    /// Panics if `shards` is zero.
     pub fn set_shards(&self, shards: u16) {
         assert!(shards > 0, "a node has at least one shard");
         self.host.shards.set(shards);
     }
 
-    /// Moves its wall clock, forth or back.
+    /// Steps the node's wall clock forward or backward.
     pub fn step_wall_clock(&self, by_ms: i64) {
         let offset = &self.host.clock_offset_ms;
         offset.set(offset.get() + by_ms);
@@ -116,9 +119,10 @@ impl fmt::Debug for NodeHandle {
     }
 }
 
-/// Returns the node that the code which asks runs on: for a test body that breaks its own disk.
+/// Returns the node that the caller runs on, so that a test body can inject faults into its own
+/// disk.
 ///
-/// *Panics*: outside a simulation.
+/// Panics outside a simulation.
 pub fn this_node() -> NodeHandle {
     Context::with(|context| NodeHandle {
         host: Rc::clone(&context.host),
@@ -131,17 +135,17 @@ pub(crate) async fn next_signal() -> Signal {
     signal.expect("the queue of a running process is open")
 }
 
-/// Returns which boot of the host this is.
+/// Returns an ID that changes with every power failure of the host.
 pub(crate) fn boot_id() -> Option<NonZeroU64> {
     Context::with(|context| NonZeroU64::new(context.host.power_failures.get() + 1))
 }
 
-/// Returns when the processes of this host had no descriptor left.
+/// Returns the current host's descriptor shortage state.
 pub(crate) fn shortages() -> Rc<Shortages> {
     Context::with(|context| Rc::clone(&context.host.shortages))
 }
 
-/// A simulated shard never stalls: its polls take next to no time.
+/// A simulated shard never stalls, because its polls take almost no virtual time.
 pub(crate) fn stalls() -> Stalls {
     Stalls::default()
 }

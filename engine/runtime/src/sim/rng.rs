@@ -1,10 +1,10 @@
-//! The simulator's source of chance: xoshiro256++ seeded by splitmix64.
+//! The simulator's random number generator: xoshiro256++, seeded by splitmix64.
 //!
-//! *Source*: D. Blackman and S. Vigna, "Scrambled linear pseudorandom number generators", 2021.
+//! See D. Blackman and S. Vigna, "Scrambled linear pseudorandom number generators", 2021.
 
 use std::time::Duration;
 
-/// A seeded generator; equal seeds give equal sequences on every machine.
+/// A seeded generator. A seed produces the same sequence on every machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
     state: [u64; 4],
@@ -33,25 +33,25 @@ impl Rng {
         result
     }
 
-    /// Draws a number in `[0, bound)`; the bias is below `bound` / 2^64.
+    /// Returns a random number in `[0, bound)`. The bias is less than `bound` / 2^64.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "there is a number to draw");
         let wide = u128::from(self.next_u64()) * u128::from(bound);
         u64::try_from(wide >> 64).expect("the upper half fits")
     }
 
-    /// Draws an index of a list of `count` items.
+    /// Returns a random index into a list of `count` items.
     pub(crate) fn index(&mut self, count: usize) -> usize {
         let bound = u64::try_from(count).expect("memory is addressed with 64 bits");
         usize::try_from(self.below(bound)).expect("an index is below the count")
     }
 
-    /// Says yes `permille` times in a thousand.
+    /// Returns true with a probability of `permille` / 1000.
     pub(crate) fn chance(&mut self, permille: u16) -> bool {
         self.below(1000) < u64::from(permille)
     }
 
-    /// Draws a duration in `[least, most]`, to the nanosecond.
+    /// Returns a random duration in `[min, max]`, with nanosecond resolution.
     pub(crate) fn duration(&mut self, least: Duration, most: Duration) -> Duration {
         let span = most.saturating_sub(least).as_nanos();
         let span = u64::try_from(span).unwrap_or(u64::MAX - 1);
@@ -66,7 +66,7 @@ impl Rng {
     }
 }
 
-/// Scrambles 64 bits: the output function of splitmix64.
+/// Scrambles 64 bits with the output function of splitmix64.
 pub(crate) fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn the_sequence_of_a_seed_never_changes() {
-        // Recorded once: a change here would change the meaning of every recorded seed.
+        // If these values change, no recorded seed reproduces its run any more.
         let mut rng = Rng::new(1);
         let drawn: Vec<u64> = (0..3).map(|_| rng.next_u64()).collect();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! A whole simulated system under the hands of a test.
+//! The entry point through which a test creates and drives a simulated system.
 
 use std::fmt;
 use std::future::Future;
@@ -18,37 +18,37 @@ use super::node::{Crash, NodeHandle};
 use super::world::{Host, World};
 use crate::mesh::MeshArm;
 
-/// Turns that one call may take: a bound on a simulation that spins.
+/// The maximum number of turns per call, which catches livelocks.
 const TURNS_MAX: u64 = 50_000_000;
 
-/// The virtual time that [`Simulation::join`] and [`Simulation::block_on`] wait at most.
+/// The timeout of [`Simulation::join`] and [`Simulation::block_on`], in virtual time.
 const PATIENCE: Duration = Duration::from_hours(30 * 24);
 
-/// Why a simulation stopped before a condition held.
+/// The reason that a simulation stopped before its condition became true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReached {
-    /// The virtual time given to it has passed.
+    /// The virtual time limit was reached.
     #[error("the virtual time is up")]
     TimeUp,
-    /// Nothing can happen any more: every task waits for another.
+    /// No task is ready and no event is scheduled, so no progress is possible.
     #[error("every task waits for another")]
     Quiet,
 }
 
-/// Hosts, disks, a network and a clock, all of one seed, driven by the thread that owns it.
+/// A seeded simulation of hosts, disks, a network and a clock, driven by the thread that owns it.
 ///
-/// 1. Equal seeds and equal calls give equal runs: see [`Simulation::trace_hash`].
-/// 2. Time passes only while a method of this type drives the simulation.
-/// 3. A panic in a task is the panic of the method that drives it; the seed is printed.
+/// 1. The same seed and the same calls produce the same run. See [`Simulation::trace_hash`].
+/// 2. Time only passes inside the methods that drive the simulation.
+/// 3. A panic in a task propagates out of the driving method, and the seed is printed.
 pub struct Simulation {
     seed: u64,
     world: Rc<World>,
-    /// Where code of the test itself runs.
+    /// The host on which the test's own futures run.
     client: Rc<Host>,
 }
 
 impl Simulation {
-    /// Makes a simulation without nodes.
+    /// Creates a simulation with no nodes.
     pub fn new(seed: u64) -> Self {
         crate::frame::free_spare();
         let world = Rc::new(World::new(seed));
@@ -64,7 +64,7 @@ impl Simulation {
         self.seed
     }
 
-    /// Makes a node with an empty disk and starts it: `main` runs once per shard.
+    /// Creates a node with an empty disk, and runs `main` on each of its shards.
     pub fn spawn_node<Q, R, M, F>(&self, name: &str, shards: u16, main: M) -> NodeHandle
     where
         Q: Send + 'static,
@@ -80,8 +80,8 @@ impl Simulation {
         node
     }
 
-    /// Stops a node at once: its tasks are gone, its connections reset, its disk keeps what the kind
-    /// of crash leaves.
+    /// Stops a node immediately, dropping its tasks and resetting its connections. The kind of
+    /// crash determines what survives on disk.
     pub fn crash(&self, node: &NodeHandle, crash: Crash) {
         stop(&self.world, |owner| owner.host == node.id());
         node.host.running.set(0);
@@ -94,9 +94,9 @@ impl Simulation {
         });
     }
 
-    /// Starts a node again on the disk it has.
+    /// Restarts a node on its existing disk.
     ///
-    /// *Panics*: if it is running: crash it first, or let it end.
+    /// Panics if the node is still running.
     pub fn restart<Q, R, M, F>(&self, node: &NodeHandle, main: M)
     where
         Q: Send + 'static,
@@ -108,42 +108,42 @@ impl Simulation {
         self.start(node, main);
     }
 
-    /// Sets what the network does from now on.
+    /// Replaces the network's plan.
     pub fn set_network(&self, plan: NetworkPlan) {
         self.world.network.set_plan(plan);
     }
 
-    /// Adds a steady latency to each direction between two nodes, from now on.
+    /// Adds a fixed latency in each direction between two nodes.
     pub fn set_latency(&self, ends: [&NodeHandle; 2], latency: Duration) {
         let [near, far] = ends.map(NodeHandle::id);
         self.world.network.set_delay(near, far, latency);
         self.world.network.set_delay(far, near, latency);
     }
 
-    /// Aborts every connection that has an end at the node; returns how many there were.
+    /// Resets every connection to or from the node, and returns how many there were.
     pub fn reset_connections(&self, node: &NodeHandle) -> usize {
         self.world.network.reset_all(node.id())
     }
 
-    /// Lets nothing from one node reach another; the way back is not touched. What is sent meanwhile arrives
-    /// once they are joined, as with TCP.
+    /// Blocks traffic from one node to another, leaving the reverse direction unaffected. As with
+    /// TCP retransmission, data sent in the meantime arrives once the link is restored.
     pub fn cut(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();
         self.world.network.cut(from.id(), to.id(), now);
     }
 
-    /// Lets everything from one node reach another again.
+    /// Undoes [`Simulation::cut_link`].
     pub fn join_network(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();
         self.world.network.join(from.id(), to.id(), now);
     }
 
-    /// Stops a node's processors, while its disk, its network and all clocks go on.
+    /// Stops polling a node's tasks. Its disk, the network and all clocks keep running.
     pub fn pause(&self, node: &NodeHandle) {
         node.host.is_paused.set(true);
     }
 
-    /// Lets a paused node go on.
+    /// Undoes [`Simulation::pause`].
     pub fn resume(&self, node: &NodeHandle) {
         node.host.is_paused.set(false);
         for task in node.host.held_back.take() {
@@ -161,20 +161,21 @@ impl Simulation {
         Monotonic::from_start(self.world.executor.now())
     }
 
-    /// Returns a hash over every poll, event and operation: equal for equal runs.
+    /// Returns a hash of every poll, event and disk operation so far. Identical runs have the same
+    /// hash.
     pub fn trace_hash(&self) -> u64 {
         self.world.executor.trace_hash()
     }
 
-    /// Lets virtual time pass.
+    /// Runs the simulation for a duration of virtual time.
     pub fn run_for(&self, duration: Duration) {
         let end = self.world.executor.now() + duration;
-        // Either way of ending is what was asked for.
+        // Both reaching the limit and going idle are expected here.
         let _ended = self.drive(end, || false).err();
         self.world.executor.pass_to(end);
     }
 
-    /// Runs until a condition holds, which is asked after every turn.
+    /// Runs until `condition` is true, checking it after every turn.
     pub fn run_until(
         &self,
         limit: Duration,
@@ -183,18 +184,18 @@ impl Simulation {
         self.drive(self.world.executor.now() + limit, condition)
     }
 
-    /// Runs until every shard's main of a node has returned.
+    /// Runs until `main` has returned on every shard of a node.
     ///
-    /// *Panics*: if that cannot happen any more, or not within 30 days of virtual time.
+    /// Panics on a deadlock, or after 30 days of virtual time.
     pub fn join(&self, node: &NodeHandle) {
         let ended = self.run_until(PATIENCE, || !node.is_running());
         let name = node.name();
         assert!(ended.is_ok(), "{name} does not end: {ended:?}");
     }
 
-    /// Runs a future of the test itself, on a host of its own, until it ends.
+    /// Runs a future to completion on a separate client host.
     ///
-    /// *Panics*: as [`Simulation::join`].
+    /// Panics like [`Simulation::join`].
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
         let owner = Owner {
             host: self.client.id,
@@ -229,8 +230,8 @@ impl Simulation {
         F: Future<Output = ()> + 'static,
     {
         let host = &node.host;
-        // Of a process that has ended, tasks may be left that have not heard of it, and signals that
-        // came too late for it.
+        // The previous process may have left tasks that were not cancelled yet, and unhandled
+        // signals.
         stop(&self.world, |owner| owner.host == host.id);
         host.is_paused.set(false);
         host.held_back.take();
@@ -250,7 +251,7 @@ impl Simulation {
             let whole = async move {
                 body.await;
                 ending.running.set(ending.running.get() - 1);
-                // Its shard ends with it, whatever other tasks still wanted.
+                // When `main` returns, the shard's remaining tasks are cancelled.
                 let stopping = Rc::clone(&world);
                 let end = move || {
                     if ending.lives.get() == life {
@@ -289,7 +290,7 @@ impl Simulation {
         }
     }
 
-    /// Carries out one turn.
+    /// Executes one turn.
     fn take(&self, turn: Turn) {
         match turn {
             Turn::Happen(Event::Wake(waker)) => waker.wake(),
@@ -314,7 +315,7 @@ impl Simulation {
         match polled {
             Poll::Ready(()) => drop(executor.remove(task)),
             Poll::Pending => {
-                // Cancelled by itself: what is left of it is dropped here.
+                // If the task cancelled itself during the poll, its future is dropped here.
                 drop(executor.put_back(task, future));
             }
         }
@@ -332,7 +333,7 @@ impl fmt::Debug for Simulation {
 }
 
 impl Drop for Simulation {
-    /// Drops what is left of tasks and events, which refer back to the world.
+    /// Drops the remaining tasks and events, which hold reference cycles to the world.
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("simulation seed: {}", self.seed);
@@ -344,7 +345,8 @@ impl Drop for Simulation {
     }
 }
 
-/// Drops the tasks of some owners, each where it ran, until none is left.
+/// Drops the tasks of all matching owners, each in its own context. It repeats because a drop can
+/// spawn new tasks.
 fn stop(world: &Rc<World>, of: impl Fn(Owner) -> bool) {
     loop {
         let removed = world.executor.remove_all(&of);

@@ -13,10 +13,10 @@ use super::executor::TaskId;
 use super::world::World;
 use crate::contract::Queue;
 
-/// How long work of the blocking pool takes at most.
+/// The maximum virtual duration of an offloaded job.
 const OFFLOAD_TIME_MAX: Duration = Duration::from_millis(1);
 
-/// How often in a thousand a turn counts as long enough to yield.
+/// The probability, per mille, that `yield_if_due` yields.
 const YIELD_PERMILLE: u16 = 250;
 
 enum Progress<T> {
@@ -25,7 +25,7 @@ enum Progress<T> {
     Taken,
 }
 
-/// A spawned task; dropping it cancels.
+/// A spawned task. Dropping it cancels the task.
 pub(crate) struct Task<T> {
     id: TaskId,
     world: Rc<World>,
@@ -73,7 +73,7 @@ impl<T> fmt::Debug for Task<T> {
     }
 }
 
-/// Starts a task. All queues are served alike: any order may happen on a real machine.
+/// Spawns a task. The queue is ignored, because any interleaving is possible on a real machine.
 pub(crate) fn spawn<F>(_queue: Queue, future: F) -> Task<F::Output>
 where
     F: Future + 'static,
@@ -98,7 +98,7 @@ where
     }
 }
 
-/// Yields now and then, as the seed says, so that every place where tasks may interleave is tried.
+/// Yields at random, so that different seeds explore different interleavings.
 pub(crate) async fn yield_if_due() {
     let due = Context::with(|context| {
         let executor = &context.world.executor;
@@ -121,7 +121,7 @@ async fn yield_once() {
     .await;
 }
 
-/// Runs the work a moment later, as a pool's thread would.
+/// Runs the work after a short random delay, as a helper thread would.
 pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let delay = Context::with(|context| {
         let executor = &context.world.executor;
@@ -130,7 +130,7 @@ pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send +
     after(delay, work).await
 }
 
-/// Fills with the seed's randomness.
+/// Fills a buffer from the seeded generator.
 pub(crate) fn fill_random(bytes: &mut [u8]) {
     Context::with(|context| context.world.executor.draw(|rng| rng.fill(bytes)));
 }

@@ -1,5 +1,4 @@
-//! Everything that is simulated: hosts with their disks and clocks, the network between them, and
-//! the executor that drives it.
+//! The state of a simulation: its hosts, network and executor.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -12,31 +11,30 @@ use super::network::Network;
 use crate::contract::{Shortages, Signal};
 use crate::queue::LocalQueue;
 
-/// How many signals may wait for a node to take them.
+/// The maximum number of pending signals per node.
 const SIGNALS_MAX: usize = 16;
 
-/// The first port given to the near end of a connection.
+/// The first ephemeral port.
 const EPHEMERAL_PORT_FIRST: u16 = 32_768;
 
-/// One machine of the simulated network.
+/// A simulated machine.
 pub(crate) struct Host {
     pub(crate) id: HostId,
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
     pub(crate) disk: Rc<Disk>,
-    /// What the wall clock shows beyond the virtual time, in milliseconds.
+    /// The wall clock's offset from virtual time.
     pub(crate) clock_offset_ms: Cell<i64>,
     pub(crate) signals: RefCell<Rc<LocalQueue<Signal>>>,
     pub(crate) shards: Cell<u16>,
-    /// Counts how often its power has failed.
     pub(crate) power_failures: Cell<u64>,
-    /// Counts the processes that were started on it.
+    /// The number of processes that have been started on this host.
     pub(crate) lives: Cell<u64>,
-    /// How many shards' mains have not returned.
+    /// The number of shards whose `main` is still running.
     pub(crate) running: Cell<u16>,
     pub(crate) shortages: Rc<Shortages>,
     pub(crate) is_paused: Cell<bool>,
-    /// The tasks that were ready while it was paused.
+    /// Tasks that became ready while the host was paused.
     pub(crate) held_back: RefCell<Vec<TaskId>>,
     port_next: Cell<u16>,
 }
@@ -62,12 +60,12 @@ impl Host {
         }
     }
 
-    /// Makes the queue of a process that has just started.
+    /// Creates an empty signal queue for a new process.
     pub(crate) fn no_signals() -> Rc<LocalQueue<Signal>> {
         Rc::new(LocalQueue::new(SIGNALS_MAX))
     }
 
-    /// Gives out a port for the near end of a connection or for a listener that asks for any.
+    /// Allocates an ephemeral port, for an outgoing connection or a listener bound to port 0.
     pub(crate) fn next_port(&self) -> u16 {
         let port = self.port_next.get();
         let next = port.checked_add(1).unwrap_or(EPHEMERAL_PORT_FIRST);
@@ -82,7 +80,7 @@ impl fmt::Debug for Host {
     }
 }
 
-/// The whole of a simulation.
+/// The state shared by all tasks of a simulation.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) executor: Executor,
@@ -110,7 +108,7 @@ impl World {
         Rc::clone(&self.hosts.borrow()[id.0])
     }
 
-    /// Finds the host that an address means when `from` uses it.
+    /// Resolves an address to a host. Loopback and unspecified addresses resolve to `from`.
     pub(crate) fn host_at(&self, address: IpAddr, from: HostId) -> Option<Rc<Host>> {
         if address.is_loopback() || address.is_unspecified() {
             return Some(self.host(from));

@@ -1,4 +1,4 @@
-//! Whether files may be used, asked of the kernel.
+//! Permission checks with faccessat(2).
 
 use std::fs;
 use std::io;
@@ -8,10 +8,10 @@ use std::path::Path;
 use super::{sys, task};
 use crate::contract::Denied;
 
-/// How deep a data directory is: `logs/<log>/<file>`.
+/// The depth of a data directory: `logs/<log>/<file>`.
 const DEPTH_MAX: u32 = 3;
 
-/// What `mkfs` puts into every ext4 file system, for nobody but root.
+/// A root-only directory that `mkfs` creates in every ext4 file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
 pub(crate) async fn denied(path: &Path) -> io::Result<Option<Denied>> {
@@ -58,7 +58,7 @@ fn look(path: &Path, depth: u32) -> io::Result<Vec<Denied>> {
         }
         match look(&entry.path(), depth - 1) {
             Ok(more) => found.extend(more),
-            // A running node removes files.
+            // A running node may remove files during the scan.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }

@@ -1,7 +1,7 @@
-//! A shard's memory for what it writes to disk: huge pages.
+//! A per-shard allocator for disk write buffers, backed by huge pages.
 //!
-//! For a direct write the kernel looks up and pins each page of the buffer, and hands the device a
-//! range for each. A buffer within a huge page is one range.
+//! For a direct write, the kernel looks up and pins every page of the buffer and passes the device
+//! one segment per page. A buffer within a huge page needs only one segment.
 
 #![expect(
     unsafe_code,
@@ -16,19 +16,20 @@ use std::rc::Rc;
 
 use super::sys;
 
-/// What a shard maps: the first huge page serves until two large writes are in flight at a time, and
-/// a page that was never used costs nothing.
+/// The size of the arena. The second huge page is only needed when two large writes are in flight,
+/// and costs nothing until it is touched.
 const SIZE: usize = 2 * sys::HUGE_PAGE_SIZE;
 
+/// A first-fit allocator over one mapping.
+///
 /// 1. Every byte belongs to exactly one free range or one block.
-/// 2. Free ranges are in order, and none touches the next.
+/// 2. Free ranges are sorted and never adjacent.
 pub(super) struct Arena {
     memory: sys::Mapping,
     free: RefCell<Vec<Range<usize>>>,
 }
 
 impl Arena {
-    /// Maps the memory; none of it is used yet.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             memory: sys::Mapping::of_huge_pages(SIZE)?,
@@ -36,7 +37,7 @@ impl Arena {
         })
     }
 
-    /// Takes a block of `len` bytes, the first that is free; it has whatever was there before.
+    /// Allocates `len` bytes from the first free range that fits. The content is stale.
     pub(super) fn take(self: &Rc<Self>, len: usize) -> Option<Block> {
         let mut free = self.free.borrow_mut();
         let index = free.iter().position(|range| range.len() >= len)?;
@@ -67,27 +68,26 @@ impl Arena {
     }
 }
 
-/// Exclusive memory of an arena, given back when it is dropped.
+/// An exclusively owned range of an arena, freed on drop.
 pub(crate) struct Block {
     range: Range<usize>,
     arena: Rc<Arena>,
 }
 
 impl Block {
-    /// Returns the content.
     pub(super) fn as_slice(&self) -> &[u8] {
-        // SAFETY: mapped, so initialised; in bounds, and no other's (invariant 1).
+        // SAFETY: mapped memory is initialized. The range is in bounds and owned only by this block
+        // (invariant 1).
         unsafe { std::slice::from_raw_parts(self.start().as_ptr(), self.range.len()) }
     }
 
-    /// Returns the content for writing.
     pub(super) fn as_mut_slice(&mut self) -> &mut [u8] {
-        // SAFETY: as above, and this block is borrowed for writing.
+        // SAFETY: as in `as_slice`, and `&mut self` guarantees exclusive access.
         unsafe { std::slice::from_raw_parts_mut(self.start().as_ptr(), self.range.len()) }
     }
 
     fn start(&self) -> NonNull<u8> {
-        // SAFETY: ranges are within the mapping (invariant 1).
+        // SAFETY: every range lies within the mapping (invariant 1).
         unsafe { self.arena.memory.start().add(self.range.start) }
     }
 }
@@ -125,7 +125,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order, no two blocks overlap, and all come together again.
+        /// For any sequence of allocations and frees, blocks never overlap and free ranges
+        /// coalesce.
         #[test]
         fn every_byte_has_one_owner(steps in prop::collection::vec((0_usize..8, 1_usize..300), 1..80)) {
             let arena = Rc::new(Arena::new().unwrap());

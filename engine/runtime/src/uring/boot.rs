@@ -1,10 +1,9 @@
-//! Which boot of the machine this is.
+//! The machine's boot ID.
 
 use std::num::NonZeroU64;
 
-/// Returns a part of the kernel's random boot ID that is long enough to tell boots apart.
-///
-/// *Source*: random(4), `/proc/sys/kernel/random/boot_id`: a UUID.
+/// Returns the first 64 bits of the kernel's random boot UUID, which is enough to distinguish
+/// boots. See random(4).
 pub(crate) fn boot_id() -> Option<NonZeroU64> {
     parse(&std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?)
 }

@@ -1,4 +1,5 @@
-//! Aligned memory: to write from, the shard's arena while that lasts, else glommio's; to read, glommio's.
+//! Aligned buffers. Write buffers come from the shard's arena, falling back to glommio's allocator.
+//! Read buffers always come from glommio.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -7,25 +8,24 @@ use glommio::io::DmaBuffer;
 
 use super::arena::{Arena, Block};
 
-/// An exclusive, aligned buffer.
+/// An exclusively owned, block-aligned buffer.
 pub(crate) enum AlignedBuffer {
     Arena(Block),
     Heap(DmaBuffer),
 }
 
 impl AlignedBuffer {
-    /// Takes a buffer with whatever was there before.
+    /// Allocates a buffer with stale content, from the arena if possible.
     pub(super) fn take(arena: &Rc<Arena>, len: usize) -> Self {
         let block = arena.take(len);
         block.map_or_else(|| Self::of_heap(len), Self::Arena)
     }
 
-    /// Takes a buffer that leaves the arena alone.
+    /// Allocates a buffer outside the arena.
     pub(super) fn of_heap(len: usize) -> Self {
         Self::Heap(glommio::allocate_dma_buffer(len))
     }
 
-    /// Returns the content.
     pub(crate) fn as_slice(&self) -> &[u8] {
         match self {
             Self::Arena(block) => block.as_slice(),
@@ -33,7 +33,6 @@ impl AlignedBuffer {
         }
     }
 
-    /// Returns the content for writing.
     pub(crate) fn as_mut_slice(&mut self) -> &mut [u8] {
         match self {
             Self::Arena(block) => block.as_mut_slice(),
@@ -42,7 +41,7 @@ impl AlignedBuffer {
     }
 }
 
-/// What a direct read returned, cut to what was asked for.
+/// The result of a direct read, trimmed to the requested range.
 #[derive(Clone)]
 pub(crate) struct ReadBuffer {
     blocks: Rc<AlignedBuffer>,
@@ -50,8 +49,7 @@ pub(crate) struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Cuts the first `filled` bytes of whole blocks to `len` bytes from `skip` on, or to what is
-    /// there of them.
+    /// Selects `len` bytes starting at `skip`, clamped to the `filled` bytes that were read.
     pub(super) fn cut(blocks: AlignedBuffer, filled: usize, skip: usize, len: usize) -> Self {
         let end = skip.saturating_add(len).min(filled);
         Self {
@@ -60,7 +58,6 @@ impl ReadBuffer {
         }
     }
 
-    /// Returns the content.
     pub(crate) fn as_slice(&self) -> &[u8] {
         let content = self.blocks.as_slice().get(self.range.clone());
         content.expect("cut to what is there")

@@ -1,11 +1,12 @@
-//! The control groups of this process, in both versions, and the memory that they allow it.
+//! Finds the process's cgroups (v1 and v2) and their memory limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use types::ByteCount;
 
-/// Where control groups are mounted: the second version at the top, the first per controller.
+/// The cgroup mount point. Version 2 is mounted here, and version 1 in one subdirectory per
+/// controller.
 pub(super) const ROOT: &str = "/sys/fs/cgroup";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,15 +15,14 @@ pub(super) enum Version {
     Second,
 }
 
-/// Returns the text of /proc/self/cgroup.
 pub(super) fn own_groups() -> String {
     fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
-/// Returns the directories of the process's groups for a controller, and of all groups above them.
+/// Returns the directories of the process's cgroups for a controller, and of all their ancestors.
 ///
-/// *Layout*: `groups` is /proc/self/cgroup: `number:controllers:path` per line, number 0 and no
-/// controllers for the second version.
+/// `groups` is the content of `/proc/self/cgroup`, with one `id:controllers:path` line per
+/// hierarchy. The v2 hierarchy has ID 0 and no controllers.
 pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(Version, PathBuf)> {
     let mut found = Vec::new();
     for line in groups.lines() {
@@ -33,7 +33,8 @@ pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(V
         let (version, mount) = if controllers.is_empty() {
             (Version::Second, root.to_owned())
         } else if controllers.split(',').any(|name| name == controller) {
-            // The controllers of one hierarchy share a mount, named after them or after one of them.
+            // Controllers in one hierarchy share a mount point, which is named after all of them or
+            // one of them.
             let joint = Some(root.join(controllers)).filter(|joint| joint.is_dir());
             (
                 Version::First,
@@ -42,15 +43,15 @@ pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(V
         } else {
             continue;
         };
-        // Inside a container the path may lie outside of what is mounted: then the mount's root is
-        // the group itself, and it is the last one here.
+        // In a container, the path may not exist under the mount point. The mount's root is then
+        // the process's own cgroup, and it is included as the last ancestor.
         let above = Path::new(path.trim_start_matches('/')).ancestors();
         found.extend(above.map(|group| (version, mount.join(group))));
     }
     found
 }
 
-/// Returns the memory that the process may use: the lowest limit of its groups, or the machine's memory.
+/// Returns the lowest cgroup memory limit of the process, capped at the machine's memory.
 pub(crate) fn memory_limit() -> Option<ByteCount> {
     let machine = fs::read_to_string("/proc/meminfo").ok();
     let machine = machine.as_deref().and_then(machine_memory);
@@ -67,7 +68,7 @@ fn machine_memory(meminfo: &str) -> Option<ByteCount> {
     ))
 }
 
-/// Without a limit, the second version says `max` and the first a number beyond any machine.
+/// If no limit is set, v2 reports `max` and v1 reports a number larger than any machine's memory.
 fn lowest_memory_limit(root: &Path, groups: &str) -> Option<ByteCount> {
     let files = directories(root, groups, "memory")
         .into_iter()

@@ -1,4 +1,4 @@
-//! The kernel's clocks and its randomness.
+//! The kernel's clocks, random numbers and boot ID.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -7,15 +7,14 @@ use types::{Monotonic, TimestampMs};
 
 use super::sys;
 
-/// The start of the monotonic clock, one for all shards.
+/// The origin of the monotonic clock, shared by all shards.
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Reads the monotonic clock.
 pub(crate) fn now() -> Monotonic {
     Monotonic::from_start(START.elapsed())
 }
 
-/// Reads the wall clock; times before 1970 read as 1970.
+/// Reads the wall clock. Times before the Unix epoch are clamped to it.
 pub(crate) fn wall_clock() -> TimestampMs {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -23,9 +22,9 @@ pub(crate) fn wall_clock() -> TimestampMs {
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Fills a buffer with the kernel's randomness.
+/// Fills a buffer using getrandom(2).
 ///
-/// *Panics*: if the kernel has none to give, which it says only before its pool is first seeded.
+/// Panics if the call fails with anything other than `EINTR`.
 pub(crate) fn fill_random(bytes: &mut [u8]) {
     let mut filled = 0;
     while filled < bytes.len() {

@@ -1,8 +1,4 @@
-//! Direct reads of file ranges that are not in the page cache, ahead of the socket: small ones, few at
-//! a time.
-//!
-//! The disk serves what it was given first, so a commit round's write waits for the reads before it.
-//! Measured in docs/decisions/0016-where-a-shard-sleeps.md.
+//! Direct reads of file ranges that are not in the page cache.
 
 use std::io;
 use std::ops::Range;
@@ -17,16 +13,19 @@ use super::{context, task};
 use crate::contract::Queue;
 use crate::semaphore::Permit;
 
-/// Bytes of one read.
+/// The size of one direct read.
 pub(super) const PIECE: u64 = 128 * 1024;
 
-/// Bytes of one read whose memory is not charged.
+/// The size of a read that is not charged to the shard's read-ahead memory.
 pub(super) const PIECE_SPARE: u64 = 64 * 1024;
 
-/// Reads of one connection under way or waiting to be sent.
+/// The maximum number of reads per connection that are in flight or waiting to be sent.
 pub(super) const AHEAD_MAX: usize = 2;
 
-/// A direct read under way.
+/// An in-flight direct read of a range that is not in the page cache.
+///
+/// These reads are small and few, because a commit round's write queues behind them in the disk.
+/// See docs/decisions/0016-where-a-shard-sleeps.md for measurements.
 pub(super) struct ColdRead {
     until: u64,
     len: usize,
@@ -34,16 +33,18 @@ pub(super) struct ColdRead {
     memory: Option<Permit>,
 }
 
-/// Bytes that were read, and the memory that they are charged to.
+/// The result of a direct read, with the permit that accounts for its memory.
 pub(super) struct ColdBytes {
     buffer: ReadBuffer,
     _memory: Option<Permit>,
 }
 
 impl ColdRead {
-    /// Starts to read from the beginning of a range; it goes on while others are sent.
+    /// Starts reading the beginning of a range in the background, while earlier reads are being
+    /// sent.
     ///
-    /// `None` if the shard's memory is spent and the connection has something to send.
+    /// Returns `None` if the shard's read-ahead memory is exhausted and the connection already has
+    /// a read outstanding.
     pub(super) fn start(file: &DirectFile, range: Range<u64>, nothing_ahead: bool) -> Option<Self> {
         let position = range.start;
         let until = |piece| block_ceil(position + piece).min(range.end);
@@ -57,7 +58,8 @@ impl ColdRead {
         let len = ByteCount(until - position).as_usize();
         let turn = context::with(|context| context.cold.under_way.acquire(1));
         let file = file.clone();
-        // A task of its own gives its turn back when the disk is done, whatever the socket does.
+        // Use a separate task, so that the permit is released when the read completes even if the
+        // socket is blocked.
         let reading = task::spawn(Queue::Throughput, async move {
             let _turn = turn.await;
             file.read_at(position, len).await
@@ -70,14 +72,14 @@ impl ColdRead {
         })
     }
 
-    /// Returns where it ends.
+    /// Returns the end position of the read.
     pub(super) fn until(&self) -> u64 {
         self.until
     }
 
-    /// Waits for the bytes.
+    /// Waits for the read to complete.
     ///
-    /// *Errors*: `UnexpectedEof` if the file is shorter.
+    /// Fails with `UnexpectedEof` if the file is too short.
     pub(super) async fn finish(self) -> io::Result<ColdBytes> {
         let buffer = self.reading.await?;
         if buffer.as_slice().len() < self.len {
@@ -91,7 +93,6 @@ impl ColdRead {
 }
 
 impl ColdBytes {
-    /// Returns the content.
     pub(super) fn as_slice(&self) -> &[u8] {
         self.buffer.as_slice()
     }

@@ -1,20 +1,21 @@
-//! What the reads of one shard that go past the page cache may take, all together.
+//! Per-shard limits on reads of data that is not in the page cache.
 
 use types::ByteCount;
 
 use crate::semaphore::Semaphore;
 
-/// Reads that the disk has at a time.
+/// The maximum number of reads in flight.
 const UNDER_WAY_MAX: u64 = 4;
 
-/// Files that are open for such reads at a time; who finds no place reads through the page cache.
+/// The maximum number of files open for direct reads. Beyond it, connections read through the page
+/// cache.
 pub(super) const FILES_MAX: u64 = 32;
 
-/// Memory for reads ahead; a connection that gets none of it reads less at a time, so that slow readers
-/// cannot stop the others.
+/// The memory for read-ahead. A connection that gets none falls back to smaller reads, so slow
+/// consumers cannot block the others.
 const MEMORY_MAX: ByteCount = ByteCount::mib(16);
 
-/// Reads through the page cache that are in memory at a time.
+/// The maximum number of fallback reads through the page cache that are held in memory.
 const BY_HELPER_MAX: u64 = 16;
 
 pub(super) struct ColdLimits {

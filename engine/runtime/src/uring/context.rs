@@ -1,6 +1,6 @@
-//! What the tasks of a shard share, found through the shard's thread.
+//! The thread-local state that all tasks of a shard share, and signal delivery.
 //!
-//! Each part is complete in its own file, and none knows of this one; `shard` puts them together.
+//! The components do not depend on this module. `shard` assembles them.
 
 use std::cell::{Cell, OnceCell};
 use std::future;
@@ -24,9 +24,9 @@ use super::timers::Timers;
 use super::turn::Turn;
 use crate::contract::{Queue, Shortages, Signal, Stalls};
 
-/// The parts of one shard; they end with its thread.
+/// The components of one shard, which live as long as its thread.
 pub(super) struct ShardContext {
-    /// In the order of [`Queue`].
+    /// The task queues, in the order of the [`Queue`] variants.
     pub(super) queues: [TaskQueueHandle; 3],
     pub(super) turn: Rc<Turn>,
     pub(super) heartbeat: Arc<Heartbeat>,
@@ -34,11 +34,11 @@ pub(super) struct ShardContext {
     pub(super) pump: Rc<PumpWaker>,
     pub(super) poller: Rc<Poller>,
     pub(super) disk: Rc<DiskRing>,
-    /// Memory for what the disk ring writes.
+    /// Memory for write buffers.
     pub(super) arena: Rc<Arena>,
     pub(super) timers: Rc<Timers>,
     pub(super) reactor: Rc<Reactor>,
-    /// The first shard's alone.
+    /// Only shard 0 receives signals.
     pub(super) signals: Option<Rc<Signals>>,
     pub(super) cold: ColdLimits,
     pub(super) tcp_congestion: Option<String>,
@@ -51,7 +51,7 @@ thread_local! {
 }
 
 impl ShardContext {
-    /// Makes this the context of the thread, for good.
+    /// Installs this as the current thread's context. Panics if it already has one.
     pub(super) fn install(self) {
         let fresh = CONTEXT.with(|context| context.set(self).is_ok());
         assert!(fresh, "a thread is one shard, once");
@@ -67,54 +67,52 @@ impl ShardContext {
     }
 }
 
-/// Lends out the context of this shard.
+/// Calls a function with the current shard's context.
 ///
-/// *Panics*: on a thread that is no shard, or before its executor runs.
+/// Panics outside a shard, or before the shard's executor is running.
 pub(super) fn with<T>(use_it: impl FnOnce(&ShardContext) -> T) -> T {
     CONTEXT.with(|context| use_it(context.get().expect("a shard's thread has its context")))
 }
 
-/// Notes that a task of this shard is polled.
+/// Records that a task is being polled on this shard.
 pub(super) fn note_poll() {
     CONTEXT.with(|context| {
-        // The first task installs it.
+        // The context is missing during the first poll of the task that installs it.
         if let Some(context) = context.get() {
             context.turn.note_poll();
         }
     });
 }
 
-/// Notes that this thread's executor has run to its end.
+/// Records that this thread's executor has stopped.
 pub(super) fn note_end() {
     ENDED.set(true);
 }
 
-/// Returns whether this thread's executor has run to its end.
+/// Returns whether this thread's executor has stopped.
 pub(super) fn has_ended() -> bool {
     ENDED.get()
 }
 
-/// Returns when the shard's turn began.
+/// Returns the time at which the shard's current turn began.
 pub(crate) fn recently() -> Monotonic {
     with(|context| context.turn.began())
 }
 
-/// Returns what the watchdog saw of this shard.
 pub(crate) fn stalls() -> Stalls {
     with(|context| context.heartbeat.stalls())
 }
 
-/// Returns when this shard had no descriptor left.
 pub(crate) fn shortages() -> Rc<Shortages> {
     with(|context| Rc::clone(&context.shortages))
 }
 
-/// Takes a buffer to write from, with whatever was there before.
+/// Allocates a write buffer with stale content.
 pub(crate) fn take_buffer(len: usize) -> AlignedBuffer {
     with(|context| AlignedBuffer::take(&context.arena, len))
 }
 
-/// Waits for the next signal; for ever on a shard that is not the first.
+/// Waits for the next signal. Never completes on shards other than 0.
 pub(crate) async fn next_signal() -> Signal {
     let Some(signals) = with(|context| context.signals.clone()) else {
         return future::pending().await;

@@ -1,4 +1,4 @@
-//! The cores this process may use: its affinity, cut to the control group's CPU quota.
+//! Finds the cores that this process may use: its affinity mask, limited to the cgroup CPU quota.
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 use super::cgroup::{self, Version};
 use super::sys;
 
-/// Returns the allowed cores, in order.
+/// Returns the allowed cores in ascending order.
 pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
     let mut cpus = sys::affinity()?;
 
@@ -20,8 +20,8 @@ pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
     Ok(cpus)
 }
 
-/// Returns the smallest quota of the process's groups and of all above them, in whole cores, rounded
-/// up; `None` if there is none.
+/// Returns the lowest CPU quota of the process's cgroups and their ancestors, rounded up to whole
+/// cores.
 fn quota(root: &Path, groups: &str) -> Option<usize> {
     let directories = cgroup::directories(root, groups, "cpu").into_iter();
     let quotas = directories.filter_map(|(version, directory)| match version {
@@ -31,14 +31,14 @@ fn quota(root: &Path, groups: &str) -> Option<usize> {
     usize::try_from(quotas.min()?).ok()
 }
 
-/// `cpu.max`: quota or `max`, and period, in microseconds.
+/// Parses `cpu.max`, which has the quota (or `max`) and the period, in microseconds.
 fn second_version(directory: &Path) -> Option<u64> {
     let text = fs::read_to_string(directory.join("cpu.max")).ok()?;
     let mut fields = text.split_whitespace();
     cores(fields.next()?, fields.next()?)
 }
 
-/// `cpu.cfs_quota_us`, -1 for none, and `cpu.cfs_period_us`.
+/// Parses `cpu.cfs_quota_us` (-1 if unlimited) and `cpu.cfs_period_us`.
 fn first_version(directory: &Path) -> Option<u64> {
     let quota = fs::read_to_string(directory.join("cpu.cfs_quota_us")).ok()?;
     let period = fs::read_to_string(directory.join("cpu.cfs_period_us")).ok()?;
@@ -46,7 +46,7 @@ fn first_version(directory: &Path) -> Option<u64> {
 }
 
 fn cores(quota: &str, period: &str) -> Option<u64> {
-    // "max" and -1 are no numbers of this kind: no quota.
+    // Both "max" and -1 mean unlimited, and neither parses as a `u64`.
     let quota: u64 = quota.parse().ok()?;
     let period: u64 = period.parse().ok().filter(|&period| period > 0)?;
     Some(quota.div_ceil(period))

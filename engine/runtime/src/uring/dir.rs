@@ -1,4 +1,5 @@
-//! Directories and small files, by the standard library on helper threads.
+//! Directory operations, permission checks and whole-file I/O, implemented with `std::fs` on helper
+//! threads.
 
 use std::ffi::OsString;
 use std::fs::{self, TryLockError};
@@ -12,7 +13,7 @@ use super::{sys, task};
 use crate::contract::{DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
 use crate::descriptors;
 
-/// Creates a directory with its missing parents and syncs the parent of each that is new.
+/// Creates a directory and its missing parents, and syncs the parent of each new directory.
 pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
     on_path(path, |path| {
         let mut missing = Vec::new();
@@ -31,18 +32,16 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
             }
             sync(parent_of(directory))?;
         }
-        // Refused if the name is there and stands for something else.
+        // This fails if the path exists but is not a directory.
         fs::create_dir_all(path)
     })
     .await
 }
 
-/// Syncs a directory's names.
 pub(crate) async fn sync_dir(path: &Path) -> io::Result<()> {
     on_path(path, sync).await
 }
 
-/// Lists a directory.
 pub(crate) async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     on_path(path, |path| {
         let mut entries = Vec::new();
@@ -65,17 +64,14 @@ pub(crate) async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     .await
 }
 
-/// Returns whether a name stands for anything.
 pub(crate) async fn exists(path: &Path) -> io::Result<bool> {
     on_path(path, Path::try_exists).await
 }
 
-/// Removes a file's name.
 pub(crate) async fn remove_file(path: &Path) -> io::Result<()> {
     on_path(path, |path| fs::remove_file(path)).await
 }
 
-/// Removes a directory and all below it.
 pub(crate) async fn remove_dir_all(path: &Path) -> io::Result<()> {
     on_path(path, |path| fs::remove_dir_all(path)).await
 }
@@ -85,12 +81,10 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     on_path(from, move |from| fs::rename(from, &to)).await
 }
 
-/// Returns the space left.
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     on_path(path, sys::disk_space).await
 }
 
-/// Reads a file that is at most `size_max` long.
 pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
     on_path(path, move |path| {
         let file = fs::File::open(path)?;
@@ -99,7 +93,7 @@ pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Ve
             return Err(too_large(size, size_max));
         }
         let mut content = Vec::with_capacity(ByteCount(size).as_usize());
-        // It may grow while it is read: one byte more than allowed tells.
+        // The file may grow during the read. Reading one byte past the limit detects that.
         file.take(size_max.0.saturating_add(1))
             .read_to_end(&mut content)?;
         let size = ByteCount::of(&content);
@@ -111,7 +105,6 @@ pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Ve
     .await
 }
 
-/// Replaces a file as a whole.
 pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     let content = content.to_vec();
     on_path(path, move |path| {
@@ -120,7 +113,8 @@ pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Resul
         let replaced = write_synced(Path::new(&temporary), &content)
             .and_then(|()| fs::rename(&temporary, path));
         if let Err(error) = replaced {
-            // On a full disk it would take the room that others wait for. It is made anew next time.
+            // Remove the temporary file, because it would waste space on a full disk. The next
+            // attempt recreates it.
             let _left_behind = fs::remove_file(&temporary);
             return Err(error);
         }
@@ -135,7 +129,7 @@ fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_data().map_err(never_again)
 }
 
-/// An advisory lock of the whole file (flock); the kernel releases it with the descriptor.
+/// An advisory flock(2) lock, which the kernel releases when the descriptor is closed.
 pub(crate) struct DirLock {
     path: PathBuf,
     #[expect(dead_code, reason = "held open: closing it releases the lock")]
@@ -143,13 +137,12 @@ pub(crate) struct DirLock {
 }
 
 impl DirLock {
-    /// Returns the name of the locked file.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// Locks a file and writes this process's number into it.
+/// Locks a file and writes this process's ID to it.
 pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
     let file = on_path(path, |path| {
         let mut options = fs::OpenOptions::new();
@@ -165,7 +158,8 @@ fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
-            // Unreadable or empty (the holder has not written yet): reported as 0.
+            // Report 0 if the file is unreadable, or empty because the lock's owner has not written
+            // its ID yet.
             let read = (&mut file).take(16).read_to_string(&mut text);
             let pid = read
                 .ok()
@@ -175,8 +169,8 @@ fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
         }
         Err(TryLockError::Error(error)) => return Err(error.into()),
     }
-    // Over what the last holder wrote: on a full disk there is room for nothing else, and then it holds
-    // without a number.
+    // Overwrite the previous ID in place, which needs no new space. If even that fails on a full
+    // disk, the lock is held without an ID.
     let number = format!("{}\n", std::process::id());
     let written = file.write_all(number.as_bytes());
     let written = written.and_then(|()| file.set_len(ByteCount::of(number.as_bytes()).0));
@@ -187,7 +181,7 @@ fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
     Ok(DirLock { path, file })
 }
 
-/// Works on a path, again from the beginning as long as there is no descriptor for it.
+/// Runs `work` on a helper thread, restarting it whenever descriptors run out.
 async fn on_path<T: Send + 'static>(
     path: &Path,
     work: impl Fn(&Path) -> io::Result<T> + Send + Sync + 'static,
@@ -205,7 +199,8 @@ fn sync(directory: &Path) -> io::Result<()> {
     directory.sync_all().map_err(never_again)
 }
 
-/// Marks the error of a step that must not be taken twice, such as a sync, whatever its number.
+/// Hides the raw error number, so that a step that must not be repeated, such as a sync, is never
+/// retried as a descriptor shortage.
 fn never_again(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), error)
 }

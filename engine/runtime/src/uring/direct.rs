@@ -1,8 +1,9 @@
-//! A file open for direct I/O, by the shard's own ring.
+//! A file opened for direct I/O through the shard's own ring.
 //!
-//! glommio's `DmaFile` is not used. Opening one reads the queue of device MAJOR:0 in sysfs and panics if that is a
-//! partition, and its `pre_allocate` always starts at byte 0, for which XFS needs the whole range to be free. glommio
-//! only gets the descriptor to resize and to close it, because both can take long.
+//! glommio's `DmaFile` is unsuitable. Opening one reads the queue of device MAJOR:0 in sysfs and
+//! panics if that is a partition. Its `pre_allocate` always starts at byte 0, and XFS then needs
+//! free space for the whole range. glommio is only used to truncate and close the descriptor,
+//! because both can block for a long time.
 
 use std::fs;
 use std::io;
@@ -17,16 +18,17 @@ use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::disk::DiskRing;
 use super::{context, sys};
 
-/// A direct descriptor of one shard. A clone shares it.
+/// A shard-local `O_DIRECT` descriptor. Clones share it.
 #[derive(Clone)]
 pub(super) struct DirectFile(Rc<BufferedFile>);
 
 impl DirectFile {
-    /// Opens a file that is open already: the same one, whatever happens to its name meanwhile. This does not wait
-    /// for the disk, because the kernel has the inode.
+    /// Reopens an open file through `/proc/self/fd`, which works even if it has been renamed or
+    /// unlinked. This does not block on the disk, because the inode is already in memory.
     pub(super) fn open(file: &fs::File, writable: bool, flags: libc::c_int) -> io::Result<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        // Before Linux 6.6, tmpfs refuses direct I/O. It has no disk, so that makes no difference.
+        // Before Linux 6.6, tmpfs rejects `O_DIRECT`. The flag makes no difference there, because
+        // tmpfs has no disk.
         let direct = if sys::is_on_tmpfs(file.as_fd())? {
             0
         } else {
@@ -38,7 +40,7 @@ impl DirectFile {
         Ok(Self(Rc::new(sys::ring_file(opened.into()))))
     }
 
-    /// Reads up to `len` bytes from `position` on, as whole blocks that are cut to them.
+    /// Reads the blocks that cover `len` bytes at `position`, and trims the result to that range.
     pub(super) async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
         let start = block_floor(position);
         let skip = usize::try_from(position - start).map_err(io::Error::other)?;
@@ -53,8 +55,8 @@ impl DirectFile {
         Ok(ReadBuffer::cut(blocks, filled, skip, len))
     }
 
-    /// Writes a buffer that belongs at `position`, from its byte `from` on; returns it, and how much
-    /// was written.
+    /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
+    /// written.
     pub(super) async fn write(
         &self,
         buffer: AlignedBuffer,
@@ -64,12 +66,11 @@ impl DirectFile {
         disk_ring().write(&self.0, buffer, from, position).await
     }
 
-    /// Makes completed writes and the size durable.
     pub(super) async fn sync_data(&self) -> io::Result<()> {
         disk_ring().sync_data(&self.0).await
     }
 
-    /// Reserves space for a range, and extends the size over it.
+    /// Allocates space for a range and extends the file to cover it.
     pub(super) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         disk_ring().allocate(&self.0, position, len).await
     }
@@ -80,7 +81,7 @@ impl DirectFile {
         Ok(truncating.await?)
     }
 
-    /// Closes the descriptor, or leaves that to the last of its clones.
+    /// Closes the descriptor. If other clones exist, the last one closes it instead.
     pub(super) async fn close(self) -> io::Result<()> {
         let Some(file) = Rc::into_inner(self.0) else {
             return Ok(());

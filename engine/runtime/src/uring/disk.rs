@@ -1,9 +1,9 @@
-//! Reads, writes and syncs, through a ring of the shard's own.
+//! Reads, writes and syncs through a per-shard io_uring, separate from glommio's.
 //!
-//! A wake-up by glommio's rings takes eleven system calls, a memory barrier on every core and an
-//! interrupt; 45 us. A completion in this ring shows in the shard's epoll instance, beside its sockets,
-//! and takes three calls: submission, sleep, collection. Resizing and closing are rare, and stay with
-//! glommio.
+//! A wake-up through glommio's rings takes 45 us: eleven system calls, a memory barrier on every
+//! core, and an interrupt. Completions on this ring are signalled through the shard's epoll
+//! instance, alongside its sockets, and take three calls (submit, sleep, collect). Truncating and
+//! closing are rare and still use glommio.
 
 #![expect(
     unsafe_code,
@@ -29,28 +29,32 @@ use super::buffer::AlignedBuffer;
 use super::slots::Slots;
 use super::sys;
 
-/// Operations handed to the kernel at a time.
+/// The size of the submission queue.
 const ENTRIES: u32 = 256;
 
-/// Whole blocks, and as many bytes as a write's length can say.
+/// The size of a partial write when the buffer's length exceeds `u32`. It is a multiple of the
+/// block size.
 const WRITE_SIZE_MAX: u32 = 1 << 31;
 
-/// `IORING_ENTER_GETEVENTS`: let what has completed be posted. *Source*: io_uring_enter(2).
+/// `IORING_ENTER_GETEVENTS`, which posts deferred completions. See io_uring_enter(2).
 const GET_EVENTS: u32 = 1;
 
-/// The ring and the operations in flight.
+/// The ring and its in-flight operations.
 pub(super) struct DiskRing {
     ring: RefCell<IoUring>,
-    /// Counts completions. The ring's own descriptor tells only of those that were asked for.
+    /// An eventfd that signals completions. The ring's own descriptor only becomes readable for
+    /// completions that have already been posted.
     bell: OwnedFd,
     operations: RefCell<Operations>,
 }
 
-/// 1. A slot keeps its file and its buffer from before the kernel is told until it has answered.
+/// The operations in flight.
+///
+/// 1. A slot keeps its file and buffer alive from before submission until the completion arrives.
 #[derive(Default)]
 struct Operations {
     slots: Slots<Slot>,
-    /// Not yet taken by the kernel, in order.
+    /// Entries that did not fit in the submission queue yet, in order.
     unsubmitted: VecDeque<Entry>,
     in_flight: usize,
 }
@@ -63,15 +67,16 @@ struct Slot {
 
 enum State {
     Waiting(Option<Waker>),
-    /// Nobody waits any more; the answer is still to come.
+    /// The future was dropped, but the completion is still outstanding.
     Abandoned,
     Done(i32),
 }
 
 impl DiskRing {
-    /// Makes a ring for this thread.
+    /// Creates a ring that only the current thread may use.
     pub(super) fn new() -> io::Result<Self> {
-        // Completions are posted when this thread asks, without an interrupt (Linux 6.1); else as ever.
+        // On Linux 6.1 and later, defer completions until this thread collects them, which avoids
+        // interrupts. Fall back to a plain ring on older kernels.
         let quiet = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
@@ -87,12 +92,12 @@ impl DiskRing {
         })
     }
 
-    /// Returns the descriptor that an epoll instance sees change when something has completed.
+    /// Returns the eventfd to register with epoll for completion notifications.
     pub(super) fn bell(&self) -> BorrowedFd<'_> {
         self.bell.as_fd()
     }
 
-    /// Reads into a buffer; returns it and how much was read.
+    /// Reads into a buffer. Returns the buffer and the number of bytes read.
     pub(super) async fn read(
         self: Rc<Self>,
         file: &Rc<BufferedFile>,
@@ -108,8 +113,8 @@ impl DiskRing {
         Ok((buffer.expect("a read has a buffer"), count?))
     }
 
-    /// Writes a buffer that belongs at `position`, from its byte `from` on; returns it, and how much
-    /// was written.
+    /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
+    /// written.
     pub(super) async fn write(
         self: Rc<Self>,
         file: &Rc<BufferedFile>,
@@ -118,7 +123,7 @@ impl DiskRing {
         position: u64,
     ) -> (AlignedBuffer, io::Result<usize>) {
         let bytes = buffer.as_slice().get(from..).unwrap_or(&[]);
-        // What is longer than the kernel takes is written in parts.
+        // An oversized buffer results in a short write, which the caller continues.
         let len = u32::try_from(bytes.len()).unwrap_or(WRITE_SIZE_MAX);
         let entry = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), len)
             .offset(position + ByteCount::from(from).0)
@@ -127,7 +132,6 @@ impl DiskRing {
         (buffer.expect("a write has a buffer"), count)
     }
 
-    /// Makes completed writes and the size durable.
     pub(super) async fn sync_data(self: Rc<Self>, file: &Rc<BufferedFile>) -> io::Result<()> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd()))
             .flags(FsyncFlags::DATASYNC)
@@ -135,7 +139,7 @@ impl DiskRing {
         self.run(file, None, &entry).await.0.map(drop)
     }
 
-    /// Reserves space for a range, and extends the size over it.
+    /// Allocates space for a range and extends the file to cover it.
     pub(super) async fn allocate(
         self: Rc<Self>,
         file: &Rc<BufferedFile>,
@@ -183,12 +187,13 @@ impl DiskRing {
         key
     }
 
-    /// Hands to the kernel what it takes now; the rest goes with the next look.
+    /// Submits as many entries as the kernel accepts. The rest are retried by the next `collect`.
     fn submit(&self) {
         let unsubmitted = &mut self.operations.borrow_mut().unsubmitted;
         let mut ring = self.ring.borrow_mut();
         while let Some(entry) = unsubmitted.pop_front() {
-            // SAFETY: what the entry points to is kept by its slot (invariant 1).
+            // SAFETY: the entry's slot keeps its buffer and file alive until completion (invariant
+            // 1).
             let pushed = unsafe { ring.submission().push(&entry) };
             if pushed.is_err() {
                 unsubmitted.push_front(entry);
@@ -199,7 +204,7 @@ impl DiskRing {
             match ring.submit() {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The kernel is short of memory, or wants its completions to be taken first.
+                // The kernel is out of memory, or the completion queue must be drained first.
                 Err(error) => {
                     tracing::debug!(%error, "the disk ring accepts no operations at the moment");
                     break;
@@ -208,7 +213,7 @@ impl DiskRing {
         }
     }
 
-    /// Wakes those whose operations are done and returns how many.
+    /// Reaps completions, wakes their tasks, and returns the number of completions.
     pub(super) fn collect(&self) -> usize {
         let (in_flight, is_behind) = {
             let operations = self.operations.borrow();
@@ -222,7 +227,7 @@ impl DiskRing {
         }
         let mut ring = self.ring.borrow_mut();
         if ring.submission().taskrun() || ring.submission().cq_overflow() {
-            // SAFETY: no argument is given.
+            // SAFETY: no argument pointer is passed.
             let posted = unsafe { ring.submitter().enter::<()>(0, 0, GET_EVENTS, None) };
             if let Err(error) = posted {
                 tracing::debug!(%error, "completions are delayed");
@@ -237,7 +242,7 @@ impl DiskRing {
         done
     }
 
-    /// Blocks until nothing is in flight: the thread ends, and its memory with it.
+    /// Blocks until no operation is in flight, so that buffers can be freed when the thread exits.
     pub(super) fn drain(&self) {
         while self.operations.borrow().in_flight > 0 {
             self.submit();
@@ -250,7 +255,8 @@ impl DiskRing {
 }
 
 impl Drop for DiskRing {
-    /// The kernel writes to the memory of what is in flight, which goes with the ring.
+    /// Waits for in-flight operations, because the kernel may still access the buffers that are
+    /// about to be freed.
     fn drop(&mut self) {
         self.drain();
     }
@@ -276,8 +282,7 @@ impl Operations {
     }
 }
 
-/// An operation under way; gives the kernel's answer and the buffer. Dropped early, it goes on with
-/// nobody waiting.
+/// A future for an operation's result and buffer. Dropping it does not cancel the operation.
 struct Operation {
     ring: Rc<DiskRing>,
     key: usize,

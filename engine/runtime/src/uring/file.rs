@@ -1,4 +1,4 @@
-//! Direct-I/O files, each with a buffered descriptor for readers.
+//! Direct I/O files, each with a buffered descriptor for readers.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
@@ -19,33 +19,33 @@ use super::{context, residency, sys, task};
 use crate::contract::{OpenMode, Queue, Synced};
 use crate::descriptors;
 
-/// The permissions of a created file: the owner reads and writes, the group reads.
+/// The mode of a new file: read and write for the owner, and read for the group.
 const CREATE_PERMISSIONS: u32 = 0o640;
 
-/// How much is brought into the page cache at a time.
+/// The number of bytes read into the page cache at a time.
 const FILL_SIZE: u64 = 128 * 1024;
 
-/// No file is this large.
+/// The value of `filling_at` when no fill is running. No file is this large.
 const NOWHERE: u64 = u64::MAX;
 
 thread_local! {
-    /// Where the helper threads read to: nobody looks at it.
+    /// A scratch buffer for reads whose only purpose is to populate the page cache.
     static FILL_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A direct-I/O file of one shard.
+/// A shard-local direct I/O file.
 pub(crate) struct File {
     direct: DirectFile,
-    /// The same file opened with O_DSYNC, at the first synced write.
+    /// An `O_DSYNC` descriptor, opened by the first synced write.
     synced: OnceCell<DirectFile>,
-    /// The same file opened for buffered writes, at the first of them.
+    /// A buffered descriptor, opened by the first cached write.
     cached: OnceCell<fs::File>,
     reader: FileReader,
 }
 
 impl File {
-    /// Opens the buffered descriptor first and the direct one through it, so that both are the same
-    /// file.
+    /// Opens the buffered descriptor first and reopens it for direct I/O, which guarantees that
+    /// both refer to the same inode.
     pub(crate) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         let mode = Cell::new(mode);
         descriptors::opening(async || {
@@ -55,7 +55,8 @@ impl File {
             })
             .await?;
             if mode.get() == OpenMode::CreateNew {
-                // It is new, also if the second step has to wait.
+                // The file exists now, so a retry after the second open fails must not use
+                // `O_EXCL`.
                 mode.set(OpenMode::Existing);
             }
             let is_writable = mode.get() != OpenMode::ReadOnly;
@@ -69,7 +70,8 @@ impl File {
         .await
     }
 
-    /// Writes a buffer from one of its blocks on; returns it, and how much was written.
+    /// Writes the buffer from the block-aligned index `from`. Returns the buffer and the number of
+    /// bytes written.
     pub(crate) async fn write(
         &self,
         buffer: AlignedBuffer,
@@ -89,8 +91,8 @@ impl File {
         }
     }
 
-    /// Writes through a descriptor with O_DSYNC: one round trip instead of a write and a sync (0.11 ms
-    /// against 0.16).
+    /// Writes with `O_DSYNC`, which takes one round trip (0.11 ms) instead of a write and a sync
+    /// (0.16 ms).
     async fn write_synced(
         &self,
         buffer: AlignedBuffer,
@@ -102,7 +104,7 @@ impl File {
         }
         match DirectFile::open(self.reader.file(), true, libc::O_DSYNC) {
             Ok(opened) => {
-                // Two first writes at a time: the later descriptor serves one write and is dropped.
+                // If another write has already set a descriptor, this one is used once and dropped.
                 self.synced.set(opened.clone()).ok();
                 opened.write(buffer, from, position).await
             }
@@ -118,10 +120,10 @@ impl File {
         }
     }
 
-    /// Writes through the page cache.
+    /// Writes to the page cache on the shard's thread.
     ///
-    /// Whole blocks need none of what is on disk, and the journal keeps what waits there small, so that
-    /// this is a copy. io_uring would hand it to a kernel thread.
+    /// This is only a memory copy, because whole blocks need no read from disk and the journal
+    /// limits the amount of dirty data. io_uring would hand the write to a kernel thread.
     async fn write_cached(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
         let cached = if let Some(cached) = self.cached.get() {
             cached
@@ -134,36 +136,33 @@ impl File {
         cached.write_at(bytes, position)
     }
 
-    /// Reads past the page cache.
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
         self.direct.read_at(position, len).await
     }
 
-    /// Makes completed writes and the size durable.
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         self.direct.sync_data().await
     }
 
-    /// Reserves space for a range.
     pub(crate) async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         self.direct.allocate(position, len).await
     }
 
-    /// Sets the size, in a task of its own: glommio does it on a helper thread by descriptor number,
-    /// which must not be another file's by then, even if the caller stops waiting.
+    /// Sets the size in a detached task. glommio passes the raw descriptor to a helper thread, so
+    /// it must stay open even if the caller stops waiting.
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         let direct = self.direct.clone();
         let (done, result) = crate::oneshot::oneshot();
         task::spawn(Queue::Latency, async move {
             let truncated = direct.set_len(len).await;
-            // Nobody waits any more: the size is set all the same.
+            // The caller may have stopped waiting.
             done.send(truncated).ok();
         })
         .detach();
         result.await.map_err(io::Error::other)?
     }
 
-    /// Returns the size, by fstat: glommio asks by name, which fails once the file is renamed.
+    /// Returns the size using fstat(2). glommio looks it up by path, which fails after a rename.
     #[expect(
         clippy::unused_async,
         reason = "the contract of both arms; the simulator waits here"
@@ -172,47 +171,46 @@ impl File {
         Ok(self.reader.file().metadata()?.len())
     }
 
-    /// Returns the size, or `None` if the file has no name any more.
+    /// Returns the size, or `None` if the file has been unlinked.
     pub(crate) fn linked_size(&self) -> io::Result<Option<u64>> {
         let metadata = self.reader.file().metadata()?;
         Ok((metadata.nlink() > 0).then_some(metadata.len()))
     }
 
-    /// Returns whether somebody else has a reader.
+    /// Returns whether a reader exists besides the file's own.
     pub(crate) fn has_readers(&self) -> bool {
         Arc::strong_count(&self.reader.0) > 1
     }
 
-    /// Returns a shareable reader.
     pub(crate) fn reader(&self) -> FileReader {
         self.reader.clone()
     }
 
-    /// Closes the direct descriptors; readers keep theirs.
+    /// Closes the direct descriptors. Readers keep the buffered one open.
     pub(crate) async fn close(self) -> io::Result<()> {
         let Self { direct, synced, .. } = self;
         let synced = match synced.into_inner() {
             Some(synced) => synced.close().await,
             None => Ok(()),
         };
-        // A size change that nobody waits for may still hold it, and closes it then.
+        // A detached `set_len` task may still hold the descriptor, and closes it when it finishes.
         direct.close().await?;
         synced
     }
 }
 
-/// A buffered, read-only descriptor, shared by all who read or send from the file.
+/// A buffered, read-only descriptor, shared by everything that reads or sends from the file.
 #[derive(Clone)]
 pub(crate) struct FileReader(Arc<Readable>);
 
 struct Readable {
     file: fs::File,
     past_reads: PastReads,
-    /// The position that is on its way into the page cache, or [`NOWHERE`].
+    /// The position that is being read into the page cache, or [`NOT_FILLING`].
     filling_at: AtomicU64,
 }
 
-/// The one who brings parts of a file into the page cache.
+/// The exclusive right to read parts of a file into the page cache.
 pub(super) struct Filling<'a>(&'a FileReader);
 
 impl Drop for Filling<'_> {
@@ -222,14 +220,14 @@ impl Drop for Filling<'_> {
 }
 
 impl Filling<'_> {
-    /// Reads a range into the page cache, off the shard's thread.
+    /// Reads a range into the page cache on a helper thread.
     pub(super) async fn fill(&self, position: u64, length: u64) -> io::Result<()> {
         let end = position + length;
         let mut next = position;
         while next < end {
             let size = FILL_SIZE.min(end - next);
             self.0.0.filling_at.store(next, Ordering::Release);
-            // The disk has few reads at a time, as those that go past the page cache.
+            // These reads share the in-flight limit with direct reads.
             let turn = context::with(|context| context.cold.under_way.acquire(1)).await;
             let reader = self.0.clone();
             task::offload(move || reader.fill_now(next, size)).await?;
@@ -242,8 +240,8 @@ impl Filling<'_> {
 
 impl FileReader {
     fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
-        // Read-only in every mode: readers must never dirty the page cache, or they would no longer
-        // agree with direct writes.
+        // The descriptor is read-only in every mode. Dirty pages written through it would be
+        // inconsistent with direct writes.
         let create = match mode {
             OpenMode::Existing | OpenMode::ReadOnly => 0,
             OpenMode::Create => libc::O_CREAT,
@@ -261,7 +259,7 @@ impl FileReader {
         })))
     }
 
-    /// Reads through the page cache; off the shard's thread if the disk is needed.
+    /// Reads through the page cache, using a helper thread if the range is not resident.
     pub(crate) async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let length = u64::try_from(len).map_err(io::Error::other)?;
         if residency::is_resident(self.file(), position, length) {
@@ -278,33 +276,33 @@ impl FileReader {
         Ok(buffer.freeze())
     }
 
-    /// Returns the descriptor.
     pub(super) fn file(&self) -> &fs::File {
         &self.0.file
     }
 
-    /// Notes that a range is read and is not in the page cache, and returns whether it is read often.
+    /// Records a read of a range that missed the page cache, and returns whether the range is hot.
     pub(super) fn note_read(&self, position: u64, length: u64) -> bool {
         self.0.past_reads.note(position, length)
     }
 
-    /// Returns whether a range may have pages in the page cache whose bytes are still under way.
+    /// Returns whether a range may have pages that are in the page cache but still being read from
+    /// disk.
     pub(super) fn is_filling(&self, position: u64, length: u64) -> bool {
         let at = self.0.filling_at.load(Ordering::Acquire);
         at != NOWHERE && at < position + length && position < at + FILL_SIZE
     }
 
-    /// Begins to bring parts into the page cache, the first of them from a position on; `None` if somebody else does.
+    /// Starts a page cache fill at `position`. Returns `None` if another fill is running.
     pub(super) fn begin_filling(&self, position: u64) -> Option<Filling<'_>> {
         let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
         let place = &self.0.filling_at;
         let begun = place.compare_exchange(NOWHERE, position, acquire, relaxed);
-        // Not `then_some`: one that is made in vain would end the other.
+        // `then_some` would construct and drop a guard on failure, which would end the other fill.
         begun.is_ok().then(|| Filling(self))
     }
 
     fn fill_now(&self, position: u64, length: u64) -> io::Result<()> {
-        // Readers stay below what was written, and so does the kernel then.
+        // Disable readahead, so that the kernel does not cache blocks beyond the written end.
         sys::never_read_ahead(self.file().as_fd())?;
         FILL_BUFFER.with_borrow_mut(|buffer| {
             buffer.resize(ByteCount(FILL_SIZE).as_usize(), 0);
@@ -313,7 +311,7 @@ impl FileReader {
         })
     }
 
-    /// Returns whether both read the same descriptor.
+    /// Returns whether both readers share a descriptor.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

@@ -1,14 +1,16 @@
-//! The signs of life of a shard, where the launching thread can see them.
+//! A shard's progress counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::contract::Stalls;
 
-/// A turn longer than this is a stall: everything else on the shard waited for it.
+/// A turn that lasts at least this long counts as a stall, because it delays everything else on the
+/// shard.
 pub(super) const STALL_MIN: Duration = Duration::from_millis(100);
 
-/// The turns of one shard. Written by the shard alone, so relaxed loads and stores do.
+/// A shard's progress counters, read by the launcher thread. Only the shard writes them, so relaxed
+/// loads and stores suffice.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeat {
     turns: AtomicU64,
@@ -17,12 +19,11 @@ pub(super) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Returns how many turns there have been.
     pub(super) fn turns(&self) -> u64 {
         self.turns.load(Ordering::Relaxed)
     }
 
-    /// Counts a turn; `ran` is how long the one before lasted.
+    /// Counts a turn. `ran` is the duration of the previous one.
     pub(super) fn turn(&self, ran: Duration) {
         self.turns
             .store(self.turns.load(Ordering::Relaxed) + 1, Ordering::Relaxed);

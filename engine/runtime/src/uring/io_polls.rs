@@ -1,6 +1,6 @@
-//! The rounds in which the pump polls all I/O, and the tasks that wait for the next.
+//! Lets a task yield until the pump has polled all I/O.
 //!
-//! glommio's own `yield_now` would only put a task behind those that are runnable already.
+//! glommio's `yield_now` would only requeue the task behind those that are already runnable.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -26,12 +26,12 @@ impl IoPolls {
         }
     }
 
-    /// Returns whether a task waits for the next.
+    /// Returns whether any task is waiting for the next poll.
     pub(super) fn is_awaited(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
-    /// Notes that I/O was polled, and lets those go on that waited for it.
+    /// Records that I/O was polled, and wakes the waiting tasks.
     pub(super) fn complete(&self) {
         self.count.set(self.count.get() + 1);
         for waker in self.waiting.take() {
@@ -39,7 +39,7 @@ impl IoPolls {
         }
     }
 
-    /// Waits until all I/O was polled.
+    /// Waits until the pump next polls all I/O.
     pub(super) fn next(self: &Rc<Self>) -> NextIoPoll {
         NextIoPoll {
             before: self.count.get(),
@@ -49,12 +49,12 @@ impl IoPolls {
     }
 }
 
-/// A wait for I/O to be polled.
+/// The future returned by [`IoPolls::next`].
 #[derive(Debug)]
 pub(super) struct NextIoPoll {
-    /// How often it had been.
+    /// The poll count when the wait began.
     before: u64,
-    /// The waker on the list: woken early, a task is not listed twice.
+    /// The registered waker, kept so that a spurious wake-up does not register the task twice.
     listed: Option<Waker>,
     polls: Rc<IoPolls>,
 }

@@ -1,11 +1,12 @@
-//! What the process may have of descriptors and locked memory.
+//! The process's resource limits.
 
 use super::sys;
 
-/// Raises the soft limits to the hard ones and returns how many descriptors there may be.
+/// Raises the soft limits to the hard limits, and returns the limit on open files.
 ///
-/// The soft limit of open files is 1,024 almost everywhere, for the sake of programs that use select(2);
-/// who needs more is meant to raise it. *Source*: systemd's NEWS for version 240.
+/// The soft limit on open files is 1,024 almost everywhere, for the sake of programs that use
+/// select(2). Programs that need more are expected to raise it. See the release notes of
+/// systemd 240.
 pub(crate) fn raise_limits() -> u64 {
     raise(libc::RLIMIT_MEMLOCK);
     raise(libc::RLIMIT_NOFILE)

@@ -1,4 +1,4 @@
-//! How busy a shard is, for the others to see.
+//! Measures a shard's CPU load and publishes it to the other shards.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -9,31 +9,32 @@ use types::Monotonic;
 
 use super::sys;
 
-/// The time over which it is measured.
+/// The measurement window.
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// A shard that ran for more of the last window, in hundredths, takes no further connections.
+/// A shard whose CPU usage in the last window reached this percentage accepts no more connections.
 const BUSY_MAX: u8 = 75;
 
-/// Connections that a shard takes in one window: the load of these is not measured yet.
+/// The maximum number of connections admitted per window, since their load has not been measured
+/// yet.
 const TAKEN_MAX: u32 = 8;
 
-/// What a shard tells.
+/// A shard's published load.
 #[derive(Debug, Default)]
 pub(in crate::uring) struct Load {
-    /// How much of the last window it ran, in hundredths.
+    /// The CPU usage in the last window, as a percentage.
     busy: AtomicU8,
-    /// Connections it has taken since.
+    /// The number of admission attempts in the current window.
     taken: AtomicU32,
 }
 
 impl Load {
-    /// Returns whether the shard has time for more work.
+    /// Returns whether the load is low enough to take more work.
     pub(super) fn has_time(&self) -> bool {
         self.busy.load(Ordering::Relaxed) < BUSY_MAX
     }
 
-    /// Returns whether the shard has time for the work of one more connection, which is counted.
+    /// Returns whether the shard can take one more connection, and counts that connection.
     pub(super) fn admits(&self) -> bool {
         self.has_time() && self.taken.fetch_add(1, Ordering::Relaxed) < TAKEN_MAX
     }
@@ -44,7 +45,7 @@ impl Load {
     }
 }
 
-/// Measures one shard, by the processor time of its thread.
+/// Measures a shard's load from the CPU time of its thread.
 #[derive(Debug)]
 pub(super) struct Gauge {
     load: Arc<Load>,
@@ -61,9 +62,9 @@ impl Gauge {
         }
     }
 
-    /// Ends a window that is over, and tells how busy the shard was.
+    /// Publishes the load if the current window has ended.
     ///
-    /// *Cost*: a comparison; a system call every [`WINDOW`].
+    /// This costs one comparison, plus one system call per [`WINDOW`].
     pub(super) fn look(&self, now: Monotonic) {
         let passed = now.since(self.began.get());
         if passed < WINDOW {
@@ -76,7 +77,7 @@ impl Gauge {
     }
 }
 
-/// Returns the hundredths that `ran` is of `passed`.
+/// Returns `ran` as a percentage of `passed`.
 fn share(ran: Duration, passed: Duration) -> u8 {
     let share = ran.as_nanos() * 100 / passed.as_nanos().max(1);
     u8::try_from(share).unwrap_or(u8::MAX)
@@ -104,7 +105,7 @@ mod tests {
         let gauge = Gauge::new(Arc::clone(&load));
         let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
         gauge.look(at(1_000));
-        // The thread has run for no hour since.
+        // The thread used almost no CPU time during this fake hour.
         gauge.look(at(3_600_000));
         assert_eq!(load.busy.load(Ordering::Relaxed), 0);
         let begin = sys::thread_time();

@@ -1,32 +1,32 @@
-//! The arm on the real kernel: glommio for executors, files and readiness, system calls for the rest.
+//! The Linux backend. It uses glommio for its executors and thread pools, and io_uring, epoll and
+//! plain system calls for I/O. Start with `shard` and `pump`.
 //!
-//! What glommio 0.9 gets wrong or leaves out is kept from the rest of the code base here. The rules,
-//! each with the file that obeys it:
+//! This module hides the bugs and gaps of glommio 0.9 from the rest of the code base:
 //!
-//! | rule | where |
+//! | problem and workaround | module |
 //! |---|---|
-//! | A due preemption timer loses a wake-up: it is set to an hour, no queue asks for latency | `shard` |
-//! | A shard that lost a wake-up is woken within seconds, a stalled one is counted | `watchdog` |
-//! | `yield_now` polls no I/O: a read of a ready eventfd does | `io_polls`, `reactor` |
-//! | Its reactor costs 45 us a wake-up: a busy shard sleeps on its own epoll instance | `pump`, `timers` |
-//! | So do its rings, for each read and write: the shard has one of its own | `disk` |
-//! | Writes from its memory pin it page by page: the shard has huge pages of its own | `arena` |
-//! | Reads queue before the writes of a commit round in the disk: few and small ones at a time | `cold`, `cold_limits` |
-//! | io_uring, its registration and locked memory are tried first: glommio panics without them | `preflight` |
-//! | A panic in the blocking pool never resolves and breaks the pool: it is carried to the awaiter | `task` |
-//! | 4,096 always, whatever the device says; buffers are zeroed; sizes by fstat | `buffer`, `file` |
-//! | Its direct files panic on device 259:0 and allocate from byte 0: they are not used | `direct` |
-//! | Files are closed explicitly; a dropped one is closed in the reactor's next turn | `file` |
-//! | Listeners without SO_REUSEPORT, accepted descriptors close on exec, back-off without descriptors | `tcp` |
-//! | Polling every socket through the ring interrupts the shard for every message: epoll collects | `poller` |
-//! | File ranges leave by sendfile if they are in the page cache, never inline if they are not | `send_file` |
-//! | Limits are the soft ones of whoever started the process: they are raised before anything is opened | `limits` |
-//! | Two syncs at a time: the kernel's worker limit is raised | `shard` |
-//! | The first sleep takes milliseconds: the memory barrier is registered before threads start | `shard` |
-//! | Placement by the affinity and the control group's quota | `cpus` |
+//! | A due preemption timer loses a wake-up, so it is set to an hour and no queue requests low latency. | `shard` |
+//! | A shard that still loses a wake-up is woken within seconds, and stalls are counted. | `watchdog` |
+//! | `yield_now` does not poll I/O, but reading an always-ready eventfd does. | `io_polls`, `reactor` |
+//! | A reactor wake-up costs 45 us, so a busy shard sleeps on its own epoll instance. | `pump`, `timers` |
+//! | glommio's rings cost the same for each read and write, so the shard has its own ring. | `disk` |
+//! | Writes from glommio's memory pin it page by page, so the shard uses its own huge pages. | `arena` |
+//! | A commit round's writes queue behind reads in the disk, so cold reads are small and few. | `send_file`, `cold_limits` |
+//! | glommio panics without io_uring or enough locked memory, so both are probed first. | `preflight` |
+//! | A panic in the blocking pool hangs the future and breaks the pool, so it is forwarded to the caller. | `task` |
+//! | Alignment is always 4,096 bytes regardless of the device, buffers are zeroed, and sizes come from fstat. | `buffer`, `file` |
+//! | `DmaFile` panics on device 259:0 and allocates from byte 0, so it is not used. | `direct` |
+//! | A dropped file is only closed in the reactor's next turn, so files are closed explicitly. | `file` |
+//! | Listeners avoid `SO_REUSEPORT`, set close-on-exec, and back off when descriptors run out. | `tcp` |
+//! | Polling sockets through the ring interrupts the shard for every message, so epoll is used. | `poller` |
+//! | sendfile blocks on a page cache miss, so it is only used for resident ranges. | `send_file` |
+//! | Inherited soft resource limits are low, so they are raised before anything is opened. | `preflight` |
+//! | The kernel's default worker limit allows only two concurrent syncs, so it is raised. | `shard` |
+//! | Registering for membarrier takes milliseconds once threads exist, so it is done first. | `shard` |
+//! | Shard placement respects the affinity mask and the cgroup quota. | `cpus` |
 //!
-//! Rules 9 and 10 of the runtime (race instead of cancelling, a dropped write may have happened) bind
-//! the callers and stand in the docs of the public types.
+//! Two rules apply to callers and are documented on the public types: prefer racing futures to
+//! cancelling tasks, and assume that a dropped write may have taken effect.
 
 mod access;
 mod arena;

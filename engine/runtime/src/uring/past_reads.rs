@@ -1,26 +1,28 @@
-//! How often parts of a file were read, so that what is read again and again comes to stay in the page cache.
-//!
-//! To bring it there costs as much as several reads past it, most of all on a virtual machine whose free memory
-//! belongs to its host. So two readers are not enough.
+//! Read counts for the regions of a file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is remembered of a file is remembered by parts of this size.
+/// The granularity at which reads are counted.
 const PART_SIZE: u64 = 1024 * 1024;
 
-/// The last part stands for everything behind it, too.
+/// The number of regions tracked. The last one also covers the rest of the file.
 const PARTS_MAX: usize = 2048;
 
 const WORDS: usize = PARTS_MAX / 64;
 
-/// A part that is read for the third time is read often.
+/// A region becomes hot on its third read.
+///
+/// Filling the page cache costs as much as several direct reads, especially on a virtual machine
+/// whose free memory has been returned to the host. Two readers do not justify that.
 const OFTEN: usize = 3;
 
-/// One bit for each part.
+/// One bit per region.
 type Bits = [AtomicU64; WORDS];
 
-/// The parts that were read once, twice and so on. Shards that send from the same file share it; a bit that one of them
-/// sees late costs a read.
+/// Bitmaps of the regions that have been read once, twice and so on, used to decide what to keep in
+/// the page cache.
+///
+/// All shards that send from the file share them. A stale bit only costs an extra read.
 #[derive(Debug)]
 pub(super) struct PastReads([Bits; OFTEN]);
 
@@ -29,15 +31,16 @@ impl PastReads {
         Self([const { [const { AtomicU64::new(0) }; WORDS] }; OFTEN])
     }
 
-    /// Notes that a range is read, and returns whether it is read often.
+    /// Records a read of a range, and returns whether the range is hot.
     ///
-    /// A part counts as read when its first byte is: whoever goes on in it has not begun anew.
+    /// A region is only counted when its first byte is read, so that one sequential pass counts
+    /// once.
     pub(super) fn note(&self, position: u64, length: u64) -> bool {
         let [.., often] = &self.0;
         let end = position.saturating_add(length);
         let mut is_often = is_set(often, position / PART_SIZE);
         for part in position.div_ceil(PART_SIZE)..end.div_ceil(PART_SIZE) {
-            // Sets the bit behind those that are set.
+            // Set the region's bit in the first bitmap that does not have it yet.
             let before = self.0.iter().take_while(|bits| set(bits, part)).count();
             is_often |= before + 1 >= OFTEN;
         }
@@ -55,7 +58,7 @@ fn is_set(bits: &Bits, part: u64) -> bool {
     bits[word].load(Ordering::Relaxed) & bit != 0
 }
 
-/// Sets a bit, and returns whether it was set before.
+/// Sets a bit, and returns whether it was already set.
 fn set(bits: &Bits, part: u64) -> bool {
     let (word, bit) = place(part);
     bits[word].fetch_or(bit, Ordering::Relaxed) & bit != 0
@@ -67,7 +70,7 @@ mod tests {
 
     const KIB: u64 = 1024;
 
-    /// Reads 8 MiB in steps and returns how many of them are read often.
+    /// Reads 8 MiB in steps, and returns how many of the reads were hot.
     fn read(reads: &PastReads, step: u64) -> usize {
         let positions = (0..8 * PART_SIZE).step_by(usize::try_from(step).unwrap());
         positions.filter(|&it| reads.note(it, step)).count()

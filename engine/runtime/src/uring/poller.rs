@@ -1,11 +1,11 @@
-//! Which descriptors are ready: one epoll instance per shard.
+//! Descriptor readiness, with one epoll instance per shard.
 //!
-//! Polling every socket through the ring, as glommio does, interrupts the shard for each message that
-//! arrives while it works: 64 busy connections cost 13 us a message. An epoll instance collects in
-//! silence: 6 us.
+//! Polling every socket through the ring, as glommio does, interrupts a busy shard for each
+//! incoming message. With 64 busy connections that costs 13 us per message. epoll collects events
+//! without interrupts and costs 6 us.
 //!
-//! Edge-triggered: an event says that something changed since the last. So a flag stays set until an
-//! operation would block, or a read comes back short, and a stale event costs one failed call.
+//! Events are edge-triggered. A readiness flag therefore stays set until an operation would block
+//! or a read is short, and a stale event costs one failed system call.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -21,13 +21,13 @@ use futures_io::AsyncRead;
 use super::slots::Slots;
 use super::sys::{self, Event};
 
-/// How often sockets are looked at while the process has no descriptor left to wait on them.
+/// The interval at which sockets are polled when no descriptor is available for waiting on them.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Events collected at a time.
+/// The maximum number of events per `epoll_wait`.
 const EVENTS_MAX: usize = 256;
 
-/// A shard's epoll instance and what is registered with it.
+/// A shard's epoll instance and its registered descriptors.
 pub(super) struct Poller {
     epoll: OwnedFd,
     events: RefCell<Vec<Event>>,
@@ -39,7 +39,8 @@ pub(super) struct Poller {
 pub(super) struct Source {
     readable: Direction,
     writable: Direction,
-    /// The peer will send no more, or the connection is broken: a short read is not the last.
+    /// Set once the peer has shut down or the connection is broken. Readiness must then survive a
+    /// short read, so that the next read sees the EOF or error.
     ended: Cell<bool>,
 }
 
@@ -49,7 +50,8 @@ struct Direction {
     waiting: RefCell<Option<Waker>>,
 }
 
-/// A registration; dropped with its socket, whose close takes it out of the instance, or withdrawn.
+/// A socket's registration with the poller. Drop it together with the socket, whose close removes
+/// it from epoll, or deregister it first.
 pub(super) struct Registration {
     source: Rc<Source>,
     key: usize,
@@ -65,12 +67,12 @@ impl Poller {
         })
     }
 
-    /// Has the instance tell of a descriptor that is waited for by nobody but the pump.
+    /// Registers a descriptor that wakes only the pump, not a task.
     pub(super) fn watch(&self, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         sys::epoll_add(self.epoll.as_fd(), descriptor, u64::MAX)
     }
 
-    /// Wakes the tasks whose sockets have changed and returns how many have.
+    /// Polls for events without blocking, wakes their tasks, and returns the number of events.
     pub(super) fn collect(&self) -> usize {
         let count = sys::epoll_collect(self.epoll.as_fd(), &mut self.events.borrow_mut())
             .expect("an open epoll instance can be read");
@@ -78,8 +80,8 @@ impl Poller {
         count
     }
 
-    /// Blocks this thread until something has changed, for `longest` at most, wakes the tasks and
-    /// returns how many have changed; `None` when a signal ended the sleep, or a ring of glommio's.
+    /// Blocks the thread for up to `timeout`, wakes the tasks of ready descriptors, and returns the
+    /// number of events. Returns `None` if a signal or one of glommio's rings interrupted the wait.
     pub(super) fn sleep(&self, longest: Duration) -> Option<usize> {
         let mut events = self.events.borrow_mut();
         match sys::epoll_sleep(self.epoll.as_fd(), &mut events, longest) {
@@ -101,8 +103,8 @@ impl Poller {
         let sources = self.sources.borrow();
         for event in events.iter().take(count) {
             let source = sources.get(event.key());
-            // A closed socket is out of the instance, so this is its source; if not, it is woken for
-            // nothing.
+            // Closing a socket removes it from epoll, so the key should be current. A stale one
+            // only causes a spurious wake-up.
             if let Some(source) = source {
                 source.notice(*event);
             }
@@ -111,11 +113,11 @@ impl Poller {
 }
 
 impl Registration {
-    /// Registers a socket of this shard; at first it counts as ready for nothing.
+    /// Registers a socket, which starts out neither readable nor writable.
     pub(super) fn new(poller: &Rc<Poller>, socket: &impl AsFd) -> io::Result<Self> {
         let source = Rc::new(Source::default());
         let key = poller.sources.borrow_mut().insert(Rc::clone(&source));
-        // From here on a failure gives the key back by the drop.
+        // Construct the guard first, so that it frees the key if a later step fails.
         let registration = Self {
             source,
             key,
@@ -126,7 +128,7 @@ impl Registration {
         Ok(registration)
     }
 
-    /// Has the instance forget the socket, which lives on.
+    /// Removes the socket from epoll without closing it.
     pub(super) fn withdraw(&self, socket: &impl AsFd) -> io::Result<()> {
         sys::epoll_remove(self.poller.epoll.as_fd(), socket.as_fd())
     }
@@ -141,19 +143,19 @@ impl Registration {
         poll_fn(|context| self.source.writable.poll(context)).await;
     }
 
-    /// Notes that a read would have blocked.
+    /// Clears read readiness after `WouldBlock`.
     pub(super) fn read_blocked(&self) {
         self.source.readable.ready.set(false);
     }
 
-    /// Notes that a read took less than it could: there was no more.
+    /// Clears read readiness after a short read, which means that the socket is drained.
     pub(super) fn read_short(&self) {
         if !self.source.ended.get() {
             self.source.readable.ready.set(false);
         }
     }
 
-    /// Notes that a write would have blocked.
+    /// Clears write readiness after `WouldBlock`.
     pub(super) fn write_blocked(&self) {
         self.source.writable.ready.set(false);
     }
@@ -200,12 +202,12 @@ impl Direction {
     }
 }
 
-/// A wait of glommio's ring for the instance, kept while it has not fired.
+/// A wait on the epoll descriptor through glommio's ring. It is reused until it completes.
 #[derive(Default)]
 pub(super) struct Firing(Option<Pin<Box<dyn Future<Output = ()>>>>);
 
 impl Firing {
-    /// Waits until the instance has something to tell.
+    /// Waits until the epoll instance has events.
     pub(super) fn poll(&mut self, poller: &Poller, context: &mut Context<'_>) -> Poll<()> {
         let wait = self.0.get_or_insert_with(|| Box::pin(fired(&poller.epoll)));
         let polled = wait.as_mut().poll(context);
@@ -216,9 +218,10 @@ impl Firing {
     }
 }
 
-/// Waits by a poll that glommio makes for a stream over a copy of the instance's descriptor. When the
-/// poll has fired, glommio tries to receive, which the instance refuses: whatever comes back, the poll
-/// has fired. The next wait needs a new stream: only a new one polls before it receives.
+/// Waits for the epoll descriptor to become readable by wrapping a duplicate in a glommio stream.
+///
+/// Once its poll completes, glommio calls `recv`, which fails on an epoll descriptor, so any result
+/// means readiness. Each wait needs a new stream, because only a new one polls before it receives.
 fn fired(epoll: &OwnedFd) -> impl Future<Output = ()> + 'static {
     let copy = sys::duplicate(epoll);
     async move {

@@ -1,4 +1,5 @@
-//! What the machine must offer, tried out; each lack with a line that says what to do.
+//! Raises resource limits and probes the system requirements. Each failure comes with a one-line
+//! fix.
 
 use std::fs;
 use std::io;
@@ -12,13 +13,13 @@ use super::limits;
 use super::sys::{self, RingTrial};
 use crate::contract::{Check, Outcome, TRIAL_PREFIX, is_disk_full};
 
-/// The oldest kernel with all that is used without a detour. *Source*: IORING_REGISTER_IOWQ_MAX_WORKERS.
+/// The oldest supported kernel, which introduced `IORING_REGISTER_IOWQ_MAX_WORKERS`.
 const KERNEL_MIN: (u32, u32) = (5, 15);
 
-/// What glommio demands for the memory of its rings.
+/// The locked memory that glommio requires for its rings.
 const LOCKED_MEMORY_MIN: ByteCount = ByteCount::kib(512);
 
-/// Checks all requirements but those of a data directory.
+/// Runs every check that does not need a data directory.
 pub(crate) fn preflight() -> Vec<Check> {
     limits::raise_limits();
     let check = |name, outcome| Check { name, outcome };
@@ -30,9 +31,9 @@ pub(crate) fn preflight() -> Vec<Check> {
     ]
 }
 
-/// Checks what glommio would panic over.
+/// Checks the conditions that would make glommio panic.
 ///
-/// *Errors*: `Unsupported`, with what is missing and how to mend it in the message.
+/// Fails with `Unsupported` and a message that describes the problem and its fix.
 pub(super) fn executor_can_start() -> io::Result<()> {
     for outcome in [ring(sys::try_ring()), locked_memory()] {
         if let Outcome::Failed { what, fix } = outcome {
@@ -74,7 +75,7 @@ fn kernel() -> Outcome {
     }
 }
 
-/// Reads major and minor off a release such as `6.18.44-generic`.
+/// Parses the major and minor version from a release such as `6.18.44-generic`.
 fn version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|letter: char| !letter.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
@@ -144,7 +145,7 @@ fn processors() -> Outcome {
     }
 }
 
-/// Writes a block past the page cache, syncs it, reads it back.
+/// Writes a block with direct I/O, syncs it and reads it back.
 pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
     let path = data_dir.join(format!("{TRIAL_PREFIX}{}", std::process::id()));
     match try_direct_io(&path) {
@@ -170,7 +171,7 @@ pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
     }
 }
 
-/// Memory with the alignment that direct I/O wants.
+/// A block aligned for direct I/O.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_LEN]);
 
@@ -187,7 +188,7 @@ fn try_direct_io(path: &Path) -> Result<(), (&'static str, io::Error)> {
         .custom_flags(libc::O_DIRECT)
         .open(path)
         .map_err(|error| ("opening a file for direct I/O", error))?;
-    // At once: who is killed from here on leaves nothing behind.
+    // Unlink the file right away, so that a kill from here on leaves nothing behind.
     fs::remove_file(path).map_err(|error| ("removing a file", error))?;
     file.write_all_at(&block.0, 0)
         .map_err(|error| ("a direct write", error))?;

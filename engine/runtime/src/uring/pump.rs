@@ -1,16 +1,18 @@
-//! The pump: polls all I/O of a shard, and sleeps for it when nothing is to be done.
+//! The pump: the task that polls all of a shard's I/O, and sleeps when the shard is idle.
 //!
 //! ```text
-//!   collect ──found──► end of the line ──► collect …
-//!      └──nothing, or the line is long──► let every queue run ──not idle──► collect …
-//!                                                  └──idle──► sleep ──► collect …
+//!   collect ──events──► yield within the queue ──► collect …
+//!      └──no events, or ran too long──► let every queue run ──not idle──► collect …
+//!                                                   └──idle──► sleep ──► collect …
 //! ```
 //!
-//! Sleep is one `epoll_pwait2` on the sockets, the disk ring and the doorbell, in the middle of
-//! glommio's turn: a wake-up costs a few us, through glommio's reactor 45 us. While an operation is
-//! left to the reactor, and when nothing has happened for [`SLEEP_MAX`], the shard sleeps in the
-//! reactor, which polls the epoll instance through its ring. So no wake-up depends on the pump's
-//! knowing everything: what it does not know waits for [`SLEEP_MAX`] at most.
+//! The pump sleeps in one `epoll_pwait2` on the sockets, the disk ring and the doorbell, in the
+//! middle of glommio's turn. A wake-up then costs a few microseconds, compared with 45 us through
+//! glommio's reactor.
+//!
+//! While an operation depends on the reactor, or after [`SLEEP_MAX`] without events, the shard
+//! sleeps in the reactor instead, which polls the epoll instance through its ring. An event source
+//! that the pump does not know about is therefore delayed by at most [`SLEEP_MAX`].
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -34,15 +36,15 @@ use super::reactor::Reactor;
 use super::timers::Timers;
 use super::turn::{TURN_MAX, Turn};
 
-/// Sockets that were looked at so recently are not asked again: if all the work is done, the sleep
-/// finds what has come, and saves the call.
+/// Sockets are not polled again within this interval. If the shard goes idle, the sleep picks up
+/// new events anyway, which saves a system call.
 const LOOK_AGE: Duration = Duration::from_micros(50);
 
-/// The longest sleep outside the reactor.
+/// The maximum duration of a sleep outside the reactor.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
-/// Starts the pump of this shard, and a task in every other queue that tells it when all are idle. They
-/// serve until the tasks are dropped.
+/// Spawns the shard's pump, and a barrier task in every other queue for detecting idleness. They
+/// run until the returned tasks are dropped.
 pub(super) fn start(context: &ShardContext, load: Arc<Load>) -> Vec<glommio::Task<()>> {
     let [latency, throughput, background] = context.queues;
     let barrier = Rc::new(QueueBarrier::default());
@@ -71,7 +73,7 @@ pub(super) fn start(context: &ShardContext, load: Arc<Load>) -> Vec<glommio::Tas
     tasks
 }
 
-/// What the pump polls, and what it tells of that.
+/// The event sources that the pump polls, and the statistics that it updates.
 struct Pump {
     turn: Rc<Turn>,
     io_polls: Rc<IoPolls>,
@@ -85,13 +87,13 @@ struct Pump {
 }
 
 impl Pump {
-    /// Polls for all tasks of the shard, until the shard ends.
+    /// Polls I/O for all tasks until the shard stops.
     async fn run(self) {
         let mut firing = Firing::default();
         let mut slept = Slept::default();
-        // How long only this queue has run.
+        // The time for which only the pump's queue has been running.
         let mut line = Duration::ZERO;
-        // When the sockets were looked at.
+        // The time at which the sockets were last polled.
         let mut looked = Monotonic::ZERO;
         loop {
             self.turn.look();
@@ -99,7 +101,7 @@ impl Pump {
             let now = self.turn.began();
             self.gauge.look(now);
             let is_awaited = self.io_polls.is_awaited();
-            // What ended a sleep is collected already.
+            // Events that ended a sleep have already been collected.
             let mut sockets = slept.found.take();
             if sockets.is_none() && (is_awaited || now.since(looked) >= LOOK_AGE) {
                 sockets = Some(self.poller.collect());
@@ -134,14 +136,14 @@ impl Pump {
         self.turn.note_reactor();
     }
 
-    /// Lets every queue run empty; returns whether there was nothing to run.
+    /// Lets every queue drain, and returns whether no task ran.
     async fn is_idle(&self) -> bool {
         let polls = self.turn.polls();
         self.barrier.wait().await;
         self.turn.polls() == polls && !self.io_polls.is_awaited()
     }
 
-    /// Sleeps until there is something to collect, or somebody wakes the pump.
+    /// Sleeps until an event arrives, a timer is due, or the pump is woken.
     async fn sleep(&self, firing: &mut Firing, in_reactor: bool) -> Slept {
         let wait = self.timers.earliest().map(|at| at.since(clock::now()));
         if !self.reactor.is_needed() && !in_reactor {
@@ -170,16 +172,17 @@ impl Pump {
     }
 }
 
-/// What a sleep brought.
+/// The outcome of a sleep.
 #[derive(Debug, Default)]
 struct Slept {
-    /// Descriptors that have changed, their tasks woken; `None` if it did not look at them.
+    /// The number of ready descriptors, whose tasks have been woken. `None` if the sleep did not
+    /// collect events.
     found: Option<usize>,
-    /// It was the longest one outside the reactor, and nothing came: the next is in there.
+    /// The sleep lasted [`SLEEP_MAX`] without an event, so the next one happens in the reactor.
     for_nothing: bool,
 }
 
-/// Waits until every task that is runnable in this queue was polled.
+/// Yields until every runnable task in the current queue has been polled.
 async fn end_of_line() {
     let mut is_in_line = false;
     poll_fn(|context| {
@@ -193,8 +196,8 @@ async fn end_of_line() {
     .await;
 }
 
-/// A barrier across the queues but the pump's, with one task in each: when all have arrived, all queues
-/// have run empty.
+/// A barrier with one task in each queue other than the pump's. Once all have arrived, every queue
+/// has run the tasks that were ready.
 #[derive(Debug, Default)]
 struct QueueBarrier {
     members: [Member; 3],
@@ -209,7 +212,7 @@ struct Member {
 }
 
 impl QueueBarrier {
-    /// The task of one queue: arrives whenever it is called, for ever.
+    /// Runs one queue's barrier task, which arrives each time that it is signalled.
     async fn arrive(self: Rc<Self>, index: usize) {
         poll_fn(|context| {
             self.poll_arrive(index, context);
@@ -233,12 +236,12 @@ impl QueueBarrier {
         }
     }
 
-    /// Calls all and waits until they have arrived.
+    /// Signals all members and waits until they have arrived.
     async fn wait(&self) {
         self.missing.set(self.members.len());
         for member in &self.members {
             member.is_called.set(true);
-            // Before its first poll it has no waker, and will see the call.
+            // A member has no waker before its first poll, but that poll sees the flag.
             if let Some(waker) = member.waker.borrow_mut().take() {
                 waker.wake();
             }

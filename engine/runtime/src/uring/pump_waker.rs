@@ -1,9 +1,10 @@
-//! Waking the pump while it sleeps in glommio's reactor.
+//! Wakes the pump while it sleeps in glommio's reactor. This is a separate module to avoid an
+//! import cycle.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Poll, Waker};
 
-/// Held by whoever may need the pump before its sleep is over.
+/// A handle for components that need to interrupt the pump's sleep.
 #[derive(Debug, Default)]
 pub(super) struct PumpWaker {
     pump: RefCell<Option<Waker>>,
@@ -11,7 +12,6 @@ pub(super) struct PumpWaker {
 }
 
 impl PumpWaker {
-    /// Lets the pump look again.
     pub(super) fn wake(&self) {
         self.woken.set(true);
         if let Some(pump) = self.pump.borrow_mut().take() {
@@ -19,7 +19,6 @@ impl PumpWaker {
         }
     }
 
-    /// Waits until the pump is woken.
     pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
         if self.woken.take() {
             return Poll::Ready(());

@@ -1,8 +1,8 @@
-//! What the shard leaves to glommio's reactor, and passing through it.
+//! Tracks the operations that depend on glommio's reactor, and forces the executor to run it.
 //!
-//! glommio polls its rings between turns only, a turn lasts until nothing is runnable, and its own
-//! `yield_now` ends no turn. A read of an eventfd that is always ready does: its completion is only
-//! seen after the rings were polled. Measured at 8 us; a timer of 1 us costs 35 to 44.
+//! glommio only polls its rings between turns. A turn lasts until no task is runnable, and
+//! `yield_now` does not end it. Reading an always-ready eventfd does, because the completion is
+//! only seen after the rings are polled. That takes 8 us, whereas a 1 us timer takes 35 to 44 us.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -16,21 +16,21 @@ use glommio::io::BufferedFile;
 use super::sys;
 use super::turn::TURN_MAX;
 
-/// Even with nothing known to wait for it, glommio gets to its rings this often: dropped files are
-/// closed there.
+/// The reactor runs at least this often even with no tracked operation, because it closes dropped
+/// files.
 const AGE_MAX: Duration = Duration::from_millis(100);
 
-/// The shard's dealings with glommio's reactor.
+/// The shard's interface to glommio's reactor.
 pub(super) struct Reactor {
-    /// An eventfd that never runs dry.
+    /// An eventfd that is always readable.
     ready: BufferedFile,
-    /// Operations that are completed there and nowhere else.
+    /// The number of pending operations that only the reactor can complete.
     open: Cell<usize>,
 }
 
 impl Reactor {
     pub(super) fn new() -> io::Result<Self> {
-        // In semaphore mode a read takes one; 2^62 of them are not used up.
+        // In semaphore mode, each read decrements the counter by one, so 2^62 never runs out.
         let event = sys::event_fd(1, libc::EFD_SEMAPHORE)?;
         sys::event_add(event.as_fd(), 1 << 62)?;
         Ok(Self {
@@ -39,30 +39,30 @@ impl Reactor {
         })
     }
 
-    /// Returns whether an operation waits for it: the shard must sleep there, not elsewhere.
+    /// Returns whether an operation is pending, in which case the shard must sleep in the reactor.
     pub(super) fn is_needed(&self) -> bool {
         self.open.get() > 0
     }
 
-    /// Returns whether the executor, `away` from it for so long, has to pass through it.
+    /// Returns whether the reactor must run, given that it last ran `away` ago.
     pub(super) fn is_due(&self, away: Duration) -> bool {
         away > if self.is_needed() { TURN_MAX } else { AGE_MAX }
     }
 
-    /// Lets the executor through its reactor, once all other tasks have run.
+    /// Makes the executor run its reactor after all other runnable tasks.
     pub(super) async fn pass(&self) {
-        // An error (no memory for the request) only means that the turn goes on.
+        // An error, such as no memory for the request, only makes the current turn longer.
         if let Err(error) = self.ready.read_at(0, 8).await {
             tracing::debug!(%error, "cannot end a scheduling turn early");
         }
     }
 
-    /// Awaits what only glommio's reactor completes.
+    /// Tracks a future that only glommio's reactor can complete.
     ///
-    /// Every future of glommio's that needs its rings, its threads or its timers goes through here: a
-    /// shard that does not know of it may sleep elsewhere.
+    /// Every glommio future that uses its rings, threads or timers must go through here. Otherwise
+    /// the shard may sleep outside the reactor and miss the completion.
     ///
-    /// *Cost*: an allocation, which keeps the futures around it small.
+    /// The future is boxed, which keeps the enclosing futures small.
     pub(super) fn through<F: Future>(
         self: &Rc<Self>,
         operation: F,
@@ -78,7 +78,7 @@ impl Reactor {
     }
 }
 
-/// Counts as open as long as it lives.
+/// Counts as a pending operation until it is dropped.
 struct Open(Rc<Reactor>);
 
 impl Open {

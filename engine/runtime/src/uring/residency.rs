@@ -1,4 +1,5 @@
-//! Which part of a file range is in the page cache, so that sending it does not wait for the disk.
+//! Checks whether a file range is in the page cache, and whether it is read often enough to be
+//! cached.
 
 use std::fs::File;
 use std::io;
@@ -7,19 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::sys;
 
-/// The unit of the page cache.
 const PAGE_SIZE: u64 = 4096;
 
-/// Set once `cachestat` has been refused: before Linux 6.5, or by a system call filter that does not know it.
+/// Set once `cachestat` has been rejected, which happens before Linux 6.5 and under seccomp filters
+/// that do not allow it.
 static LACKS_CACHESTAT: AtomicBool = AtomicBool::new(false);
 
-/// Set once `mincore`, which takes its place, has been refused too.
+/// Set once the fallback, `mincore`, has been rejected too.
 static UNKNOWN: AtomicBool = AtomicBool::new(false);
 
-/// Returns whether all of a range is in the page cache.
+/// Returns whether a whole range is in the page cache.
 ///
-/// Where the kernel cannot tell, nothing counts as resident: then a read past the cache is a waste at
-/// times, but no shard ever stalls.
+/// If the kernel cannot report residency, this returns false. That may cause unnecessary direct
+/// reads, but never blocks a shard.
 pub(super) fn is_resident(file: &File, position: u64, length: u64) -> bool {
     if UNKNOWN.load(Ordering::Relaxed) {
         return false;
@@ -39,7 +40,7 @@ pub(super) fn is_resident(file: &File, position: u64, length: u64) -> bool {
     })
 }
 
-/// Returns whether a system call is missing or forbidden, so that it would fail again.
+/// Returns whether a system call is unimplemented or forbidden, so that retrying is pointless.
 fn is_refusal(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -47,12 +48,12 @@ fn is_refusal(error: &io::Error) -> bool {
     )
 }
 
-/// Returns whether the kernel tells what is in the page cache, as far as it was asked.
+/// Returns false once both `cachestat` and `mincore` have been rejected.
 pub(super) fn is_known() -> bool {
     !UNKNOWN.load(Ordering::Relaxed)
 }
 
-/// Returns how many pages a range touches.
+/// Returns the number of pages that a range overlaps.
 fn pages(position: u64, length: u64) -> u64 {
     if length == 0 {
         return 0;
@@ -62,7 +63,7 @@ fn pages(position: u64, length: u64) -> u64 {
     last - first + 1
 }
 
-/// Reads through the page cache, to the end of the range or of the file.
+/// Reads through the page cache until the buffer is full or the file ends.
 pub(super) fn read(file: &File, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
     use std::os::unix::fs::FileExt;
     let mut filled = 0;

@@ -1,14 +1,14 @@
-//! Sending ranges of files without stalling the shard.
+//! Sends file ranges to a socket without blocking the shard.
 //!
-//! | the range is | it leaves by | cost |
+//! | range | method | cost |
 //! |---|---|---|
-//! | in the page cache | sendfile, without waiting | no copy; 0.16 CPU-s/GiB |
-//! | not, or unknown | direct reads of 128 KiB, one ahead, and send | 0.33 CPU-s/GiB; the cache stays as it is |
-//! | not, but it is read often | a read into the page cache on a helper thread, then sendfile | once; the next readers find it there |
-//! | the same, but no descriptor is left for it | reads of 64 KiB on a helper thread, and send | the cache fills with it |
+//! | in the page cache | non-blocking sendfile | no copy, 0.16 CPU-s/GiB |
+//! | not cached, or unknown | direct reads of 128 KiB with one read ahead, then send | 0.33 CPU-s/GiB, leaves the cache unchanged |
+//! | not cached, but hot | a helper thread fills the page cache, then sendfile | paid once, later readers hit the cache |
+//! | not cached, and no descriptor for direct reads | buffered reads of 64 KiB on a helper thread, then send | fills the cache |
 //!
-//! sendfile of a range that is not cached reads it in place, and everything else on the shard waits
-//! for the disk: milliseconds, up to seconds. So each piece is looked up first.
+//! On a cache miss, sendfile reads from disk synchronously and blocks the whole shard for
+//! milliseconds or even seconds. Residency is therefore checked before each piece.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,29 +27,30 @@ use crate::descriptors;
 use crate::file::FileReaderArm;
 use crate::semaphore::Permit;
 
-/// Bytes looked up in the page cache and sent at a time.
+/// The number of bytes checked for residency and passed to sendfile at a time.
 const WARM_PIECE_MAX: u64 = 256 * 1024;
 
-/// Bytes brought into the page cache before some of them are sent.
+/// The number of bytes read into the page cache before sending resumes.
 const FILL_MAX: u64 = 1024 * 1024;
 
-/// What one connection keeps for sending file ranges.
+/// The per-connection state for sending file ranges.
 #[derive(Default)]
 pub(super) struct FileSender {
     nonblocking: bool,
     cold: Option<Cold>,
 }
 
-/// A file opened for direct reads on this shard: kept while a consumer reads on in it.
+/// A file opened for direct reads on this shard. It stays open while a consumer keeps reading from
+/// it.
 struct Cold {
     reader: FileReader,
     direct: DirectFile,
     used: bool,
-    /// One of the shard's places for such files.
+    /// Counts against the shard's limit on such files.
     _place: Permit,
 }
 
-/// The range at the front of a queue.
+/// The file range at the front of a send queue.
 struct Range {
     reader: FileReader,
     position: u64,
@@ -57,21 +58,21 @@ struct Range {
 }
 
 impl FileSender {
-    /// Begins a flush.
+    /// Marks the start of a flush.
     pub(super) fn begin(&mut self) {
         if let Some(cold) = &mut self.cold {
             cold.used = false;
         }
     }
 
-    /// Ends a flush: a file that it did not read from is closed.
+    /// Marks the end of a flush, and closes the direct descriptor if the flush did not use it.
     pub(super) async fn end(&mut self) {
         if let Some(cold) = self.cold.take_if(|cold| !cold.used) {
             cold.close().await;
         }
     }
 
-    /// Closes what is open.
+    /// Closes the direct descriptor, if there is one.
     pub(super) async fn close(self) {
         if let Some(cold) = self.cold {
             cold.close().await;
@@ -80,14 +81,14 @@ impl FileSender {
 
     /// Sends some or all of the file range at the front of the queue.
     ///
-    /// *Errors*: `UnexpectedEof` if the file is shorter than the range; the connection is then cut in
-    /// the middle of an answer and of no more use.
+    /// Fails with `UnexpectedEof` if the file is shorter than the range. The response is then
+    /// incomplete, so the connection is unusable.
     pub(super) async fn send(&mut self, stream: &Stream, queue: &mut SendQueue) -> io::Result<()> {
         let Some(range) = front(queue) else {
             return Ok(());
         };
         if !self.nonblocking {
-            // sendfile has no flag for it.
+            // sendfile has no equivalent of `MSG_DONTWAIT`.
             stream.socket().set_nonblocking(true)?;
             self.nonblocking = true;
         }
@@ -101,7 +102,7 @@ impl FileSender {
         }
     }
 
-    /// Sends a range by direct reads, ahead of the socket.
+    /// Sends a range using direct reads with read-ahead.
     async fn send_cold(
         &mut self,
         stream: &Stream,
@@ -130,7 +131,7 @@ impl FileSender {
         }
     }
 
-    /// Opens a file for direct reads; `None` if there is no descriptor for it.
+    /// Opens a file for direct reads. Returns `None` if no descriptor is available.
     async fn open_cold(&mut self, reader: &FileReader) -> io::Result<Option<DirectFile>> {
         if let Some(cold) = &mut self.cold
             && cold.reader.is_same(reader)
@@ -190,7 +191,7 @@ fn front(queue: &SendQueue) -> Option<Range> {
     }
 }
 
-/// Brings the beginning of a range into the page cache if it is read often; returns whether it did.
+/// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
 async fn fill(range: &Range) -> io::Result<bool> {
     let is_often = range.reader.note_read(range.position, range.length);
     if !is_often || !residency::is_known() {
@@ -223,10 +224,11 @@ async fn send_warm(
     Ok(())
 }
 
-/// Sends a piece that is not in the page cache by way of it, with the descriptor that there is.
+/// Sends an uncached piece by reading it through the page cache. This is the fallback when no
+/// direct descriptor is available.
 ///
-/// Any number of connections may come here, so none keeps the bytes while it waits for its client. The page cache
-/// has what the socket does not take.
+/// Any number of connections can take this path, so none may hold a buffer while it waits for its
+/// client. Bytes that the socket does not accept are read from the page cache again.
 async fn send_by_helper(stream: &Stream, range: &Range, queue: &mut SendQueue) -> io::Result<()> {
     stream.writable().await;
     let _turn = context::with(|context| context.cold.by_helper.acquire(1)).await;
@@ -239,7 +241,7 @@ async fn send_by_helper(stream: &Stream, range: &Range, queue: &mut SendQueue) -
     Ok(())
 }
 
-/// Sends bytes that were read ahead, taking them off the queue as they go.
+/// Sends bytes that were read ahead, advancing the queue as the socket accepts them.
 async fn send_all(stream: &Stream, mut bytes: &[u8], queue: &mut SendQueue) -> io::Result<()> {
     while !bytes.is_empty() {
         let some = bytes

@@ -1,17 +1,17 @@
-//! Starting one executor per core, watching them, and ending in order.
+//! Starts one executor per core, monitors them, and shuts them down in order.
 //!
 //! ```text
-//!   launching thread                     shard threads
-//!   signals blocked, barrier registered
-//!   spawn ──────────────────────────────► make the executor
-//!   wait for Ready of all      ◄───────── Ready | Failed
+//!   launcher thread                      shard threads
+//!   block signals, register membarrier
+//!   spawn ──────────────────────────────► create the executor
+//!   wait until all are Ready   ◄───────── Ready | Failed
 //!   open the gates ─────────────────────► main(mesh)
-//!   watch, once a second                  …
-//!   wait for Ended of all      ◄───────── Ended | Panicked
+//!   run the watchdog every second         …
+//!   wait until all have Ended  ◄───────── Ended | Panicked
 //! ```
 //!
-//! A shard that cannot start lets none run. A panic (in builds where it unwinds) ends its shard, and
-//! the launcher returns at once: the others are in an unknown state.
+//! If one shard fails to start, none runs. In builds where panics unwind, a panic stops its shard
+//! and the launcher returns immediately, leaving the other shards in an unknown state.
 
 use std::any::Any;
 use std::future::Future;
@@ -48,19 +48,21 @@ use crate::arm;
 use crate::contract::{LaunchError, LaunchOptions, Pinning, Queue, Shortages};
 use crate::mesh::{Mesh, MeshArm};
 
-/// glommio's preemption timer, which must never fire: when it is due between two of the executor's
-/// steps, a wake-up is lost and the shard sleeps with runnable tasks (measured with 1 ms, and with
-/// 100 ms under CPU throttling; never with this).
+/// The period of glommio's preemption timer, which must never fire. If it expires between two
+/// executor steps, a wake-up is lost and the shard sleeps with runnable tasks. This was observed
+/// with 1 ms, and with 100 ms under CPU throttling.
 const PREEMPT_NEVER: Duration = Duration::from_hours(1);
 
-/// Helper threads per shard: one that is slow (a directory sync) leaves the other.
+/// Helper threads per shard. With two, one slow job such as a directory sync does not block the
+/// rest.
 const POOL_THREADS: usize = 2;
 
-/// Kernel workers that one shard's rings may use, bounded and unbounded. The kernel's own choice lets
-/// two syncs run at a time; with 64, 1,024 files took 48,000 syncs a second instead of 19,000.
+/// The limits on bounded and unbounded io_uring workers per shard. The kernel's default allows only
+/// two concurrent syncs. With 64, a test with 1,024 files reached 48,000 syncs per second instead
+/// of 19,000.
 pub(super) const RING_WORKERS_MAX: [u32; 2] = [64, 64];
 
-/// What a shard's thread tells the launcher.
+/// A status message from a shard's thread to the launcher.
 enum Event {
     Ready,
     Failed(io::Error),
@@ -68,14 +70,14 @@ enum Event {
     Panicked(String),
 }
 
-/// What the launcher keeps of one shard.
+/// The launcher's state for one shard.
 struct Launched {
     heartbeat: Arc<Heartbeat>,
     watchdog: Watchdog,
     gate: Option<Sender<()>>,
 }
 
-/// What a shard's thread starts with.
+/// The arguments passed to a shard's thread.
 struct Start<Q: Send + 'static, R: Send + 'static> {
     shard: ShardId,
     options: LaunchOptions,
@@ -85,7 +87,7 @@ struct Start<Q: Send + 'static, R: Send + 'static> {
     gate: Receiver<()>,
 }
 
-/// Starts the shards and blocks until all have ended; see [`crate::launch`].
+/// Starts the shards and blocks until all have stopped. See [`crate::launch`].
 pub(crate) fn launch<Q, R, M, F>(options: &LaunchOptions, main: M) -> Result<(), LaunchError>
 where
     Q: Send + 'static,
@@ -130,7 +132,8 @@ where
     wait(&received, &mut shards, &doorbells)
 }
 
-/// Opens the gates when all are ready, watches, and returns when all have ended or one has failed.
+/// Opens the gates once all shards are ready, then runs the watchdog until all have stopped or one
+/// has failed.
 fn wait(
     received: &Receiver<(ShardId, Event)>,
     shards: &mut [Launched],
@@ -143,7 +146,7 @@ fn wait(
                 starting -= 1;
                 if starting == 0 {
                     for shard in &mut *shards {
-                        // A thread that is gone has reported why.
+                        // A thread that has exited has already reported why.
                         shard.gate.take().map(|gate| gate.send(()).ok());
                     }
                 }
@@ -162,13 +165,13 @@ fn wait(
                     }
                 }
             }
-            // Every thread has dropped its end: all have ended.
+            // Every thread has dropped its sender, so all shards have stopped.
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
     }
 }
 
-/// The life of a shard's thread.
+/// The body of a shard's thread.
 fn run_shard<Q, R, M, F>(start: Start<Q, R>, main: M)
 where
     Q: Send + 'static,
@@ -185,7 +188,7 @@ where
         gate,
     } = start;
     let tell = |event| events.send((shard, event)).ok();
-    // Told to the other shards however this one ends.
+    // Notify the other shards however this thread exits.
     let _departure = port.departure();
     let executor = match executor(&options, shard) {
         Ok(executor) => executor,
@@ -210,7 +213,7 @@ where
             mesh.end();
             mesh_pump.await;
             context::with(|context| context.disk.drain());
-            // Cancels: they serve for ever.
+            // These tasks never finish, so cancel them.
             drop(serving);
             Ok(())
         }))
@@ -224,13 +227,14 @@ where
     };
 }
 
-/// Puts the parts of a shard together, inside its running executor.
+/// Creates a shard's components. Must be called inside its running executor.
 fn assemble(
     shard: ShardId,
     heartbeat: Arc<Heartbeat>,
     options: &LaunchOptions,
 ) -> io::Result<ShardContext> {
-    // The order of `Queue`. No queue asks for a latency: that would lower the preemption timer.
+    // The order matches `Queue`. No queue requests low latency, because that would shorten the
+    // preemption timer.
     let queues =
         [(1000, "latency"), (400, "throughput"), (100, "background")].map(|(shares, name)| {
             glommio::executor().create_task_queue(
@@ -280,17 +284,19 @@ fn executor(options: &LaunchOptions, shard: ShardId) -> io::Result<LocalExecutor
         .name("shard")
         .io_memory(options.io_memory.as_usize())
         .preempt_timer(PREEMPT_NEVER)
-        // Unbound: helpers may use all cores of the process, above all not just this one.
+        // Helper threads may run on any of the process's cores, so that they do not compete with a
+        // pinned shard.
         .blocking_thread_pool_placement(PoolPlacement::Unbound(POOL_THREADS))
         .make()?;
     raise_ring_workers();
     Ok(executor)
 }
 
-/// Raises the kernel's worker limit on this thread's rings.
+/// Raises the kernel's worker limit for this thread's rings.
 ///
-/// glommio keeps the descriptors to itself, so all rings of the process are told; those of other
-/// shards get the value they have or will have. Without /proc things work, slower.
+/// glommio does not expose its ring descriptors, so this updates every ring in the process. That is
+/// harmless, because all shards use the same value. Without `/proc`, the default limit stays and
+/// syncs are slower.
 fn raise_ring_workers() {
     for ring in ring_descriptors() {
         if let Err(error) = sys::ring_workers_max(ring, RING_WORKERS_MAX) {
@@ -314,7 +320,7 @@ pub(super) fn ring_descriptors() -> Vec<i32> {
         .collect()
 }
 
-/// Returns what a panic said.
+/// Extracts the message from a panic payload.
 fn message(panic: &(dyn Any + Send)) -> String {
     let text = panic
         .downcast_ref::<&str>()

@@ -1,4 +1,4 @@
-//! Signals as reads of a signalfd.
+//! Receives signals through a signalfd.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,17 +9,17 @@ use super::poller::{Poller, Registration};
 use super::sys;
 use crate::contract::Signal;
 
-/// The size of `struct signalfd_siginfo`; its first four bytes are the signal's number.
+/// The size of `struct signalfd_siginfo`, whose first four bytes are the signal number.
 const RECORD_SIZE: usize = 128;
 
-/// The first shard's descriptor.
+/// The signalfd through which shard 0 receives signals.
 pub(super) struct Signals {
     descriptor: OwnedFd,
     registration: Registration,
 }
 
 impl Signals {
-    /// Opens it; the signals were blocked by the launcher.
+    /// Opens the signalfd. The launcher has already blocked the signals.
     pub(super) fn open(poller: &Rc<Poller>) -> io::Result<Self> {
         let descriptor = sys::signal_fd()?;
         Ok(Self {
@@ -28,7 +28,6 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal.
     pub(super) async fn next(&self) -> io::Result<Signal> {
         let mut record = [0; RECORD_SIZE];
         loop {

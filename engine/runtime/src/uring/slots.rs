@@ -1,6 +1,6 @@
-//! Values under numbers that the kernel hands back.
+//! A slab whose keys are passed through the kernel as epoll or io_uring user data.
 
-/// Values by number; a number is used again once its value is removed.
+/// Stores values under integer keys. A key is reused after its value is removed.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     slots: Vec<Option<T>>,
@@ -17,7 +17,7 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// Takes a value in and returns its number.
+    /// Stores a value and returns its key.
     pub(super) fn insert(&mut self, value: T) -> usize {
         let number = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -29,18 +29,16 @@ impl<T> Slots<T> {
         number
     }
 
-    /// Returns the value under a number from the kernel, if there is one.
+    /// Looks up a key in the `u64` form that the kernel returns.
     pub(super) fn get(&self, number: u64) -> Option<&T> {
         let number = usize::try_from(number).ok()?;
         self.slots.get(number)?.as_ref()
     }
 
-    /// Returns the value under a number.
     pub(super) fn get_mut(&mut self, number: usize) -> Option<&mut T> {
         self.slots.get_mut(number)?.as_mut()
     }
 
-    /// Lets a value go.
     pub(super) fn remove(&mut self, number: usize) -> Option<T> {
         let value = self.slots.get_mut(number)?.take()?;
         self.free.push(number);

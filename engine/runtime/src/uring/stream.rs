@@ -1,4 +1,4 @@
-//! A connected socket of this shard, shared by its two halves and by what sends files.
+//! A connected socket on this shard, shared by its read half, write half and file sender.
 
 use std::cell::Cell;
 use std::io;
@@ -13,16 +13,17 @@ use socket2::{SockAddr, Socket};
 use super::poller::Registration;
 use super::{context, sys};
 
-/// Bytes in one send: about 100 us of copying, so that a large answer yields in between.
+/// The maximum size of one send. Copying it takes about 100 us, so a large response yields between
+/// sends.
 pub(super) const SEND_SIZE_MAX: usize = 512 * 1024;
 
-/// Bytes in one receive, for the same reason.
+/// The maximum size of one receive, for the same reason.
 const RECEIVE_SIZE_MAX: usize = 512 * 1024;
 
-/// A socket that never waits by itself. Dropped before [`Stream::finish`], it aborts the connection.
+/// A socket with non-blocking I/O. Dropping it before [`Stream::finish`] resets the connection.
 pub(super) struct Stream {
     registration: Registration,
-    /// `None` once it was taken.
+    /// `None` after `into_socket`.
     socket: Option<Socket>,
     finished: Cell<bool>,
 }
@@ -36,13 +37,13 @@ impl Stream {
         })
     }
 
-    /// Returns the socket, for system calls that do not wait.
+    /// Returns the socket, which must only be used for non-blocking calls.
     pub(super) fn socket(&self) -> &Socket {
         let socket = self.socket.as_ref();
         socket.expect("a stream has its socket until it ends")
     }
 
-    /// Takes the socket, which the shard's poller forgets, and the other side's address.
+    /// Deregisters the socket from the shard's poller, and returns it with the peer's address.
     pub(super) fn into_socket(mut self) -> io::Result<(Socket, SockAddr)> {
         let peer = self.socket().peer_addr()?;
         self.registration.withdraw(self.socket())?;
@@ -55,7 +56,7 @@ impl Stream {
         self.registration.writable().await;
     }
 
-    /// Sends what the socket takes now, which may be nothing.
+    /// Sends as much as the socket accepts without blocking, which may be nothing.
     pub(super) fn send_now(&self, bytes: &[u8]) -> io::Result<usize> {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         match self.socket().send_with_flags(bytes, flags) {
@@ -68,7 +69,7 @@ impl Stream {
         }
     }
 
-    /// Calls until it does not block, waiting for room in between.
+    /// Retries `call` until it does not return `WouldBlock`, waiting for writability in between.
     pub(super) async fn when_writable(
         &self,
         mut call: impl FnMut(&Socket) -> io::Result<usize>,
@@ -85,7 +86,7 @@ impl Stream {
         }
     }
 
-    /// Reads into the spare capacity of `buffer`, of which there is some.
+    /// Reads into the spare capacity of `buffer`, which must not be zero.
     pub(super) fn poll_read(
         &self,
         context: &Context<'_>,
@@ -111,7 +112,7 @@ impl Stream {
         }
     }
 
-    /// Ends the writing direction.
+    /// Shuts down writing.
     pub(super) fn finish(&self) -> io::Result<()> {
         self.finished.set(true);
         self.socket().shutdown(Shutdown::Write)
@@ -123,7 +124,8 @@ impl Drop for Stream {
         if let Some(socket) = &self.socket
             && !self.finished.get()
         {
-            // A close without this would send what is left and look like an orderly end.
+            // A zero linger time makes the close send RST. Otherwise the peer would see the
+            // remaining data and a normal EOF.
             if let Err(error) = socket.set_linger(Some(Duration::ZERO)) {
                 tracing::debug!(%error, "cannot reset a connection: closing it normally");
             }

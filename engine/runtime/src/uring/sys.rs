@@ -1,4 +1,4 @@
-//! System calls that neither std nor socket2 offers, each behind a safe and checked function.
+//! Safe wrappers for system calls that neither std nor socket2 provides.
 
 #![expect(
     unsafe_code,
@@ -21,40 +21,41 @@ use types::ByteCount;
 
 use crate::contract::{DiskSpace, Transferred};
 
-/// Turns a result of -1 into the thread's last error.
+/// Converts a result of -1 to the error in `errno`.
 fn check(result: libc::c_long) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
-/// Makes an eventfd that closes on exec. Blocking, so that a ring's read of it waits.
+/// Creates a close-on-exec eventfd. It is blocking unless `flags` specifies otherwise, so that a
+/// read through a ring waits.
 pub(super) fn event_fd(initial: u32, flags: libc::c_int) -> io::Result<OwnedFd> {
-    // SAFETY: no pointers; the result is checked before it is owned.
+    // SAFETY: no pointers are passed, and the result is checked before it is owned.
     let fd = unsafe { libc::eventfd(initial, flags | libc::EFD_CLOEXEC) };
     own(fd)
 }
 
-/// Adds to an eventfd.
+/// Adds `count` to an eventfd.
 ///
-/// *Errors*: none that a caller can act on; the counter is 64 bits wide and never near its end.
+/// This does not fail in practice, because the 64-bit counter never comes close to overflowing.
 pub(super) fn event_add(fd: BorrowedFd<'_>, count: u64) -> io::Result<()> {
     let bytes = count.to_ne_bytes();
-    // SAFETY: `bytes` is readable for its length during the call.
+    // SAFETY: `bytes` is valid for reads of its length during the call.
     let written = unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len()) };
     check(isize_to_long(written)).map(drop)
 }
 
-/// Blocks the signals that are read, and those that a write brings, on this thread and on those that it
-/// starts from now on.
+/// Blocks the signals that the signalfd reads, and those that a write can raise, on this thread and
+/// on threads that it starts later.
 ///
-/// Without SIGTTOU a terminal is written to from the background; without SIGXFSZ a write beyond
-/// `ulimit -f` fails and ends nothing.
+/// With SIGTTOU blocked, a background process can write to its terminal. With SIGXFSZ blocked, a
+/// write beyond `ulimit -f` fails instead of killing the process.
 pub(crate) fn hold_signals() -> io::Result<()> {
     let mut set = signal_set();
     for signal in [libc::SIGTTOU, libc::SIGXFSZ] {
-        // SAFETY: `set` is initialised and `signal` a valid number.
+        // SAFETY: `set` is initialized and `signal` is a valid signal number.
         unsafe { libc::sigaddset(&raw mut set, signal) };
     }
-    // SAFETY: `set` is initialised; a null old set is allowed.
+    // SAFETY: `set` is initialized, and the old set may be null.
     let result =
         unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()) };
     match result {
@@ -63,66 +64,67 @@ pub(crate) fn hold_signals() -> io::Result<()> {
     }
 }
 
-/// Makes a descriptor that reads signals blocked by [`hold_signals`].
+/// Creates a signalfd for SIGTERM, SIGINT and SIGHUP, which [`block_signals`] must have blocked.
 pub(super) fn signal_fd() -> io::Result<OwnedFd> {
     let set = signal_set();
-    // SAFETY: `set` is initialised; -1 asks for a new descriptor.
+    // SAFETY: `set` is initialized, and -1 requests a new descriptor.
     let fd = unsafe { libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) };
     own(fd)
 }
 
 fn signal_set() -> libc::sigset_t {
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: the pointer is valid for writing; the call initialises all of the set and cannot fail.
+    // SAFETY: the pointer is valid for writes. The call initializes the whole set and cannot fail.
     unsafe { libc::sigemptyset(set.as_mut_ptr()) };
-    // SAFETY: initialised by the call before.
+    // SAFETY: `sigemptyset` has initialized the set.
     let mut set = unsafe { set.assume_init() };
     for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP] {
-        // SAFETY: `set` is initialised and `signal` a valid number.
+        // SAFETY: `set` is initialized and `signal` is a valid signal number.
         unsafe { libc::sigaddset(&raw mut set, signal) };
     }
     set
 }
 
-/// Asks whether this process may read and write a file, or make names in a directory.
+/// Checks that this process can read and write a file, or list and create entries in a directory.
 pub(super) fn check_access(path: &Path, is_dir: bool) -> io::Result<()> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let search = if is_dir { libc::X_OK } else { 0 };
     let mode = libc::R_OK | libc::W_OK | search;
-    // SAFETY: `path` ends with a zero and lives during the call.
+    // SAFETY: `path` is NUL-terminated and outlives the call.
     let result = unsafe { libc::faccessat(libc::AT_FDCWD, path.as_ptr(), mode, libc::AT_EACCESS) };
     check(result.into()).map(drop)
 }
 
-/// Returns the number of the user whose rights this process has.
+/// Returns the effective user ID.
 pub(super) fn user() -> u32 {
-    // SAFETY: no arguments, and it cannot fail.
+    // SAFETY: the call takes no arguments and cannot fail.
     unsafe { libc::geteuid() }
 }
 
-/// See [`crate::register_memory_barrier`]. A kernel without it is no error: glommio finds another way.
+/// See [`crate::register_memory_barrier`]. Errors are ignored, because glommio has a fallback for
+/// kernels without membarrier.
 pub(crate) fn register_memory_barrier() {
     const REGISTER_PRIVATE_EXPEDITED: libc::c_int = 1 << 4;
-    // SAFETY: no pointers.
+    // SAFETY: no pointers are passed.
     unsafe { libc::syscall(libc::SYS_membarrier, REGISTER_PRIVATE_EXPEDITED, 0, 0) };
 }
 
-/// Fills the front of a buffer with random bytes and returns how many.
+/// Fills a prefix of the buffer with random bytes and returns its length.
 pub(super) fn random(bytes: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: `bytes` is writable for its length during the call.
+    // SAFETY: `bytes` is valid for writes of its length during the call.
     let count = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) };
     check(isize_to_long(count))
 }
 
-/// Returns the cores in this thread's affinity.
+/// Returns the cores in this thread's affinity mask.
 pub(super) fn affinity() -> io::Result<Vec<usize>> {
-    // A set of 1,024 cores is what libc offers and more than a node may have shards.
+    // libc's `cpu_set_t` holds 1,024 cores, which is more than the maximum number of shards.
     let mut set = MaybeUninit::<libc::cpu_set_t>::zeroed();
     let size = size_of::<libc::cpu_set_t>();
-    // SAFETY: the pointer is valid for writing `size` bytes.
+    // SAFETY: the pointer is valid for writes of `size` bytes.
     let result = unsafe { libc::sched_getaffinity(0, size, set.as_mut_ptr()) };
     check(result.into())?;
-    // SAFETY: zeroed, and a set of bits has no invalid value.
+    // SAFETY: the set was zeroed, and every bit pattern is valid.
     let set = unsafe { set.assume_init() };
     let cores = usize::try_from(libc::CPU_SETSIZE).unwrap_or(0);
     Ok((0..cores)
@@ -133,17 +135,17 @@ pub(super) fn affinity() -> io::Result<Vec<usize>> {
         .collect())
 }
 
-/// Returns the soft limit of a resource; the largest number is unlimited.
+/// Returns the soft limit of a resource. `u64::MAX` means unlimited.
 pub(super) fn limit(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     Ok(limits(resource)?.rlim_cur)
 }
 
-/// Raises the soft limit of a resource to the hard one and returns it.
+/// Raises the soft limit of a resource to the hard limit and returns it.
 pub(super) fn raise_limit(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     let mut limit = limits(resource)?;
     if limit.rlim_cur < limit.rlim_max {
         limit.rlim_cur = limit.rlim_max;
-        // SAFETY: `limit` is readable during the call.
+        // SAFETY: `limit` is valid for reads during the call.
         let result = unsafe { libc::setrlimit(resource, &raw const limit) };
         check(result.into())?;
     }
@@ -153,20 +155,20 @@ pub(super) fn raise_limit(resource: libc::__rlimit_resource_t) -> io::Result<u64
 fn limits(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     const _: () = assert!(libc::RLIM_INFINITY == u64::MAX);
     let mut limit = MaybeUninit::<libc::rlimit>::zeroed();
-    // SAFETY: the pointer is valid for writing.
+    // SAFETY: the pointer is valid for writes.
     let result = unsafe { libc::getrlimit(resource, limit.as_mut_ptr()) };
     check(result.into())?;
-    // SAFETY: zeroed, and any value is valid.
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
     Ok(unsafe { limit.assume_init() })
 }
 
 /// Returns the kernel's release, such as `6.18.44`.
 pub(super) fn kernel_release() -> io::Result<String> {
     let mut name = MaybeUninit::<libc::utsname>::zeroed();
-    // SAFETY: the pointer is valid for writing.
+    // SAFETY: the pointer is valid for writes.
     let result = unsafe { libc::uname(name.as_mut_ptr()) };
     check(result.into())?;
-    // SAFETY: zeroed, and any value is valid.
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
     let name = unsafe { name.assume_init() };
     let release: Vec<u8> = name
         .release
@@ -177,14 +179,14 @@ pub(super) fn kernel_release() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&release).into_owned())
 }
 
-/// Returns the room on the file system that holds `path`.
+/// Returns the size and free space of the file system that contains `path`.
 pub(super) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: `path` ends with a zero byte; `stat` is valid for writing.
+    // SAFETY: `path` is NUL-terminated, and `stat` is valid for writes.
     let result = unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) };
     check(result.into())?;
-    // SAFETY: zeroed, and any value is valid.
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
     let stat = unsafe { stat.assume_init() };
     let bytes = |blocks: u64| ByteCount(blocks.saturating_mul(stat.f_frsize));
     Ok(DiskSpace {
@@ -193,10 +195,10 @@ pub(super) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     })
 }
 
-/// What a trial of io_uring showed.
+/// The result of probing for io_uring support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RingTrial {
-    /// A ring can be made and asked what it can do.
+    /// A ring can be created and its supported operations queried.
     Works,
     /// `io_uring_setup` failed with this error number.
     SetupDenied(i32),
@@ -204,21 +206,22 @@ pub(super) enum RingTrial {
     RegisterDenied(i32),
 }
 
-/// Tries what glommio does first, and panics over when it fails: makes a ring and probes it.
+/// Creates and probes a ring. glommio does the same at startup, but panics on failure.
 pub(super) fn try_ring() -> RingTrial {
     const REGISTER_PROBE: libc::c_int = 8;
     const PARAMS_SIZE: usize = 120;
     const PROBE_OPS: usize = 64;
-    // struct io_uring_params and struct io_uring_probe: zeros in, plain integers out.
+    // `struct io_uring_params` and `struct io_uring_probe` contain only integers, so zeroed arrays
+    // can stand in for them.
     let mut params = [0_u64; PARAMS_SIZE / 8];
-    // SAFETY: `params` is writable for the 120 bytes that the kernel knows of.
+    // SAFETY: `params` is valid for writes of the 120 bytes of `struct io_uring_params`.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 2, params.as_mut_ptr()) };
     let ring = match check(ring).and_then(|fd| own(RawFd::try_from(fd).unwrap_or(-1))) {
         Ok(ring) => ring,
         Err(error) => return RingTrial::SetupDenied(error.raw_os_error().unwrap_or(0)),
     };
     let mut probe = [0_u64; 2 + PROBE_OPS];
-    // SAFETY: `probe` is writable for its head of 16 bytes and 64 operations of 8 bytes.
+    // SAFETY: `probe` is valid for writes of a 16-byte header and 64 entries of 8 bytes.
     let result = unsafe {
         libc::syscall(
             libc::SYS_io_uring_register,
@@ -234,13 +237,13 @@ pub(super) fn try_ring() -> RingTrial {
     }
 }
 
-/// Sets how many kernel workers the rings of this thread may use, and returns what it was before:
-/// bounded ones (files), unbounded ones (the rest). Zero leaves a limit as it is.
+/// Sets the limits on bounded (file) and unbounded io_uring workers for this thread's rings, and
+/// returns the previous limits. Zero leaves a limit unchanged.
 pub(super) fn ring_workers_max(ring: RawFd, limits: [u32; 2]) -> io::Result<[u32; 2]> {
     const REGISTER_IOWQ_MAX_WORKERS: libc::c_int = 19;
     let mut limits = limits;
-    // SAFETY: `limits` is readable and writable for two integers; a descriptor that is no ring is
-    // an error and nothing else.
+    // SAFETY: `limits` is valid for reads and writes of two integers. A descriptor that is not a
+    // ring only causes an error.
     let result = unsafe {
         libc::syscall(
             libc::SYS_io_uring_register,
@@ -253,7 +256,7 @@ pub(super) fn ring_workers_max(ring: RawFd, limits: [u32; 2]) -> io::Result<[u32
     check(result).map(|_| limits)
 }
 
-/// Answers of `cachestat`, in pages. *Source*: cachestat(2), struct cachestat.
+/// `struct cachestat` from cachestat(2). All counts are in pages.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CacheStat {
@@ -264,10 +267,11 @@ pub(super) struct CacheStat {
     recently_evicted: u64,
 }
 
-/// The same on all architectures.
+/// The system call number, which is the same on all architectures.
 pub(super) const SYS_CACHESTAT: libc::c_long = 451;
 
-/// Makes a system call fail with `EPERM` on this thread and on those that it starts, as a service manager would.
+/// Installs a seccomp filter, as a service manager might, that fails one system call with `EPERM`
+/// on this thread and on threads that it starts.
 #[cfg(test)]
 pub(super) fn refuse(call: libc::c_long) {
     let step = |code: u32, k: u32, jf: u8| libc::sock_filter {
@@ -290,23 +294,24 @@ pub(super) fn refuse(call: libc::c_long) {
         len: 4,
         filter: steps.as_mut_ptr(),
     };
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointers are passed.
     let result = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) };
     check(result.into()).unwrap();
     let mode = u64::from(libc::SECCOMP_MODE_FILTER);
-    // SAFETY: `program` and its steps are readable during the call.
+    // SAFETY: `program` and its instructions are valid for reads during the call.
     let result = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };
     check(result.into()).unwrap();
 }
 
 /// Counts the pages of a file range that are in the page cache.
 ///
-/// *Errors*: `ENOSYS` before Linux 6.5, `EPERM` under most system call filters, `EOPNOTSUPP` for file
-/// systems without a page cache.
+/// Fails with `ENOSYS` before Linux 6.5, with `EPERM` under most seccomp filters, and with
+/// `EOPNOTSUPP` on file systems without a page cache.
 pub(super) fn cache_stat(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::Result<CacheStat> {
     let range = [position, length];
     let mut stat = CacheStat::default();
-    // SAFETY: `range` is readable as two integers, `stat` writable as five, the layout the kernel has.
+    // SAFETY: `range` is valid for reads of two integers and `stat` for writes of five, matching
+    // the kernel's layouts.
     let result = unsafe {
         libc::syscall(
             SYS_CACHESTAT,
@@ -319,43 +324,44 @@ pub(super) fn cache_stat(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::
     check(result).map(|_| stat)
 }
 
-/// Returns whether all pages of a file range are in the page cache, by `mincore` on a mapping that is never touched.
+/// Returns whether a whole file range is in the page cache, by calling `mincore` on a mapping that
+/// is never accessed.
 pub(super) fn is_in_core(fd: BorrowedFd<'_>, position: u64, length: u64) -> io::Result<bool> {
     if length == 0 {
         return Ok(true);
     }
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointers are passed.
     let page_size = check(unsafe { libc::sysconf(libc::_SC_PAGESIZE) })?;
     let skipped = position % ByteCount::from(page_size).0;
     let start = libc::off_t::try_from(position - skipped).map_err(io::Error::other)?;
     let size = usize::try_from(length.saturating_add(skipped)).map_err(io::Error::other)?;
     let mut pages = vec![0_u8; size.div_ceil(page_size)];
     let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
-    // SAFETY: a new mapping, at a place of the kernel's choice, that allows no access.
+    // SAFETY: this creates a new, inaccessible mapping at an address that the kernel chooses.
     let mapped =
         unsafe { libc::mmap(anywhere, size, libc::PROT_NONE, libc::MAP_SHARED, fd, start) };
     if mapped == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: `pages` is writable for one byte for each page of the mapping.
+    // SAFETY: `pages` is valid for writes of one byte per page of the mapping.
     let result = check(unsafe { libc::mincore(mapped, size, pages.as_mut_ptr()) }.into());
-    // SAFETY: mapped above, and nothing points into it.
+    // SAFETY: the range was mapped above, and nothing points into it.
     check(unsafe { libc::munmap(mapped, size) }.into())?;
     result.map(|_| pages.iter().all(|page| page & 1 == 1))
 }
 
 pub(super) fn is_on_tmpfs(fd: BorrowedFd<'_>) -> io::Result<bool> {
     let mut stat = MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: `stat` is valid for writing.
+    // SAFETY: `stat` is valid for writes.
     check(unsafe { libc::fstatfs(fd.as_raw_fd(), stat.as_mut_ptr()) }.into())?;
-    // SAFETY: zeroed, and any value is valid.
+    // SAFETY: the struct was zeroed, and every bit pattern is valid.
     let stat = unsafe { stat.assume_init() };
     Ok(i128::from(stat.f_type) == i128::from(libc::TMPFS_MAGIC))
 }
 
-/// Has reads of a descriptor bring just what they ask for into the page cache.
+/// Disables readahead on a descriptor, so that reads cache only the requested pages.
 pub(super) fn never_read_ahead(file: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: no memory is passed.
+    // SAFETY: no pointers are passed.
     let result = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
     match result {
         0 => Ok(()),
@@ -363,7 +369,8 @@ pub(super) fn never_read_ahead(file: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
-/// Sends up to `count` bytes of a file from `position` on; `WouldBlock` when the socket is full.
+/// Sends up to `count` bytes of a file, starting at `position`. Fails with `WouldBlock` if the send
+/// buffer is full.
 pub(super) fn send_file(
     socket: BorrowedFd<'_>,
     file: BorrowedFd<'_>,
@@ -371,20 +378,22 @@ pub(super) fn send_file(
     count: usize,
 ) -> io::Result<usize> {
     let mut offset = libc::off_t::try_from(position).map_err(io::Error::other)?;
-    // SAFETY: `offset` is readable and writable during the call.
+    // SAFETY: `offset` is valid for reads and writes during the call.
     let sent =
         unsafe { libc::sendfile(socket.as_raw_fd(), file.as_raw_fd(), &raw mut offset, count) };
     check(isize_to_long(sent))
 }
 
-/// Returns what a TCP connection's other side has sent and acknowledged.
+/// Returns the numbers of bytes that a TCP peer has sent and acknowledged.
 pub(super) fn transferred(socket: BorrowedFd<'_>) -> io::Result<Transferred> {
-    // *Source*: linux/tcp.h, struct tcp_info: 8 bytes, 24 32-bit numbers, two rates, then these two.
+    // In `struct tcp_info` (linux/tcp.h), these two counters follow 8 bytes, 24 32-bit fields and
+    // two 64-bit rates.
     const ACKNOWLEDGED: usize = 15;
     const RECEIVED: usize = 16;
     let mut info = [0_u64; RECEIVED + 1];
     let mut size = libc::socklen_t::try_from(size_of_val(&info)).expect("a small constant");
-    // SAFETY: `info` is writable for `size` bytes, and the kernel cuts the answer to that.
+    // SAFETY: `info` is valid for writes of `size` bytes, and the kernel truncates its output to
+    // that size.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
@@ -401,14 +410,14 @@ pub(super) fn transferred(socket: BorrowedFd<'_>) -> io::Result<Transferred> {
     })
 }
 
-/// Receives at most `count` bytes into the spare capacity of a buffer, without waiting.
+/// Receives up to `count` bytes into the buffer's spare capacity without blocking.
 pub(super) fn receive(
     socket: BorrowedFd<'_>,
     buffer: &mut BytesMut,
     count: usize,
 ) -> io::Result<usize> {
     let spare = buffer.spare_capacity_mut();
-    // SAFETY: the spare capacity is writable for its length; the kernel only writes to it.
+    // SAFETY: the spare capacity is valid for writes of its length, and the kernel never reads it.
     let received = unsafe {
         libc::recv(
             socket.as_raw_fd(),
@@ -418,12 +427,12 @@ pub(super) fn receive(
         )
     };
     let received = check(isize_to_long(received))?;
-    // SAFETY: the kernel has written `received` bytes, no more than the spare capacity.
+    // SAFETY: the kernel has initialized `received` bytes, which is at most the spare capacity.
     unsafe { buffer.advance_mut(received) };
     Ok(received)
 }
 
-/// What epoll tells about one descriptor. *Source*: epoll_ctl(2), struct epoll_event.
+/// `struct epoll_event` from epoll_ctl(2).
 #[derive(Clone, Copy)]
 #[repr(transparent)]
 pub(super) struct Event(libc::epoll_event);
@@ -435,22 +444,22 @@ impl Default for Event {
 }
 
 impl Event {
-    /// Returns the number given at the registration.
+    /// Returns the key with which the descriptor was registered.
     pub(super) fn key(self) -> u64 {
         self.0.u64
     }
 
-    /// Returns whether a read may give something: data, the end, an error.
+    /// Returns whether a read may return data, EOF or an error.
     pub(super) fn is_readable(self) -> bool {
         self.has(libc::EPOLLIN | libc::EPOLLRDHUP | libc::EPOLLHUP | libc::EPOLLERR)
     }
 
-    /// Returns whether a write may succeed, or fail for good.
+    /// Returns whether a write may succeed or fail permanently.
     pub(super) fn is_writable(self) -> bool {
         self.has(libc::EPOLLOUT | libc::EPOLLHUP | libc::EPOLLERR)
     }
 
-    /// Returns whether the peer sends no more.
+    /// Returns whether the peer has shut down writing or the connection is broken.
     pub(super) fn has_ended(self) -> bool {
         self.has(libc::EPOLLRDHUP | libc::EPOLLHUP | libc::EPOLLERR)
     }
@@ -460,20 +469,20 @@ impl Event {
     }
 }
 
-/// Makes an epoll instance that closes on exec.
+/// Creates a close-on-exec epoll instance.
 pub(super) fn epoll_create() -> io::Result<OwnedFd> {
-    // SAFETY: no pointers; the result is checked before it is owned.
+    // SAFETY: no pointers are passed, and the result is checked before it is owned.
     own(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })
 }
 
-/// Registers a descriptor for both directions, edge-triggered.
+/// Registers a descriptor for edge-triggered read and write events.
 pub(super) fn epoll_add(epoll: BorrowedFd<'_>, socket: BorrowedFd<'_>, key: u64) -> io::Result<()> {
     let flags = libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLET;
     let mut event = libc::epoll_event {
         events: flags.cast_unsigned(),
         u64: key,
     };
-    // SAFETY: `event` is readable during the call.
+    // SAFETY: `event` is valid for reads during the call.
     let result = unsafe {
         libc::epoll_ctl(
             epoll.as_raw_fd(),
@@ -485,19 +494,19 @@ pub(super) fn epoll_add(epoll: BorrowedFd<'_>, socket: BorrowedFd<'_>, key: u64)
     check(result.into()).map(drop)
 }
 
-/// Takes a socket out of an epoll instance.
 pub(super) fn epoll_remove(epoll: BorrowedFd<'_>, socket: BorrowedFd<'_>) -> io::Result<()> {
     let (epoll, socket) = (epoll.as_raw_fd(), socket.as_raw_fd());
-    // SAFETY: no event is read for a removal.
+    // SAFETY: `EPOLL_CTL_DEL` ignores the event pointer.
     let result =
         unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_DEL, socket, std::ptr::null_mut()) };
     check(result.into()).map(drop)
 }
 
-/// Takes the events there are, without waiting, and returns how many.
+/// Collects pending events without blocking, and returns their count.
 pub(super) fn epoll_collect(epoll: BorrowedFd<'_>, events: &mut [Event]) -> io::Result<usize> {
     let room = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
-    // SAFETY: `events` is writable for `room` records of the kernel's layout.
+    // SAFETY: `events` is valid for writes of `capacity` entries, and `Event` has the kernel's
+    // layout.
     let count = unsafe { libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr().cast(), room, 0) };
     match check(count.into()) {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
@@ -505,9 +514,9 @@ pub(super) fn epoll_collect(epoll: BorrowedFd<'_>, events: &mut [Event]) -> io::
     }
 }
 
-/// Waits for events, for `longest` at most, and returns how many there are.
+/// Waits up to `duration` for events, and returns their count.
 ///
-/// *Errors*: `Interrupted` by a signal or by the completions of a ring.
+/// Fails with `Interrupted` on a signal or an io_uring completion.
 pub(super) fn epoll_sleep(
     epoll: BorrowedFd<'_>,
     events: &mut [Event],
@@ -518,8 +527,8 @@ pub(super) fn epoll_sleep(
         tv_sec: libc::time_t::try_from(longest.as_secs()).unwrap_or(libc::time_t::MAX),
         tv_nsec: longest.subsec_nanos().into(),
     };
-    // SAFETY: `events` is writable for `room` records of the kernel's layout, `timeout` readable; no
-    // signal mask is given.
+    // SAFETY: `events` is valid for writes of `capacity` entries in the kernel's layout, `timeout`
+    // is valid for reads, and the signal mask may be null.
     let count = unsafe {
         libc::syscall(
             libc::SYS_epoll_pwait2,
@@ -534,35 +543,35 @@ pub(super) fn epoll_sleep(
     check(count)
 }
 
-/// Reads from a descriptor that does not block.
+/// Reads from a non-blocking descriptor.
 pub(super) fn read(fd: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: `buffer` is writable for its length during the call.
+    // SAFETY: `buffer` is valid for writes of its length during the call.
     let count = unsafe { libc::read(fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) };
     check(isize_to_long(count))
 }
 
-/// Hands a descriptor to glommio, for reading through its ring.
+/// Wraps a descriptor in a glommio file, so that it can be used through glommio's ring.
 pub(super) fn ring_file(fd: OwnedFd) -> BufferedFile {
     let fd = std::os::fd::IntoRawFd::into_raw_fd(fd);
-    // SAFETY: the descriptor was owned and is given away here, once.
+    // SAFETY: the descriptor was owned, and its ownership is transferred here.
     unsafe { BufferedFile::from_raw_fd(fd) }
 }
 
-/// Hands a descriptor to glommio as a stream, for polling it through its ring.
+/// Wraps a descriptor in a glommio stream, so that it can be polled through glommio's ring.
 pub(super) fn ring_stream(fd: OwnedFd) -> TcpStream {
     let fd = std::os::fd::IntoRawFd::into_raw_fd(fd);
-    // SAFETY: the descriptor was owned and is given away here, once.
+    // SAFETY: the descriptor was owned, and its ownership is transferred here.
     unsafe { TcpStream::from_raw_fd(fd) }
 }
 
-/// Duplicates a descriptor; the copy closes on exec.
+/// Duplicates a descriptor with close-on-exec set.
 pub(super) fn duplicate(fd: &impl AsFd) -> io::Result<OwnedFd> {
     fd.as_fd().try_clone_to_owned()
 }
 
 fn own(fd: RawFd) -> io::Result<OwnedFd> {
     check(fd.into())?;
-    // SAFETY: the kernel just returned it to this caller, who owns it alone.
+    // SAFETY: the kernel has just returned the descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -570,46 +579,49 @@ fn isize_to_long(value: isize) -> libc::c_long {
     libc::c_long::try_from(value).unwrap_or(-1)
 }
 
-/// Returns the processor time that this thread has taken.
+/// Returns the CPU time that this thread has used.
 pub(super) fn thread_time() -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
-    // SAFETY: room for one timespec.
+    // SAFETY: the pointer is valid for writes of one `timespec`.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, time.as_mut_ptr()) };
     if result != 0 {
         return Duration::ZERO;
     }
-    // SAFETY: the call succeeded, so it was written.
+    // SAFETY: the call succeeded, so it has initialized `time`.
     let time = unsafe { time.assume_init() };
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// What the kernel gives as one page where it can, in bytes. *Source*: Documentation/admin-guide/mm/transhuge.rst.
+/// The size of a transparent huge page. See the kernel's
+/// Documentation/admin-guide/mm/transhuge.rst.
 pub(super) const HUGE_PAGE_SIZE: usize = 2 * 1024 * 1024;
 
-/// Private memory, zero at first, that starts at a huge page.
+/// A private, zero-initialized mapping that is aligned to a huge page.
 pub(super) struct Mapping {
     start: NonNull<u8>,
     whole: (NonNull<libc::c_void>, usize),
 }
 
 impl Mapping {
-    /// Maps `len` bytes and asks for huge pages; without them it is as good, but slower.
+    /// Maps `len` bytes and requests huge pages. The mapping still works without them, but is
+    /// slower.
     pub(super) fn of_huge_pages(len: usize) -> io::Result<Self> {
-        // Room to begin at a multiple.
+        // Map an extra huge page, so that the start can be aligned.
         let size = len + HUGE_PAGE_SIZE;
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
-        // SAFETY: new memory, at a place of the kernel's choice.
+        // SAFETY: this creates a new anonymous mapping at an address that the kernel chooses.
         let mapped = unsafe { libc::mmap(std::ptr::null_mut(), size, protection, flags, -1, 0) };
         if mapped == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
         let mapped = NonNull::new(mapped).ok_or(io::ErrorKind::AddrNotAvailable)?;
         let skip = mapped.as_ptr().align_offset(HUGE_PAGE_SIZE);
-        // SAFETY: less than a huge page was skipped, of which there is one more than `len`.
+        // SAFETY: `skip` is less than a huge page, and the mapping is a huge page longer than
+        // `len`.
         let start = unsafe { mapped.byte_add(skip) };
-        // SAFETY: memory of this mapping, which nobody uses yet.
+        // SAFETY: the range lies within this mapping, which is not in use yet.
         let advised = unsafe { libc::madvise(start.as_ptr(), len, libc::MADV_HUGEPAGE) };
         if advised != 0 {
             let error = io::Error::last_os_error();
@@ -629,7 +641,8 @@ impl Mapping {
 impl Drop for Mapping {
     fn drop(&mut self) {
         let (start, size) = self.whole;
-        // SAFETY: mapped by `of_huge_pages`; whoever uses it keeps this.
+        // SAFETY: the range was mapped by `with_huge_pages`, and every user of the memory keeps
+        // this `Mapping` alive.
         let unmapped = unsafe { libc::munmap(start.as_ptr(), size) };
         debug_assert_eq!(unmapped, 0, "the whole of a mapping");
     }

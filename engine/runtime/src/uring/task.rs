@@ -16,11 +16,10 @@ use types::Monotonic;
 use super::context;
 use crate::contract::Queue;
 
-/// A spawned task; dropping it cancels.
+/// A spawned task. Dropping it cancels the task.
 pub(crate) struct Task<T>(glommio::Task<T>);
 
 impl<T> Task<T> {
-    /// Lets the task run on.
     pub(crate) fn detach(self) {
         self.0.detach();
     }
@@ -34,9 +33,10 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// What a task runs: its polls count for the shard's turn, and it is not dropped after the executor has
-/// ended: what it holds may ask for the executor then (files do, to be closed), and glommio
-/// answers that with an abort. The thread ends too, and its memory stays behind.
+/// Wraps a task's future to count its polls, and to leak it if the executor has already stopped.
+///
+/// Destructors may use the executor, as files do to close themselves, and glommio aborts if it has
+/// stopped. The leak is harmless, because the thread is exiting.
 pub(super) struct TaskFuture<F>(ManuallyDrop<F>);
 
 impl<F> TaskFuture<F> {
@@ -50,8 +50,8 @@ impl<F: Future> Future for TaskFuture<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         context::note_poll();
-        // SAFETY: the field is pinned with its struct: nothing moves it out, `drop` below drops it in
-        // place, and there is no `Unpin` but the automatic one.
+        // SAFETY: the field is structurally pinned. Nothing moves it, `drop` below drops it in
+        // place, and there is no manual `Unpin` impl.
         let future = unsafe { self.map_unchecked_mut(|future| &mut *future.0) };
         future.poll(context)
     }
@@ -60,13 +60,12 @@ impl<F: Future> Future for TaskFuture<F> {
 impl<F> Drop for TaskFuture<F> {
     fn drop(&mut self) {
         if !context::has_ended() {
-            // SAFETY: dropped once, here, and not used after.
+            // SAFETY: the future is dropped only here, and is not used afterwards.
             unsafe { ManuallyDrop::drop(&mut self.0) };
         }
     }
 }
 
-/// Starts a task on the queue of its class.
 pub(crate) fn spawn<F>(queue: Queue, future: F) -> Task<F::Output>
 where
     F: Future + 'static,
@@ -79,7 +78,7 @@ where
     )
 }
 
-/// Lets I/O be polled if the shard's turn has become too long.
+/// Yields until I/O has been polled, if the shard's current turn has run too long.
 pub(crate) async fn yield_if_due() {
     let polled = context::with(|context| context.turn.is_due().then(|| context.io_polls.next()));
     if let Some(polled) = polled {
@@ -87,15 +86,14 @@ pub(crate) async fn yield_if_due() {
     }
 }
 
-/// Waits until a point in time.
 pub(crate) async fn sleep_until(deadline: Monotonic) {
     context::with(|context| context.timers.sleep_until(deadline)).await;
 }
 
-/// Runs work on the executor's own pool of two threads.
+/// Runs work on the executor's pool of two threads.
 ///
-/// A panic there would leave this future pending for ever and break the pool (glommio's rule 5), so it
-/// is caught and goes on here.
+/// A panic in the pool would break it and leave this future pending forever, so the panic is caught
+/// there and resumed here.
 pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let work = AssertUnwindSafe(work);
     let working = glommio::executor().spawn_blocking(move || {

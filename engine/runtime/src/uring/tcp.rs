@@ -1,7 +1,7 @@
-//! Sockets: readiness from the shard's poller, system calls that never wait.
+//! TCP sockets, using non-blocking system calls and readiness from the shard's poller.
 //!
-//! A message costs one recv and one send. glommio's own streams are not used: they poll each socket
-//! through the ring, cannot write several slices, and cannot wait for room without writing.
+//! A request costs one recv and one send. glommio's streams are not used, because they poll each
+//! socket through the ring, lack vectored writes, and cannot wait for writability without writing.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -24,20 +24,19 @@ use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
 use crate::seldom::Seldom;
 
-/// Connections the kernel completes before they are accepted.
+/// The length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
-/// How long accepting pauses when descriptors or memory are spent: doubled from the first to the last.
+/// The initial backoff when accept runs out of descriptors or memory. It doubles up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Between keepalive probes; the kernel counts in whole seconds.
+/// The interval between keepalive probes. The kernel only supports whole seconds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Memory chunks in one sendmsg.
+/// The maximum number of memory chunks per sendmsg.
 const SLICES_MAX: usize = 64;
 
-/// A listening socket.
 pub(crate) struct Listener {
     registration: Registration,
     socket: Socket,
@@ -46,12 +45,13 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Listens. Not by glommio's bind: that sets SO_REUSEPORT, and a second broker on the port would
-    /// silently take half of the connections.
+    /// Binds and listens. glommio's bind sets `SO_REUSEPORT`, which would let a second broker on
+    /// the same port silently take half of the connections.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = new_socket(address)?;
         socket.set_reuse_address(true)?;
-        // Accepted sockets inherit both; a congestion control that the kernel lacks fails here.
+        // Accepted sockets inherit both options. An unknown congestion control algorithm fails
+        // here.
         socket.set_tcp_nodelay(true)?;
         context::with(|context| match &context.tcp_congestion {
             Some(name) => socket.set_tcp_congestion(name.as_bytes()),
@@ -67,12 +67,11 @@ impl Listener {
         })
     }
 
-    /// Returns the address listened on.
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Accepts a connection; its descriptor closes on exec.
+    /// Accepts a connection with close-on-exec set.
     pub(crate) async fn accept(&self) -> io::Result<Accepted> {
         let mut pause = PAUSE_MIN;
         loop {
@@ -100,15 +99,15 @@ impl Listener {
     }
 }
 
-/// What to do about an error of accept(2).
+/// The action to take after an error from accept(2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remedy {
-    /// There is no connection yet.
+    /// No connection is pending yet.
     Wait,
-    /// The connection that was to be accepted is gone.
+    /// The pending connection failed before it was accepted.
     Retry,
-    /// Descriptors or memory are spent: the connection stays in the queue, and without a pause the
-    /// loop would spin.
+    /// Descriptors or memory are exhausted. The connection stays queued, so the loop would spin
+    /// without a backoff.
     Pause,
     /// The listener is broken.
     Fail,
@@ -121,7 +120,7 @@ impl Remedy {
         };
         match number {
             libc::EAGAIN => Self::Wait,
-            // The connection was reset, or the network failed under it. *Source*: accept(2).
+            // The connection was reset or hit a network error. See accept(2).
             libc::ECONNABORTED
             | libc::EINTR
             | libc::ENOTCONN
@@ -139,7 +138,7 @@ impl Remedy {
     }
 }
 
-/// A connection on its way to its shard.
+/// A connection that is not registered with any shard.
 pub(crate) struct Accepted {
     socket: Socket,
     peer: SocketAddr,
@@ -155,28 +154,26 @@ impl Accepted {
         })
     }
 
-    /// Returns the other side's address.
     pub(crate) fn peer_addr(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Returns the address that was dialled.
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Makes this shard the owner.
+    /// Registers the connection with the current shard.
     pub(crate) fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)> {
         halves(self.socket)
     }
 
-    /// Makes it a stream that waits.
+    /// Converts the connection to a blocking stream.
     pub(crate) fn into_stream(self) -> io::Result<std::net::TcpStream> {
         self.socket.set_nonblocking(false)?;
         Ok(self.socket.into())
     }
 
-    /// Takes the connection from this shard.
+    /// Deregisters the connection from the current shard.
     pub(crate) async fn reunite(read: ReadHalf, write: WriteHalf) -> io::Result<Self> {
         assert!(Rc::ptr_eq(&read.stream, &write.stream), "two halves");
         write.files.close().await;
@@ -187,7 +184,7 @@ impl Accepted {
     }
 }
 
-/// An opened connection.
+/// An outgoing connection.
 pub(crate) struct Connected {
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
@@ -195,7 +192,6 @@ pub(crate) struct Connected {
     pub(crate) write: WriteHalf,
 }
 
-/// Opens a connection.
 pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     let socket = new_socket(address)?;
     socket.set_tcp_nodelay(true)?;
@@ -223,7 +219,7 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     })
 }
 
-/// Makes a socket that never waits and closes on exec.
+/// Creates a non-blocking, close-on-exec socket.
 fn new_socket(address: SocketAddr) -> io::Result<Socket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
@@ -254,7 +250,7 @@ pub(crate) struct ReadHalf {
 }
 
 impl ReadHalf {
-    /// Reads into the spare capacity of `buffer`, of which there is some.
+    /// Reads into the spare capacity of `buffer`, which must not be zero.
     pub(crate) fn poll_read(
         &mut self,
         context: &mut Context<'_>,
@@ -269,11 +265,11 @@ pub(crate) struct WriteHalf {
     files: FileSender,
 }
 
-/// The kernel's counts of a stream that may be over.
+/// A handle to the kernel's byte counters for a stream. It does not keep the stream open.
 pub(crate) struct Traffic(Weak<Stream>);
 
 impl Traffic {
-    /// Returns the counts; `None` once there are none.
+    /// Returns the counters, or `None` once the stream is closed.
     pub(crate) fn now(&self) -> Option<Transferred> {
         let stream = self.0.upgrade()?;
         sys::transferred(stream.socket().as_fd()).ok()
@@ -281,7 +277,6 @@ impl Traffic {
 }
 
 impl WriteHalf {
-    /// Returns what tells the stream's counts.
     pub(crate) fn traffic(&self) -> Traffic {
         Traffic(Rc::downgrade(&self.stream))
     }
@@ -295,7 +290,7 @@ impl WriteHalf {
         socket.set_tcp_user_timeout(Some(limit))
     }
 
-    /// Sends the queue until it is empty.
+    /// Sends chunks until the queue is empty.
     pub(crate) async fn send(&mut self, queue: &mut SendQueue) -> io::Result<()> {
         self.files.begin();
         loop {
@@ -312,7 +307,7 @@ impl WriteHalf {
         Ok(())
     }
 
-    /// Sends the memory at the front of the queue, or a part of it.
+    /// Sends some or all of the memory chunks at the front of the queue.
     async fn send_memory(&self, queue: &mut SendQueue) -> io::Result<()> {
         let sent = self
             .stream
@@ -322,7 +317,8 @@ impl WriteHalf {
         Ok(())
     }
 
-    /// Ends this direction. The connection is closed, not aborted, when the other half lets go.
+    /// Shuts down writing. Dropping the read half then closes the connection instead of resetting
+    /// it.
     pub(crate) async fn finish(self) -> io::Result<()> {
         let result = self.stream.finish();
         self.files.close().await;
@@ -330,10 +326,10 @@ impl WriteHalf {
     }
 }
 
-/// Sends memory from the front of the queue in one call.
+/// Sends memory chunks from the front of the queue in one system call.
 fn send_memory(socket: &Socket, queue: &SendQueue) -> io::Result<usize> {
     const FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    // Most answers are one piece, and the kernel takes one without a list of pieces with less work.
+    // Most responses are a single chunk, for which send is cheaper than sendmsg.
     if queue.len() == 1
         && let Some(Chunk::Memory(bytes)) = queue.front()
     {
@@ -352,7 +348,7 @@ fn send_memory(socket: &Socket, queue: &SendQueue) -> io::Result<usize> {
             break;
         }
     }
-    // More to come: the kernel may fill its segments with it.
+    // If more chunks follow, let the kernel coalesce them into full segments.
     let more = if used < queue.len() {
         libc::MSG_MORE
     } else {

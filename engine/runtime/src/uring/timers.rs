@@ -1,6 +1,6 @@
-//! Timers of one shard, fired by its pump.
+//! A shard's timers, fired by its pump.
 //!
-//! glommio fires its own only when it is in its reactor, which a busy shard avoids.
+//! glommio only fires its own timers in the reactor, which a busy shard avoids.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use types::Monotonic;
 use super::clock;
 use super::pump_waker::PumpWaker;
 
-/// What waits for a time, by time and then by age.
+/// The pending timers, ordered by deadline and then by registration.
 #[derive(Debug)]
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
@@ -34,7 +34,6 @@ impl Timers {
         }
     }
 
-    /// Waits until a point in time.
     pub(super) fn sleep_until(self: &Rc<Self>, deadline: Monotonic) -> Sleep {
         Sleep {
             deadline,
@@ -43,13 +42,13 @@ impl Timers {
         }
     }
 
-    /// Returns the earliest time that is waited for.
+    /// Returns the earliest pending deadline.
     pub(super) fn earliest(&self) -> Option<Monotonic> {
         let waiting = self.waiting.borrow();
         waiting.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Wakes all whose time has come and returns how many they are.
+    /// Wakes all expired timers and returns their count.
     pub(super) fn fire(&self, now: Monotonic) -> usize {
         let mut fired = 0;
         loop {
@@ -65,7 +64,7 @@ impl Timers {
     }
 }
 
-/// A wait for a point in time.
+/// The future returned by [`Timers::sleep_until`].
 pub(super) struct Sleep {
     deadline: Monotonic,
     key: Option<Key>,
@@ -88,7 +87,7 @@ impl Future for Sleep {
         let waker = context.waker().clone();
         timers.waiting.borrow_mut().insert(key, waker);
         if is_earliest {
-            // The pump may sleep until a later one.
+            // The pump may be sleeping until a later deadline.
             timers.pump.wake();
         }
         self.key = Some(key);

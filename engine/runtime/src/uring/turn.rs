@@ -1,6 +1,6 @@
-//! Turns: how long the shard's tasks have run since I/O was last polled.
+//! Measures turns. A turn is the time for which a shard's tasks run without I/O being polled.
 //!
-//! A turn begins when the pump has let every queue run, or when glommio has been through its reactor.
+//! A new turn begins with each iteration of the pump, and whenever glommio has run its reactor.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -11,20 +11,21 @@ use types::Monotonic;
 use super::clock;
 use super::heartbeat::Heartbeat;
 
-/// How long a turn may last before work that can pause lets I/O be polled.
+/// The duration after which `yield_if_due` ends a turn, so that I/O is polled.
 pub(super) const TURN_MAX: Duration = Duration::from_micros(200);
 
-/// When the shard's current turn began, as far as its tasks have noticed.
+/// Tracks the shard's current turn. A run of the reactor is only noticed at the next poll of a
+/// task.
 #[derive(Debug)]
 pub(super) struct Turn {
-    /// The executor's running time when it was last in its reactor: differs after every time.
+    /// The executor's total run time at the last reactor run. It changes with every run.
     mark: Cell<Duration>,
     began: Cell<Monotonic>,
-    /// When the executor was last in its reactor.
+    /// The time of the last reactor run.
     in_reactor: Cell<Monotonic>,
-    /// What the pump accounted for, or slept, since then.
+    /// The time since the last reactor run that the pump has already counted or spent asleep.
     accounted: Cell<Duration>,
-    /// How many tasks were polled.
+    /// The number of task polls so far.
     polls: Cell<u64>,
     heartbeat: Arc<Heartbeat>,
 }
@@ -42,21 +43,20 @@ impl Turn {
         }
     }
 
-    /// Notes that a task is polled.
     pub(super) fn note_poll(&self) {
         self.polls.set(self.polls.get() + 1);
         self.look();
     }
 
-    /// Returns how many tasks were polled: the same number twice means that none was in between.
+    /// Returns the number of task polls so far. If it is unchanged, no task has run.
     pub(super) fn polls(&self) -> u64 {
         self.polls.get()
     }
 
-    /// Looks whether the executor has been in its reactor since the last look. If so a turn has begun;
-    /// of the one before counts how long the shard ran, sleep not included.
+    /// Starts a new turn if the reactor has run since the last call. The previous turn's duration
+    /// excludes time spent asleep.
     ///
-    /// *Cost*: 8 ns; the clock is read once per turn.
+    /// This takes 8 ns, and reads the clock only once per turn.
     pub(super) fn look(&self) {
         let mark = glommio::executor().executor_stats().total_runtime();
         let before = self.mark.replace(mark);
@@ -69,24 +69,25 @@ impl Turn {
         }
     }
 
-    /// Notes that the executor is in its reactor, before a task is polled that would look.
+    /// Records a reactor run directly, because `refresh` only notices one at the next poll.
     pub(super) fn note_reactor(&self) {
         self.in_reactor.set(clock::now());
     }
 
-    /// Returns how long the executor has been away from its reactor.
+    /// Returns the time since the last reactor run.
     pub(super) fn away_from_reactor(&self, now: Monotonic) -> Duration {
         now.since(self.in_reactor.get())
     }
 
-    /// Ends the turn and begins the next one; returns how long it was.
+    /// Starts a new turn, and returns the duration of the previous one.
     pub(super) fn next(&self) -> Duration {
         let ran = self.restart();
         self.heartbeat.turn(ran);
         ran
     }
 
-    /// Begins the next turn after a sleep, which belongs to none; returns how long it was.
+    /// Starts a new turn without counting the elapsed time as a turn, as after a sleep. Returns the
+    /// elapsed time.
     pub(super) fn restart(&self) -> Duration {
         let now = clock::now();
         let passed = now.since(self.began.replace(now));
@@ -94,12 +95,11 @@ impl Turn {
         passed
     }
 
-    /// Returns when the turn began.
     pub(super) fn began(&self) -> Monotonic {
         self.began.get()
     }
 
-    /// Returns whether the turn has become too long.
+    /// Returns whether the turn has exceeded [`TURN_MAX`].
     pub(super) fn is_due(&self) -> bool {
         clock::now().since(self.began()) > TURN_MAX
     }

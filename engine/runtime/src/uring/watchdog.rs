@@ -1,10 +1,12 @@
-//! Noticing shards that do not turn, and waking those that lost a wake-up.
+//! Detects stalled shards, and wakes shards that have lost a wake-up.
 //!
-//! Each shard counts its turns where the launching thread can see them. That thread looks once a
-//! second: a shard that has not turned since is rung through its doorbell. An idle one turns once and
-//! sleeps on (tens of microseconds, so an idle shard costs about 0.003 % of a core); one that glommio
-//! put to sleep with runnable tasks wakes up and runs them; one that is stuck in a task does not
-//! answer, and is reported.
+//! Each shard counts its turns in a [`Heartbeat`]. The launcher thread checks it once a second, and
+//! rings the doorbell of any shard that has not advanced:
+//!
+//! - An idle shard takes one turn and goes back to sleep. That takes tens of microseconds, or about
+//!   0.003% of a core.
+//! - A shard that glommio put to sleep with runnable tasks wakes up and runs them.
+//! - A shard that is stuck in a task does not respond, and a warning is logged.
 
 use std::time::Duration;
 
@@ -13,10 +15,10 @@ use types::ShardId;
 use super::heartbeat::Heartbeat;
 use super::mesh::Doorbell;
 
-/// How often the launching thread looks.
+/// The interval between watchdog checks.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The launching thread's memory of one shard.
+/// The launcher thread's view of one shard's progress.
 #[derive(Debug, Default)]
 pub(super) struct Watchdog {
     turns: u64,
@@ -24,8 +26,8 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Looks at a shard: rings it if it has not turned since the last look, and reports it when it did
-    /// not answer. Returns for how many looks it has been silent.
+    /// Wakes a shard if it has not taken a turn since the last check, and logs a warning if the
+    /// previous wake-up had no effect. Returns the number of consecutive checks without progress.
     pub(super) fn look(
         &mut self,
         shard: ShardId,
@@ -39,7 +41,7 @@ impl Watchdog {
         }
         self.silent = self.silent.saturating_add(1);
         if self.silent > 1 {
-            // Rung at the last look, and no turn since.
+            // The shard was woken at the last check and still has not taken a turn.
             let seconds = LOOK_INTERVAL.as_secs() * u64::from(self.silent - 1);
             tracing::warn!(%shard, seconds, "the shard is blocked by a task that does not yield");
         }

@@ -1,4 +1,4 @@
-//! What a crash may leave of files and names, and what it must.
+//! Tests of which data and directory entries may or must survive a crash.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,8 @@ fn path() -> PathBuf {
     PathBuf::from("/f")
 }
 
-/// Runs `before` on a node to its end, crashes the node, and returns what `after` sees.
+/// Runs `before` to completion on a node, crashes the node, and returns the result of running
+/// `after` on it.
 fn across<B, A, T>(
     seed: u64,
     crash: Crash,
@@ -50,7 +51,7 @@ where
     seen_by(&simulation, &node, after)
 }
 
-/// Restarts a node with `after` and returns what that sees.
+/// Restarts a node with `after` and returns its result.
 fn seen_by<A, T>(simulation: &Simulation, node: &NodeHandle, after: impl Fn() -> A + 'static) -> T
 where
     A: Future<Output = T> + 'static,
@@ -165,7 +166,8 @@ fn a_sync_covers_what_had_completed_when_it_began() {
             file.allocate(0, 8192).await.unwrap();
             file.sync_data().await.unwrap();
             file.write_at(filled(1), 0).await.unwrap();
-            // In flight together: the sync may end first, or begin first and end last.
+            // Start both together, so that the sync begins before the write completes. Either may
+            // finish first.
             let write = std::pin::pin!(file.write_at(filled(2), 4096));
             let sync = std::pin::pin!(file.sync_data());
             match runtime::race(sync, write).await {
@@ -227,7 +229,7 @@ fn a_write_under_way_when_the_process_dies_is_done_or_not() {
             let file = create(&path()).await;
             file.write_at_synced(filled(1), 0).await.unwrap();
             let write = file.write_at(filled(2), 0);
-            // Begun and left alone.
+            // Start the write and abandon it.
             assert!(
                 runtime::timeout(std::time::Duration::ZERO, write)
                     .await
@@ -258,7 +260,7 @@ fn a_name_is_durable_when_its_directory_was_synced() {
             let new = File::open(Path::new("/d/e/new"), OpenMode::CreateNew)
                 .await
                 .unwrap();
-            // The content's sync says nothing about the name.
+            // Syncing the content does not make the directory entry durable.
             new.write_at_synced(filled(1), 0).await.unwrap();
             remove_file(Path::new("/d/e/removed")).await.unwrap();
         };
@@ -309,7 +311,7 @@ fn a_file_replaced_durably_is_never_a_mixture() {
             let path = path();
             let replacing = write_file_durably(&path, &[2; 1500]);
             let cut = std::time::Duration::from_micros(runtime::random_u64() % 4000);
-            // Whether or not it was done in time: both are tried.
+            // Depending on the seed, the replacement either completes or is interrupted.
             drop(runtime::timeout(cut, replacing).await);
         };
         let after = || async { read_file(&path(), ByteCount::kib(4)).await.unwrap() };

@@ -1,4 +1,4 @@
-//! Directories, locks and small whole files.
+//! Tests of directories, lock files and whole-file I/O.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -34,7 +34,7 @@ both_arms!(a_directory_is_listed_in_order_of_names, |dir| async move {
     assert_eq!(listed, expected);
     assert!(entries[1].is_dir());
     assert!(exists(&dir.join("b/deep/er")).await.unwrap());
-    // Again is no error, but a file in the way is.
+    // Creating an existing directory succeeds, but a file at the path is an error.
     create_dir_all(&dir.join("b/deep/er")).await.unwrap();
     assert!(create_dir_all(&dir.join("c")).await.is_err());
     assert!(list_dir(&dir.join("c")).await.is_err());

@@ -1,4 +1,4 @@
-//! Disks that fail as planned.
+//! Tests of disk fault injection.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -87,7 +87,7 @@ fn what_cut_a_write_short_is_its_error() {
                 let written = file.try_write_at(buffer, 0, Synced::No).await;
                 let (buffer, error) = written.unwrap_err();
                 assert_eq!(is_disk_full(&error), is_full, "{error:?}");
-                // It is as it was, and can be written again.
+                // The returned buffer is unchanged and can be written again.
                 assert!(buffer.iter().all(|byte| *byte == 3));
                 file.write_at(buffer, 0).await.unwrap();
                 assert_eq!(file.read_at(0, 32_768).await.unwrap()[..], vec![3; 32_768]);
@@ -179,7 +179,7 @@ fn what_a_failed_sync_covered_is_not_saved_by_the_next() {
                 .await
                 .unwrap();
             let read = file.read_at(0, 4096).await.unwrap();
-            // Told through the file, since a node gives nothing back.
+            // Pass the result through the file size, since a node has no return value.
             let survived = read.iter().all(|byte| *byte == 2);
             file.set_len(if survived { 1 } else { 2 }).await.unwrap();
         };
@@ -216,7 +216,7 @@ fn a_full_disk_refuses_writes_until_something_is_removed() {
         let space = || async { disk_space(Path::new("/")).await.unwrap() };
         assert_eq!(space().await.total, ByteCount(4 * 4096));
         assert_eq!(space().await.free, ByteCount(4096));
-        // The first block is found, and given back.
+        // The first block is allocated and then released again.
         let full = file.allocate(0, 2 * 4096).await.unwrap_err();
         assert_eq!(full.kind(), ErrorKind::StorageFull);
         assert_eq!(file.size().await.unwrap(), 0);
@@ -224,7 +224,7 @@ fn a_full_disk_refuses_writes_until_something_is_removed() {
         file.write_at(filled(1), 0).await.unwrap();
         let full = file.write_at(filled(1), 4096).await.unwrap_err();
         assert_eq!(full.kind(), ErrorKind::StorageFull);
-        // What has its space can be written, again and again.
+        // Blocks that are already allocated can still be overwritten.
         other.write_at(filled(1), 8192).await.unwrap();
         file.write_at(filled(2), 0).await.unwrap();
 

@@ -1,4 +1,4 @@
-//! Direct-I/O files.
+//! Tests of direct I/O files.
 
 use std::io::ErrorKind;
 
@@ -6,7 +6,7 @@ use runtime::{AlignedBuffer, File, OpenMode, Synced, both_arms, exists, remove_f
 
 const BLOCK: usize = 4096;
 
-/// A buffer of so many blocks, every byte telling its block and its place.
+/// Returns a buffer whose bytes depend on their block, their position and `salt`.
 fn pattern(blocks: usize, salt: usize) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(blocks * BLOCK);
     for (place, byte) in buffer.iter_mut().enumerate() {
@@ -21,7 +21,7 @@ both_arms!(a_fresh_buffer_is_zero_and_aligned, |_dir| async {
         assert_eq!(buffer.len(), blocks * BLOCK);
         assert!(buffer.iter().all(|&byte| byte == 0));
         assert!(buffer.as_ptr().addr().is_multiple_of(BLOCK));
-        // Dirtied, so that one that is handed out again would show it.
+        // Dirty the buffer, so that reuse without zeroing would be detected.
         buffer.fill(0xee);
     }
 });
@@ -53,7 +53,8 @@ both_arms!(
     |dir| async move {
         let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
         file.write_at(pattern(6, 0), 0).await.unwrap();
-        // A block that is written again while it waits, and direct writes on both sides of it.
+        // Overwrite a block that is still dirty in the page cache, and write directly on both sides
+        // of it.
         for salt in [1, 2] {
             let written = file.try_write_at(pattern(1, salt), 2 * 4096, Synced::Cached);
             written.await.unwrap();
@@ -150,7 +151,7 @@ both_arms!(
         let read = file.read_at(0, 64 * 1024).await.unwrap();
         assert_eq!(read.len(), 64 * 1024);
         assert!(read.iter().all(|&byte| byte == 0));
-        // Allocating what is written changes nothing.
+        // Allocating an already written range does not change it.
         file.write_at_synced(pattern(2, 5), 4096).await.unwrap();
         file.allocate(0, 16 * 1024).await.unwrap();
         assert_eq!(file.size().await.unwrap(), 64 * 1024);
@@ -184,7 +185,7 @@ both_arms!(a_reader_outlives_the_file_and_its_name, |dir| async move {
         reader.read_at(0, 3 * BLOCK).await.unwrap(),
         pattern(3, 2)[..]
     );
-    // A tail that is written again is seen by the buffered reader too.
+    // The buffered reader also sees an overwritten tail.
     file.write_at(pattern(1, 9), 8192).await.unwrap();
     assert_eq!(
         reader.read_at(8192, BLOCK).await.unwrap(),

@@ -1,5 +1,5 @@
-//! What the runtime promises, asked through its public functions: on both arms where both can show
-//! it, on the simulator alone where a machine has to fail.
+//! Tests of the runtime's public API. They run on both backends, except those that inject faults or
+//! test the simulator itself.
 
 #[cfg(feature = "sim")]
 mod crashes;

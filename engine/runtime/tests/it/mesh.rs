@@ -1,4 +1,4 @@
-//! Calls between shards.
+//! Tests of calls between shards.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -9,7 +9,7 @@ use types::ShardId;
 
 const SHARDS: u16 = 3;
 
-/// Runs `main` on every shard of a node, on every arm.
+/// Runs `main` on every shard of a node, on each backend.
 macro_rules! on_shards {
     ($name:ident, $main:path) => {
         mod $name {
@@ -53,7 +53,7 @@ where
     }
 }
 
-/// Tells every other shard that this one is done, and waits until all have told.
+/// A barrier across all shards. It counts the shards that have reported completion.
 struct Barrier(Rc<Cell<u16>>);
 
 impl Barrier {
@@ -118,7 +118,7 @@ async fn order_is_kept(mesh: Mesh<u64, u64>) {
     for shard in shards() {
         let mesh = mesh.clone();
         group.spawn(Queue::Latency, async move {
-            // Far more than the queue holds are asked before the first answer is looked at.
+            // Send far more requests than the queue holds before awaiting the first response.
             let mut replies = Vec::new();
             for number in 0..CALLS {
                 replies.push(mesh.call(shard, number).await);
@@ -151,7 +151,7 @@ async fn answers_may_overtake(mesh: Mesh<u64, u64>) {
     drop(responder);
     assert_eq!(unanswered.await, Err(PeerGone));
 
-    // A caller that does not wait for its answer harms nobody.
+    // Responding to a caller that has dropped its reply is harmless.
     drop(mesh.call(mesh.id(), 4).await);
     let (_, _, responder) = mesh.incoming().await.expect("it was asked");
     responder.respond(0);
@@ -170,7 +170,7 @@ async fn a_shard_ends_early(mesh: Mesh<u64, u64>) {
     if mesh.id() == ShardId(0) {
         return;
     }
-    // Whether it was still there to take the request or not, the caller is told.
+    // The call fails whether the shard stopped before or after the request was enqueued.
     let asked = mesh.call(ShardId(0), 1).await.await;
     assert_eq!(asked, Err(PeerGone));
 }

@@ -1,4 +1,4 @@
-//! The simulation itself: repeatable, and as unkind as it is told to be.
+//! Tests of the simulator's determinism and of its crash and network faults.
 
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
@@ -16,7 +16,7 @@ use types::{ByteCount, ShardId};
 
 const PORT: u16 = 9092;
 
-/// A node that does a little of everything: calls, writes, answers.
+/// A node that exercises mesh calls, file writes and timers.
 async fn busy(mesh: Mesh<u64, u64>) {
     let group = TaskGroup::new();
     let server = mesh.clone();
@@ -165,7 +165,7 @@ fn a_signal_reaches_the_node_it_is_sent_to() {
     simulation.join(&node);
 }
 
-/// Listens, and sends back every frame of every connection.
+/// Runs a server that echoes every frame on every connection.
 async fn echo(_mesh: Mesh<(), ()>) {
     let listener = Listener::bind(SocketAddr::from(([0, 0, 0, 0], PORT))).expect("it is free");
     let connections = TaskGroup::new();
@@ -185,7 +185,7 @@ async fn echo(_mesh: Mesh<(), ()>) {
     }
 }
 
-/// Asks the node at an address to send back a frame.
+/// Sends one frame to an echo server and returns the response.
 async fn ask(address: SocketAddr) -> std::io::Result<Bytes> {
     let connection = connect(address, ConnectionLimits::default()).await?;
     let (mut reader, mut writer) = connection.split();
@@ -250,7 +250,8 @@ fn connections_are_reset_when_the_network_is_told_to() {
     assert!(simulation.block_on(ask(address)).is_ok());
 }
 
-/// An echo, and a node that asks it all the time over one connection: how many answers it has.
+/// An echo server, and a client that sends requests continuously over one connection and counts the
+/// responses.
 struct Conversation {
     simulation: Simulation,
     echo: NodeHandle,
@@ -305,9 +306,9 @@ fn nothing_gets_through_a_cut_and_nothing_is_lost_by_it() {
     let (echo, asking) = (&talk.echo, &talk.asking);
     for (from, to) in [(asking, echo), (echo, asking)] {
         talk.simulation.cut(from, to);
-        // One answer may have arrived already.
+        // One response may already have arrived.
         assert!(talk.answers_within_a_second() <= 1);
-        // Others reach both.
+        // Other hosts can still reach the server.
         let address = echo.address(PORT);
         assert!(talk.simulation.block_on(ask(address)).is_ok());
         talk.simulation.join_network(from, to);
@@ -340,7 +341,7 @@ fn a_network_that_is_slow_delays_what_is_sent() {
         ask(address).await.unwrap();
         now().since(start)
     });
-    // Dialling there and back, the question there, the answer back.
+    // There is one round trip to connect, and one for the request and its response.
     assert!(took >= slow * 4, "{took:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Watches, one-shots, queues and semaphores.
+//! Tests of watches, oneshot channels, queues and semaphores.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -111,7 +111,7 @@ both_arms!(a_popper_that_leaves_passes_its_wake_up_on, |_dir| async {
     };
     let (first, second) = (popper(&queue), popper(&queue));
     sleep(SHORT).await;
-    // Wakes one of the two, which is cancelled before it can run.
+    // The push wakes the first consumer, which is cancelled before it can run.
     queue.try_push(9).unwrap();
     drop(first);
     let taken = timeout(Duration::from_secs(10), second).await;
@@ -132,7 +132,7 @@ both_arms!(permits_are_given_in_the_order_asked, |_dir| async {
             sleep(SHORT).await;
             drop(permit);
         });
-        // The task stands in the line before the next one comes.
+        // Let the task start waiting before the next one is spawned.
         sleep(SHORT).await;
     }
     assert!(order.borrow().is_empty(), "the small one does not overtake");
@@ -154,7 +154,7 @@ both_arms!(permits_of_waiters_that_leave_are_not_lost, |_dir| async {
     };
     let (large, small) = (waiter(3), waiter(2));
     sleep(SHORT).await;
-    // Granted to the first of the line, which is cancelled before it can run.
+    // The permits are granted to the first waiter, which is cancelled before it can run.
     drop(held);
     drop(large);
     timeout(Duration::from_secs(10), small).await.unwrap();

@@ -1,4 +1,4 @@
-//! Tasks, time and chance.
+//! Tests of tasks, clocks and randomness.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -168,7 +168,7 @@ both_arms!(a_group_that_goes_cancels_its_tasks, |_dir| async {
 both_arms!(the_clocks_go_on_and_chance_does_not_repeat, |_dir| async {
     let first = now();
     assert!(now() >= first);
-    // 2024-01-01: a machine that shows less has no clock.
+    // Any working clock is past 2024-01-01.
     assert!(wall_clock().0 > 1_704_067_200_000);
     assert_ne!(random_u64(), random_u64());
     assert_ne!(random_bytes::<16>(), random_bytes::<16>());

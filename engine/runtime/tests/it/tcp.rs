@@ -1,4 +1,4 @@
-//! Connections: frames in, chunks out.
+//! Tests of reading frames from connections and writing chunks to them.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ fn any_port() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
 
-/// Opens a connection to oneself: the dialling side, then the accepting one.
+/// Opens a loopback connection, and returns the connecting end and the accepted end.
 async fn pair() -> (Connection, Connection) {
     let listener = Listener::bind(any_port()).expect("a port is free");
     let address = listener.local_addr();
@@ -48,13 +48,13 @@ fn raw(bytes: &'static [u8]) -> Chunk {
     Chunk::Memory(Bytes::from_static(bytes))
 }
 
-/// Bytes that tell their place.
+/// Returns position-dependent bytes.
 fn pattern(len: usize) -> Vec<u8> {
     let byte = |place: usize| u8::try_from((place / 3 + place / 4096) % 251).expect("below 251");
     (0..len).map(byte).collect()
 }
 
-/// Sends back every frame, until the end.
+/// Echoes every frame until EOF.
 async fn echo(mut reader: FrameReader, mut writer: ChunkWriter) {
     while let Some(content) = reader.frame(FRAME_MAX).await.expect("frames are whole") {
         writer.queue(frame(&content));
@@ -75,7 +75,8 @@ both_arms!(
         for size in [0, 1, 5, 4091, 4092, 4093, 65_536, 1_000_000, 3_000_000, 17] {
             let content = pattern(size);
             writer.queue(frame(&content));
-            // A large frame fills the windows: both directions move together.
+            // A large frame fills the socket buffers, so sending and receiving must run
+            // concurrently.
             let sending = spawn(Queue::Latency, async move {
                 writer.flush().await.unwrap();
                 writer
@@ -127,7 +128,7 @@ both_arms!(a_length_out_of_bounds_is_refused_at_once, |_dir| async {
         let (_reader, mut writer) = dialling.split();
         writer.queue(raw(length));
         writer.flush().await.unwrap();
-        // Nothing of the frame itself is ever sent.
+        // The frame's body is never sent.
         let refused = timeout(PATIENCE, reader.frame(ByteCount(1024)))
             .await
             .unwrap();
@@ -196,7 +197,7 @@ both_arms!(a_reader_that_stops_stops_the_writer, |_dir| async {
     assert!(timeout(stuck, writer.flush()).await.is_err());
     let left = writer.queued();
     assert!(left > ByteCount::ZERO && left < whole, "{left} of {whole}");
-    // Cut short, the flush is called again, and nothing is lost or sent twice.
+    // Resuming the cancelled flush must neither lose nor duplicate bytes.
     let sending = spawn(Queue::Latency, async move { writer.close().await });
     for _ in 0..4 {
         let received = reader.frame(FRAME_MAX).await.unwrap().unwrap();
@@ -259,7 +260,7 @@ both_arms!(
             expected.extend_from_slice(b"abc");
             expected.extend_from_slice(&content[position..position + length]);
         }
-        // The descriptor in the queue keeps the bytes reachable.
+        // The queued readers keep the data accessible after the close.
         file.close().await.unwrap();
         let sending = spawn(Queue::Latency, writer.close());
         let received = reader.frame(FRAME_MAX).await.unwrap().unwrap();
@@ -310,7 +311,7 @@ both_arms!(
             sleep(Duration::from_millis(100)).await;
             drop(listener);
         });
-        // It gives up after a while, in which a machine that stalls may not have closed the other.
+        // On a stalled machine, the retries may run out before the other listener is closed.
         let again = bind_retrying(address).await;
         closing.await;
         let listener = again.or_else(|_| Listener::bind(address)).unwrap();

@@ -1,17 +1,18 @@
-//! The bytes of one file: what reads see, and what each sector could hold after a power failure.
+//! The content of a simulated file, both as reads see it and as a power failure could leave it.
 //!
-//! Every write gets a stamp. A page keeps a version per write since the last sync that covered it:
+//! Every write gets a sequence number, called its stamp. A page keeps one version for each write
+//! since the last sync that covered it:
 //!
 //! ```text
-//!   versions of a page:   [ durable, write 7, write 9, write 12 ]
-//!                             |                            `--- what reads see
-//!                             `--- what is surely there after a power failure
+//!   versions of a page:     [ durable, write 7, write 9, write 12 ]
+//!                               |                          `--- visible to reads
+//!                               `--- oldest version that a power failure can leave
 //!   sync begun at stamp 9:  [ write 9, write 12 ]
-//!   power failure:          each sector takes any one of the versions
+//!   power failure:          each sector gets any one of the versions
 //! ```
 //!
-//! Sizes are journalled by the filesystem: of the changes of size since the last sync, a prefix
-//! survives. A cut takes effect for all its pages or for none.
+//! File systems journal size changes, so a prefix of the size changes since the last sync survives.
+//! A truncation takes effect for all of its pages or for none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,21 +21,21 @@ use super::super::rng::Rng;
 #[cfg(test)]
 mod tests;
 
-/// The unit in which content is kept.
+/// The granularity at which content is stored.
 pub(crate) const PAGE: usize = 4096;
 
-/// The unit that a power failure cannot tear.
+/// The unit of atomic writes. A power failure never tears a sector.
 pub(crate) const SECTOR: usize = 512;
 
-/// [`PAGE`] as a count of bytes in a file.
+/// [`PAGE`] as a `u64`, for arithmetic on file positions.
 pub(crate) const PAGE_SIZE: u64 = 4096;
 
 const _: () = assert!(PAGE.is_multiple_of(SECTOR));
 
-/// The stamp of a version that no later sync makes durable.
+/// The stamp of a version that no later sync can make durable.
 const LOST: u64 = u64::MAX;
 
-/// The bytes of a page; `None` is zeros.
+/// The bytes of a page. `None` means all zeros.
 type Image = Option<Box<[u8; PAGE]>>;
 
 #[derive(Debug)]
@@ -47,19 +48,20 @@ struct Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     Written,
-    /// By a change of size: it survives exactly when that does.
+    /// The version was created by a truncation, and survives only if that size change does.
     Cut,
 }
 
-/// How much of what was not synced survives a power failure.
+/// The policy for which unsynced data survives a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Survival {
-    /// All of it: the device had written its cache out.
+    /// All data survives, as if the device had flushed its cache.
     Everything,
     Nothing,
-    /// Each page on its own, the newest version this often in a thousand, else any.
+    /// Each page independently keeps its newest version with this probability per mille, and a
+    /// random version otherwise.
     Pages(u16),
-    /// Each sector on its own, the newest version this often in a thousand, else any.
+    /// Like `Pages`, but for each sector.
     Sectors(u16),
 }
 
@@ -75,7 +77,7 @@ impl Survival {
         }
     }
 
-    /// Draws which of `count` versions, oldest first, is there afterwards.
+    /// Randomly picks the index of the surviving version out of `count`, ordered oldest first.
     fn choose(self, rng: &mut Rng, count: usize) -> usize {
         match self {
             Self::Everything => count - 1,
@@ -85,12 +87,12 @@ impl Survival {
         }
     }
 
-    /// Draws whether one change survives as a whole.
+    /// Randomly decides whether an atomic change survives.
     pub(crate) fn spares(self, rng: &mut Rng) -> bool {
         self.choose(rng, 2) == 1
     }
 
-    /// The unit that is chosen for on its own.
+    /// Returns the size of the units for which a version is picked independently.
     fn unit(self) -> usize {
         match self {
             Self::Sectors(_) => SECTOR,
@@ -99,21 +101,21 @@ impl Survival {
     }
 }
 
-/// A write under way.
 #[derive(Debug)]
 struct Flight {
     position: u64,
     bytes: Vec<u8>,
 }
 
-/// One file's bytes.
+/// The content of one file.
 #[derive(Debug)]
 pub(crate) struct Content {
-    /// Oldest version first, never empty; a page that is not here is zeros, durably.
+    /// The versions of each page, oldest first and never empty. A missing page is durably zero.
     pages: BTreeMap<u64, Vec<Version>>,
-    /// Pages with more than one version or a lost one.
+    /// Pages that have more than one version, or a lost one.
     unsettled: BTreeSet<u64>,
-    /// Stamp and size, oldest first, never empty: the first is durable.
+    /// The size history as `(stamp, size)`, oldest first and never empty. The first entry is
+    /// durable.
     sizes: Vec<(u64, u64)>,
     flights: BTreeMap<u64, Flight>,
     stamp: u64,
@@ -132,25 +134,25 @@ impl Default for Content {
 }
 
 impl Content {
-    /// Returns the size that reads see.
+    /// Returns the size that is visible to reads.
     pub(crate) fn size(&self) -> u64 {
         self.sizes.last().expect("there is a size").1
     }
 
-    /// Returns the stamp of the last change: what a sync that begins now covers.
+    /// Returns the stamp of the latest change. A sync that begins now covers changes up to it.
     pub(crate) fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// Begins a write: from now on a power failure may leave any part of it.
+    /// Starts a write and returns its key. From now on, a power failure may persist any part of it.
     pub(crate) fn begin_write(&mut self, position: u64, bytes: Vec<u8>) -> u64 {
         let key = self.next_stamp();
         self.flights.insert(key, Flight { position, bytes });
         key
     }
 
-    /// Completes the first `count` bytes of a write, the rest does not happen; returns its stamp, `None`
-    /// if a power failure came first.
+    /// Applies the first `count` bytes of a write and discards the rest. Returns the write's stamp,
+    /// or `None` if a crash came first.
     pub(crate) fn finish_write(&mut self, key: u64, count: usize) -> Option<u64> {
         let flight = self.flights.remove(&key)?;
         let stamp = self.next_stamp();
@@ -158,7 +160,7 @@ impl Content {
         Some(stamp)
     }
 
-    /// Ends a write with an error: each sector is written or not, and no sync makes it durable.
+    /// Fails a write. Each sector is randomly written or not, and no sync can make it durable.
     pub(crate) fn fail_write(&mut self, key: u64, rng: &mut Rng) {
         let Some(flight) = self.flights.remove(&key) else {
             return;
@@ -171,7 +173,7 @@ impl Content {
         }
     }
 
-    /// Reads what is there, up to the end of the file.
+    /// Reads up to `len` bytes, stopping at the end of the file.
     pub(crate) fn read(&self, position: u64, len: usize) -> Vec<u8> {
         let available = self.size().saturating_sub(position);
         let len = usize::try_from(available).map_or(len, |available| len.min(available));
@@ -187,7 +189,7 @@ impl Content {
         bytes
     }
 
-    /// Extends the size to `len` if it is smaller.
+    /// Grows the file to `len` if it is shorter.
     pub(crate) fn extend(&mut self, len: u64) {
         if len > self.size() {
             let stamp = self.next_stamp();
@@ -195,7 +197,7 @@ impl Content {
         }
     }
 
-    /// Sets the size; what is cut off reads as zeros if the file grows again.
+    /// Sets the size. A truncated range reads as zeros if the file grows again.
     pub(crate) fn set_len(&mut self, len: u64) {
         if len >= self.size() {
             return self.extend(len);
@@ -217,7 +219,7 @@ impl Content {
         }
     }
 
-    /// Makes durable all that was done up to a stamp.
+    /// Makes all changes up to `stamp` durable.
     pub(crate) fn settle(&mut self, stamp: u64) {
         let pages: Vec<u64> = self.unsettled.iter().copied().collect();
         for page in pages {
@@ -226,7 +228,7 @@ impl Content {
         self.settle_size(stamp);
     }
 
-    /// Makes durable what one write of that stamp covered, and the size.
+    /// Makes the size and the pages of one synced write durable, up to `stamp`.
     pub(crate) fn settle_range(&mut self, stamp: u64, position: u64, len: u64) {
         let pages = position / PAGE_SIZE..(position + len).div_ceil(PAGE_SIZE);
         for page in pages {
@@ -235,7 +237,7 @@ impl Content {
         self.settle_size(stamp);
     }
 
-    /// Lets a sync fail: what it covered is never made durable by a later one.
+    /// Fails a sync. No later sync can make the writes that it covered durable.
     pub(crate) fn lose(&mut self, stamp: u64) {
         for page in &self.unsettled {
             let versions = self.pages.get_mut(page).into_iter().flatten().skip(1);
@@ -247,7 +249,7 @@ impl Content {
         }
     }
 
-    /// Cuts the power: decides what every sector holds from now on.
+    /// Simulates a power failure by choosing the surviving version of every sector.
     pub(crate) fn fail_power(&mut self, rng: &mut Rng, survival: Survival) {
         self.land_flights(rng, survival);
         let survivor = survival.choose(rng, self.sizes.len());
@@ -261,13 +263,14 @@ impl Content {
         self.sizes = vec![(self.stamp, size)];
     }
 
-    /// Lets a process die: the machine goes on, writes under way are done or not.
+    /// Simulates a process crash. Completed writes are kept, and writes in flight may or may not
+    /// take effect.
     pub(crate) fn fail_process(&mut self, rng: &mut Rng) {
         let survival = Survival::Sectors(500);
         self.land_flights(rng, survival);
     }
 
-    /// Ends the writes under way at a crash, each in whole, in part or not at all.
+    /// Applies each write that is in flight at a crash fully, partly or not at all.
     fn land_flights(&mut self, rng: &mut Rng, survival: Survival) {
         for flight in std::mem::take(&mut self.flights).into_values() {
             if !survival.spares(rng) {
@@ -283,7 +286,7 @@ impl Content {
         }
     }
 
-    /// Writes bytes that begin and end anywhere as a new version of their pages.
+    /// Adds a new version to every page that the bytes touch. The range need not be aligned.
     fn apply(&mut self, stamp: u64, position: u64, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
@@ -382,14 +385,16 @@ impl Content {
     }
 }
 
-/// Returns the page of the next bytes, where in it they begin, and how many are in it.
+/// Returns the page that contains the next byte, the byte's position in it, and the number of bytes
+/// to copy for that page.
 fn step(position: u64, done: usize, len: usize) -> (u64, usize, usize) {
     let at = position + u64::try_from(done).expect("memory is addressed with 64 bits");
     let within = usize::try_from(at % PAGE_SIZE).expect("a page is small");
     (at / PAGE_SIZE, within, (PAGE - within).min(len - done))
 }
 
-/// Makes one image of a page's versions; changes of size up to the stamp `survived` took effect.
+/// Merges a page's versions into its image after a power failure. Size changes up to the stamp
+/// `survived` took effect.
 fn collapse(mut versions: Vec<Version>, survived: u64, rng: &mut Rng, survival: Survival) -> Image {
     versions.retain(|version| version.origin == Origin::Written || version.stamp <= survived);
     let cut = versions

@@ -1,4 +1,4 @@
-//! Directories and small whole files of simulated hosts.
+//! Directory operations, lock files and whole-file I/O on simulated hosts.
 
 use std::fmt;
 use std::io;
@@ -30,7 +30,7 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
             let mut names = disk.names.borrow_mut();
             let place = names.place(&owned)?;
             match names.add_directory(place) {
-                // Another task made it meanwhile.
+                // Another task created it in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
                 result => result.map(drop),
             }
@@ -45,7 +45,7 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A simulated machine has one user.
+/// Access is never denied, because a simulated host has only one user.
 pub(crate) async fn denied(path: &Path) -> io::Result<Option<Denied>> {
     find_denied(path).await
 }
@@ -178,9 +178,9 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
         node,
         path: path.to_owned(),
     };
-    // Every life of a process has its own number, as far as a simulation needs it.
+    // The disk's crash count serves as the simulated process ID.
     let number = format!("{}\n", lock.life + 1);
-    // On a full disk the lock holds without a number.
+    // On a full disk, the lock is held without recording a process ID.
     let written = async {
         file.write_bytes(number.as_bytes()).await?;
         file.set_len(ByteCount::of(number.as_bytes()).0).await
@@ -191,7 +191,7 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
     }
 }
 
-/// A lock of one life of a process.
+/// A lock that is valid until it is dropped or its process crashes.
 pub(crate) struct DirLock {
     disk: Rc<Disk>,
     node: NodeId,

@@ -1,11 +1,11 @@
-//! Which blocks of a file take space on the disk.
+//! The allocated blocks of a file.
 
 use std::collections::BTreeMap;
 
-/// A set of block numbers, kept as half-open runs.
+/// The allocated blocks of a file, stored as half-open runs of block numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Extents {
-    /// Start of a run to its end; runs neither touch nor overlap.
+    /// Maps the start of each run to its end. Runs never touch or overlap.
     runs: BTreeMap<u64, u64>,
 }
 
@@ -22,7 +22,7 @@ impl Extents {
         (end - start) - covered
     }
 
-    /// Adds the blocks of `[start, end)`; returns how many are new.
+    /// Adds the blocks of `[start, end)` and returns how many were not in the set.
     pub(crate) fn insert(&mut self, start: u64, end: u64) -> u64 {
         if start >= end {
             return 0;
@@ -41,7 +41,7 @@ impl Extents {
         added
     }
 
-    /// Removes all blocks from `end` on; returns how many there were.
+    /// Removes all blocks at or after `end` and returns how many were removed.
     pub(crate) fn cut(&mut self, end: u64) -> u64 {
         let mut removed = 0;
         while let Some((&run_start, &run_end)) = self.runs.last_key_value() {
@@ -57,7 +57,6 @@ impl Extents {
         removed
     }
 
-    /// Counts the blocks.
     pub(crate) fn count(&self) -> u64 {
         self.runs.iter().map(|(start, end)| end - start).sum()
     }

@@ -1,4 +1,4 @@
-//! Files of simulated shards: each operation takes its time and then takes effect at once.
+//! Simulated file operations. Each takes effect atomically after a random delay.
 
 use std::fmt;
 use std::io;
@@ -21,7 +21,7 @@ use crate::sim::context::{Context, after};
 use crate::sim::faults::Operation;
 use crate::sim::world::World;
 
-/// An operation that has been given to a disk.
+/// An operation that has been submitted to a disk.
 pub(super) struct Submitted {
     pub(super) world: Rc<World>,
     pub(super) disk: Rc<Disk>,
@@ -31,7 +31,7 @@ pub(super) struct Submitted {
 }
 
 impl Submitted {
-    /// Gives an operation to the disk of the host that runs now.
+    /// Submits an operation to the current host's disk.
     pub(super) fn new(operation: Operation, path: &Path) -> Self {
         let Context { world, host, .. } = Context::current();
         let disk = Rc::clone(&host.disk);
@@ -48,8 +48,8 @@ impl Submitted {
         }
     }
 
-    /// Completes the operation: unless the process died first, does `work`, which learns how the
-    /// disk fails it, if it does. That happens whether or not the caller still waits.
+    /// Waits for the operation's delay, then runs `work` with the injected failure, if any. The
+    /// work runs even if the caller stops waiting, but not if the process has crashed.
     pub(super) async fn complete<T: 'static>(
         self,
         work: impl FnOnce(&World, &Disk, Option<Failure>) -> io::Result<T> + 'static,
@@ -65,7 +65,7 @@ impl Submitted {
     }
 }
 
-/// Does an operation that fails without any effect.
+/// Executes an operation that has no effect if it fails.
 pub(super) async fn operate<T: 'static>(
     operation: Operation,
     path: &Path,
@@ -79,11 +79,10 @@ pub(super) async fn operate<T: 'static>(
     submitted.complete(whole).await
 }
 
-/// An open file.
 pub(crate) struct File {
     handle: Arc<Handle>,
     mode: OpenMode,
-    /// The life of the process that opened it.
+    /// The disk's generation when the file was opened.
     life: u64,
 }
 
@@ -114,7 +113,7 @@ impl File {
         let submitted = Submitted::new(Operation::Open, path);
         let named = path.to_owned();
         let open = move |_: &World, disk: &Disk, failure: Option<Failure>| {
-            // Only a new file takes room.
+            // A full disk only prevents creating a file, not opening an existing one.
             let may_create = matches!(mode, OpenMode::Create | OpenMode::CreateNew);
             let is_new = may_create && disk.names.borrow().find(&named).is_err();
             match failure {
@@ -138,7 +137,7 @@ impl File {
         (buffer, self.write_some(bytes, position, synced).await)
     }
 
-    /// Writes bytes of any number from the start on: what a buffered write does.
+    /// Writes bytes of any length at the start of the file, like a buffered write.
     pub(super) async fn write_bytes(&self, bytes: &[u8]) -> io::Result<()> {
         let mut done = 0;
         while done < bytes.len() {
@@ -152,7 +151,7 @@ impl File {
         Ok(())
     }
 
-    /// Writes bytes from the first on, as far as there is room and the plan says; returns how many.
+    /// Writes as many bytes as free space and the fault plan allow, and returns the count.
     async fn write_some(
         &self,
         mut bytes: Vec<u8>,
@@ -214,7 +213,7 @@ impl File {
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         let submitted = self.submit(Operation::Sync)?;
         let handle = Arc::clone(&self.handle);
-        // A write that completes from now on is not covered.
+        // Writes that complete after this point are not covered by the sync.
         let stamp = handle.inode.lock().content.stamp();
         let work = move |_: &World, _: &Disk, failure: Option<Failure>| {
             let mut state = handle.inode.lock();
@@ -322,7 +321,7 @@ impl fmt::Debug for File {
     }
 }
 
-/// A view of an open file that may be sent anywhere.
+/// A read handle that can be sent to other shards.
 #[derive(Clone, Debug)]
 pub(crate) struct FileReader {
     handle: Arc<Handle>,

@@ -1,4 +1,5 @@
-//! Access to a disk from outside its host: snapshots, restores and damage. It takes no virtual time.
+//! Snapshots, restores and corrupts a disk from outside its host. These operations take no virtual
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ pub struct DiskImage {
 }
 
 impl DiskImage {
-    /// Replaces everything below a directory with its content in another image.
+    /// Replaces a directory's subtree with the same subtree of another image.
     pub fn replace_directory(&mut self, directory: &Path, other: &Self) {
         let is_below = |path: &Path| path.starts_with(directory);
         self.directories.retain(|path| !is_below(path));
@@ -89,7 +90,7 @@ impl Disk {
         write_durably(inode, position, vec![!byte]);
     }
 
-    /// Lists everything below the root, each directory before its entries. A directory has no inode.
+    /// Lists all paths, each directory before its entries. Directories have no inode.
     fn walk(&self) -> Vec<(PathBuf, Option<Inode>)> {
         let names = self.names.borrow();
         let root = names.find(Path::new(ROOT)).expect("a disk has a root");

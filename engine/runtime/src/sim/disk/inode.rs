@@ -1,6 +1,7 @@
-//! A file on a simulated disk: its bytes, the space it takes, and who still needs it.
+//! A file on a simulated disk: its content, allocated blocks and reference counts.
 //!
-//! Shared as `Send + Sync`, since a reader of it may cross shards (which are one thread here).
+//! Inodes are `Send + Sync` because a reader can move between shards, although all simulated shards
+//! share one thread.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use super::content::{Content, PAGE_SIZE};
 use super::extents::Extents;
 use crate::contract::DiskSpace;
 
-/// What there is to share out: the space of one disk, in blocks of [`PAGE_SIZE`], and open files.
+/// Accounts for a host's disk space, in blocks of [`PAGE_SIZE`], and for its open files.
 #[derive(Debug)]
 pub(crate) struct Space {
     capacity: u64,
@@ -30,12 +31,12 @@ impl Space {
         }
     }
 
-    /// Returns whether another file may be opened.
+    /// Returns whether the open file limit allows another file.
     pub(crate) fn may_open(&self) -> bool {
         self.open_files < self.open_files_max
     }
 
-    /// Lets so many more be opened than are open now.
+    /// Allows `count` more files than are open now, or any number if `None`.
     pub(crate) fn leave_descriptors(&mut self, count: Option<u64>) {
         self.open_files_max = count.map_or(u64::MAX, |count| self.open_files + count);
     }
@@ -57,7 +58,7 @@ impl Space {
 pub(crate) struct State {
     pub(crate) content: Content,
     extents: Extents,
-    /// Whether a name leads to it.
+    /// Whether a directory entry refers to the file.
     pub(crate) linked: bool,
     handles: u64,
 }
@@ -68,7 +69,7 @@ impl State {
     }
 }
 
-/// One file; a clone is the same file.
+/// A reference to a file. Clones refer to the same file.
 #[derive(Clone, Debug)]
 pub(crate) struct Inode {
     state: Arc<Mutex<State>>,
@@ -92,8 +93,8 @@ impl Inode {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes space for the bytes `[position, position + len)`, from the first on as far as there is any;
-    /// returns how many have it.
+    /// Allocates space for as long a prefix of `[position, position + len)` as possible, and
+    /// returns its length in bytes.
     pub(crate) fn reserve(&self, position: u64, len: u64) -> u64 {
         let (start, end) = (position / PAGE_SIZE, (position + len).div_ceil(PAGE_SIZE));
         let mut state = self.lock();
@@ -103,7 +104,7 @@ impl Inode {
         let until = if fits(end) {
             end
         } else {
-            // What fits at `start`, and does not at `end`, ends somewhere between.
+            // Binary search for the last block that fits.
             let (mut fitting, mut above) = (start, end);
             while above - fitting > 1 {
                 let middle = u64::midpoint(fitting, above);
@@ -119,24 +120,25 @@ impl Inode {
         (until * PAGE_SIZE).saturating_sub(position).min(len)
     }
 
-    /// Gives back the space of the bytes from `len` on.
+    /// Frees the blocks beyond the first `len` bytes.
     pub(crate) fn release_beyond(&self, len: u64) {
         let removed = self.lock().extents.cut(len.div_ceil(PAGE_SIZE));
         self.lock_space().used -= removed;
     }
 
-    /// Gives back the space beyond the end of the file.
+    /// Frees the blocks beyond the end of the file.
     pub(crate) fn trim(&self) {
         let size = self.lock().content.size();
         self.release_beyond(size);
     }
 
-    /// Notes that no name leads to the file any more.
+    /// Records that no directory entry refers to the file any more.
     pub(crate) fn unlink(&self) {
         self.change_need(|state| state.linked = false);
     }
 
-    /// Notes that a name leads to the file (again, after a power failure).
+    /// Records that a directory entry refers to the file, which a power failure can make true
+    /// again.
     pub(crate) fn link(&self) {
         self.change_need(|state| state.linked = true);
     }
@@ -150,7 +152,8 @@ impl Inode {
         })
     }
 
-    /// Changes who needs the file; its space is taken while anyone does.
+    /// Updates the link and handle state. The file's blocks count as used while it is linked or
+    /// open.
     fn change_need(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         let before = state.is_needed();
@@ -171,11 +174,11 @@ impl Inode {
     }
 }
 
-/// An open file: keeps the bytes while it lives.
+/// An open file, which keeps the content alive after an unlink.
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) inode: Inode,
-    /// The path it was opened by, for faults that name one.
+    /// The path used to open the file, for matching faults.
     pub(crate) path: PathBuf,
 }
 

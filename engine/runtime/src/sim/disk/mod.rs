@@ -1,14 +1,8 @@
-//! The simulated disk: files whose unsynced sectors a power failure may take, names whose
-//! directories were not synced likewise, limited space, and planned faults.
+//! The simulated disk, with limited space and injected faults. A power failure can lose unsynced
+//! sectors and unsynced directory entries.
 //!
-//! | file | noun |
-//! |---|---|
-//! | `content` | the bytes of a file and what each sector could hold after a crash |
-//! | `extents` | which blocks take space |
-//! | `inode` | a file: content, space, who needs it |
-//! | `namespace` | the directory tree and which names are durable |
-//! | `volume` | one disk: tree, space, plan of faults |
-//! | `file`, `directory` | the operations of the public layer |
+//! `content` and `namespace` model durability. `file` and `directory` implement the backend's
+//! operations.
 
 pub(crate) mod content;
 pub(crate) mod directory;

@@ -1,8 +1,8 @@
-//! The directory tree: what lookups see, and which names a power failure could leave.
+//! The directory tree, both as lookups see it and as a power failure could leave it.
 //!
-//! Changes of names since the last sync of their directory are kept in order. At a power failure
-//! each of them survives or not, on its own: POSIX promises no more, and a caller that needs two
-//! names in order has to sync between them.
+//! Changes since a directory's last sync are kept in order. In a power failure, each one
+//! independently survives or is lost. POSIX guarantees no more, so a caller that needs two changes
+//! ordered must sync between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,10 +12,9 @@ use super::super::rng::Rng;
 use super::content::Survival;
 use super::inode::Inode;
 
-/// A directory or file, by the order of its making; never used twice.
+/// Identifies a directory or file. IDs are assigned sequentially and never reused.
 pub(crate) type NodeId = u64;
 
-/// The top of the tree.
 const ROOT: NodeId = 0;
 
 #[derive(Debug, Default)]
@@ -30,7 +29,7 @@ enum Node {
     File(Inode),
 }
 
-/// A name in a directory.
+/// A name within a directory. The entry need not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     directory: NodeId,
@@ -71,11 +70,11 @@ impl Change {
     }
 }
 
-/// The tree of one disk.
+/// The directory tree of one disk.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     nodes: BTreeMap<NodeId, Node>,
-    /// Stamp and change, oldest first.
+    /// Unsynced changes with their stamps, oldest first.
     pending: Vec<(u64, Change)>,
     next: NodeId,
     stamp: u64,
@@ -94,12 +93,12 @@ impl Default for Namespace {
 }
 
 impl Namespace {
-    /// Returns the stamp of the last change: what a sync that begins now covers.
+    /// Returns the stamp of the latest change. A sync that begins now covers changes up to it.
     pub(crate) fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// Finds what a path stands for.
+    /// Resolves a path to its node.
     pub(crate) fn find(&self, path: &Path) -> io::Result<NodeId> {
         let mut node = ROOT;
         for name in names(path)? {
@@ -109,7 +108,7 @@ impl Namespace {
         Ok(node)
     }
 
-    /// Finds the directory that holds, or would hold, a path's last name.
+    /// Resolves a path's parent directory. The last component need not exist.
     pub(crate) fn place(&self, path: &Path) -> io::Result<Place> {
         let name = names(path)?.pop().ok_or(io::ErrorKind::InvalidInput)?;
         let parent = path.parent().unwrap_or_else(|| Path::new("/"));
@@ -129,27 +128,26 @@ impl Namespace {
         }
     }
 
-    /// Returns whether a path's node is a directory.
     pub(crate) fn is_directory(&self, node: NodeId) -> bool {
         matches!(self.nodes.get(&node), Some(Node::Directory(_)))
     }
 
-    /// Lists a directory: names in order, and what they stand for.
+    /// Returns a directory's entries, sorted by name.
     pub(crate) fn list(&self, node: NodeId) -> io::Result<&BTreeMap<String, NodeId>> {
         Ok(&self.directory(node)?.current)
     }
 
-    /// Adds a file under a name that is free.
+    /// Adds a file. Fails if the name exists.
     pub(crate) fn add_file(&mut self, place: Place, inode: Inode) -> io::Result<NodeId> {
         self.add(place, Node::File(inode))
     }
 
-    /// Adds a directory under a name that is free.
+    /// Adds a directory. Fails if the name exists.
     pub(crate) fn add_directory(&mut self, place: Place) -> io::Result<NodeId> {
         self.add(place, Node::Directory(Directory::default()))
     }
 
-    /// Removes a file's name, or that of an empty directory.
+    /// Unlinks a file or an empty directory.
     pub(crate) fn remove(&mut self, place: &Place) -> io::Result<()> {
         let node = self.at(place)?;
         if let Some(Node::Directory(directory)) = self.nodes.get(&node)
@@ -166,11 +164,11 @@ impl Namespace {
         Ok(())
     }
 
-    /// Removes a directory and all below it, deepest names first.
+    /// Removes a directory recursively, deepest entries first.
     pub(crate) fn remove_all(&mut self, place: &Place) -> io::Result<()> {
         let top = self.at(place)?;
         self.directory(top)?;
-        // Parents before children; taken off from the end.
+        // Collect parents before children, then remove them in reverse order.
         let mut order = vec![place.clone()];
         let mut seen = 0;
         while seen < order.len() {
@@ -190,7 +188,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Gives a node another name; a file there is replaced.
+    /// Renames a node, replacing any file at the destination.
     pub(crate) fn rename(&mut self, from: &Place, to: &Place) -> io::Result<()> {
         let node = self.at(from)?;
         if from == to {
@@ -216,7 +214,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Makes durable the names of a directory as they were at a stamp.
+    /// Makes a directory's changes up to `stamp` durable.
     pub(crate) fn settle(&mut self, directory: NodeId, stamp: u64) {
         let (settled, pending) = std::mem::take(&mut self.pending)
             .into_iter()
@@ -234,7 +232,7 @@ impl Namespace {
         }
     }
 
-    /// Cuts the power: decides which names are there from now on.
+    /// Simulates a power failure by choosing which unsynced changes survive.
     pub(crate) fn fail_power(&mut self, rng: &mut Rng, survival: Survival) {
         for (_, change) in std::mem::take(&mut self.pending) {
             if survival.spares(rng) {
@@ -254,7 +252,6 @@ impl Namespace {
         }
     }
 
-    /// Visits every file.
     pub(crate) fn files(&self) -> impl Iterator<Item = &Inode> {
         self.nodes.values().filter_map(|node| match node {
             Node::File(inode) => Some(inode),
@@ -285,7 +282,8 @@ impl Namespace {
             Change::Add { to, node } => self.set_durable(to, Some(*node)),
             Change::Remove { from, node } => self.clear_durable(from, *node),
             Change::Move { from, to, node } => {
-                // Its earlier name may not have become durable, and must not do so any more.
+                // If the creation under the old name is still pending, it must not be applied
+                // later.
                 self.pending.retain(|(_, earlier)| {
                     !matches!(earlier, Change::Add { to, node: added } if to == from && added == node)
                 });
@@ -296,7 +294,7 @@ impl Namespace {
     }
 
     fn set_durable(&mut self, place: &Place, node: Option<NodeId>) {
-        // A directory that is gone keeps no names.
+        // The directory may have been removed.
         if let Some(Node::Directory(directory)) = self.nodes.get_mut(&place.directory) {
             match node {
                 Some(node) => directory.durable.insert(place.name.clone(), node),
@@ -315,7 +313,8 @@ impl Namespace {
         }
     }
 
-    /// Forgets nodes that no name can lead to any more; open files live on by their handles.
+    /// Drops nodes that can no longer be reached by any name. Open files stay alive through their
+    /// handles.
     fn collect(&mut self) {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut frontier = vec![ROOT];
@@ -373,7 +372,7 @@ fn not_found() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
-/// Splits a path into names; a relative one starts at the root.
+/// Splits a path into its components. A relative path is resolved from the root.
 fn names(path: &Path) -> io::Result<Vec<&str>> {
     let mut names = Vec::new();
     for component in path.components() {

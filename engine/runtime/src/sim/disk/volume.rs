@@ -1,4 +1,4 @@
-//! One host's disk: it outlives the processes that use it.
+//! A host's disk, which persists across process restarts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -14,35 +14,24 @@ use super::namespace::{Namespace, NodeId};
 use crate::sim::faults::{Bound, DiskError, DiskPlan, Operation};
 use crate::sim::rng::Rng;
 
-/// The number of the error for a failing device.
-///
-/// *Source*: errno(3), EIO on Linux.
+/// Linux error numbers, from errno(3).
 const EIO: i32 = 5;
 
-/// The number of the error for a full disk.
-///
-/// *Source*: errno(3), ENOSPC on Linux.
 const ENOSPC: i32 = 28;
 
-/// The number of the error for a quota that is spent.
-///
-/// *Source*: errno(3), EDQUOT on Linux.
 const EDQUOT: i32 = 122;
 
-/// The number of the error for a process without a free descriptor.
-///
-/// *Source*: errno(3), EMFILE on Linux.
 const EMFILE: i32 = 24;
 
 pub(crate) struct Disk {
     pub(crate) names: RefCell<Namespace>,
     pub(crate) space: Arc<Mutex<Space>>,
     plan: RefCell<DiskPlan>,
-    /// Lock files that a process holds.
+    /// The lock files that are currently held.
     pub(crate) locks: RefCell<BTreeSet<NodeId>>,
-    /// Counts the operations that it was given.
+    /// The number of operations submitted so far.
     operations: Cell<u64>,
-    /// Counts the crashes: a handle of an earlier life does nothing any more.
+    /// The number of crashes so far. Operations on handles from an earlier generation fail.
     life: Cell<u64>,
 }
 
@@ -76,7 +65,7 @@ impl Disk {
         self.lock_space().leave_descriptors(count);
     }
 
-    /// Checks that the process may open another file.
+    /// Fails with `EMFILE` if the open file limit is reached.
     pub(crate) fn check_descriptors(&self) -> io::Result<()> {
         if self.lock_space().may_open() {
             Ok(())
@@ -89,7 +78,7 @@ impl Disk {
         self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an operation; returns how long it takes and how it fails, if it does.
+    /// Counts an operation, and returns its latency and injected failure, if any.
     pub(crate) fn begin(
         &self,
         operation: Operation,
@@ -108,17 +97,17 @@ impl Disk {
         }
     }
 
-    /// Returns how an operation fails that finds no room.
+    /// Returns the failure for an operation that runs out of space.
     pub(crate) fn full(&self) -> Failure {
         self.plan.borrow().bound.failure()
     }
 
-    /// Makes an empty file that is nowhere yet.
+    /// Creates an empty file that is not in any directory yet.
     pub(crate) fn new_file(&self) -> Inode {
         Inode::new(&self.space)
     }
 
-    /// Cuts the power.
+    /// Simulates a power failure.
     pub(crate) fn fail_power(&self, rng: &mut Rng) {
         let survival = Survival::draw(rng);
         self.end_life();
@@ -130,7 +119,7 @@ impl Disk {
         }
     }
 
-    /// Lets the process that uses the disk die; the machine runs on.
+    /// Simulates a process crash, after which the machine keeps running.
     pub(crate) fn fail_process(&self, rng: &mut Rng) {
         self.end_life();
         for inode in self.names.borrow().files() {
@@ -150,7 +139,7 @@ impl fmt::Debug for Disk {
     }
 }
 
-/// How an operation that was begun will fail.
+/// The failure that a submitted operation will report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     Io,
@@ -160,7 +149,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns whether there was no room.
+    /// Returns whether the disk or the quota is full.
     pub(crate) fn is_full(self) -> bool {
         matches!(self, Self::Full | Self::QuotaSpent)
     }
@@ -178,7 +167,7 @@ impl Bound {
 impl From<Failure> for io::Error {
     fn from(failure: Failure) -> Self {
         match failure {
-            // Only writes end early; what else is cut short fails.
+            // Only writes can be short. Other operations fail with `EIO` instead.
             Failure::Io | Failure::Short => Self::from_raw_os_error(EIO),
             Failure::Full => Self::from_raw_os_error(ENOSPC),
             Failure::QuotaSpent => Self::from_raw_os_error(EDQUOT),

@@ -1,12 +1,6 @@
-//! The simulated network: connections between hosts, with latency, bounded windows, half-close and
-//! resets.
+//! The simulated TCP network, with latency, bounded windows, half-close and resets.
 //!
-//! | file | noun |
-//! |---|---|
-//! | `pipe` | one direction of a connection |
-//! | `socket` | one side of a connection: two pipes |
-//! | `registry` | who listens where, and which connections there are |
-//! | `stream` | the operations of the public layer |
+//! `stream` implements the backend's operations. A connection is two `Pipe`s, one per direction.
 
 mod pipe;
 mod registry;

@@ -1,4 +1,4 @@
-//! One direction of a connection: what was written arrives later, in order, in pieces.
+//! One direction of a connection. Written bytes arrive in order after a delay, in arbitrary pieces.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,33 +11,33 @@ use types::ByteCount;
 
 use crate::sim::rng::Rng;
 
-/// How often in a thousand a read or write takes only a part of what it could.
+/// The probability, per mille, of a short read or write.
 const PARTIAL_PERMILLE: u16 = 250;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// More may be written.
     Open,
-    /// The writer has finished; the reader learns it at this time, after the data.
+    /// The writer has shut down. The reader sees EOF at this time, after all data.
     Finished(Duration),
-    /// The connection was aborted: what had arrived can be read, then it is an error.
+    /// The connection was reset. Reads return the data that had already arrived, and then fail.
     Reset,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Pieces with the time they arrive, in order.
+    /// Unread data with its arrival time, in order.
     pieces: VecDeque<(Duration, Bytes)>,
     held: usize,
-    /// All that was ever written, and read.
+    /// The total number of bytes written. `read` is the total number read.
     written: u64,
     read: u64,
     window: usize,
     arrives_last: Duration,
-    /// The time up to which things are known to have arrived.
+    /// Data with an arrival time up to this one has been delivered.
     arrived_until: Duration,
     end: End,
-    /// Since when nothing gets through; what was written meanwhile arrives when something does again.
+    /// The time at which the link was cut. Data written since then arrives when the link is
+    /// restored.
     cut_at: Option<Duration>,
     reader_gone: bool,
     reader: Option<Waker>,
@@ -45,7 +45,7 @@ struct State {
 }
 
 impl State {
-    /// Loses what had not arrived when the connection was aborted.
+    /// Discards the data that was in transit when the connection was reset.
     fn drop_lost(&mut self) {
         let arrived_until = self.arrived_until;
         self.pieces.retain(|(arrives, _)| *arrives <= arrived_until);
@@ -76,7 +76,7 @@ impl Pipe {
         })))
     }
 
-    /// Waits until there is room, and returns how much of `wanted` bytes is taken.
+    /// Waits for space in the window, and returns how many of the `wanted` bytes can be written.
     pub(crate) fn poll_room(
         &self,
         context: &Context<'_>,
@@ -84,7 +84,7 @@ impl Pipe {
         rng: &mut Rng,
     ) -> Poll<io::Result<usize>> {
         let mut state = self.lock();
-        // Through a cut, nobody hears that the other side is gone.
+        // While the link is cut, the writer cannot detect that the peer has closed.
         let is_over = state.end != End::Open || state.reader_gone;
         if is_over && state.cut_at.is_none() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -97,8 +97,8 @@ impl Pipe {
         Poll::Ready(Ok(portion(room.min(wanted), rng)))
     }
 
-    /// Writes bytes that there was room for, to arrive `latency` from now or after what was written
-    /// before; returns when they arrive.
+    /// Writes bytes that fit in the window and returns their arrival time. They arrive after
+    /// `latency`, but never before earlier data.
     pub(crate) fn write(&self, bytes: Bytes, now: Duration, latency: Duration) -> Duration {
         let mut state = self.lock();
         let arrives = state.arrives_last.max(now + latency);
@@ -109,7 +109,7 @@ impl Pipe {
         arrives
     }
 
-    /// Reads what has arrived into the spare capacity of a buffer; 0 is the end.
+    /// Reads delivered data into the buffer's spare capacity. Returns 0 on EOF.
     pub(crate) fn poll_read(
         &self,
         context: &Context<'_>,
@@ -160,7 +160,7 @@ impl Pipe {
         Poll::Ready(Ok(count))
     }
 
-    /// Lets the reader know what has arrived by now.
+    /// Marks the data that is due by `now` as delivered, and wakes the reader.
     pub(crate) fn arrive(&self, now: Duration) {
         let reader = {
             let mut state = self.lock();
@@ -175,7 +175,7 @@ impl Pipe {
         }
     }
 
-    /// Ends the direction after all that was written; returns when the reader can know.
+    /// Shuts down writing, and returns the time at which the reader sees EOF.
     pub(crate) fn finish(&self, now: Duration, latency: Duration) -> Duration {
         let mut state = self.lock();
         let at = state.arrives_last.max(now + latency);
@@ -185,7 +185,7 @@ impl Pipe {
         at
     }
 
-    /// Aborts the direction: what is under way is lost.
+    /// Resets this direction, discarding data in transit.
     pub(crate) fn reset(&self) {
         let mut state = self.lock();
         state.end = End::Reset;
@@ -197,12 +197,12 @@ impl Pipe {
         }
     }
 
-    /// Lets nothing through from now on.
+    /// Stops delivery until the link is restored.
     pub(crate) fn cut(&self, now: Duration) {
         self.lock().cut_at.get_or_insert(now);
     }
 
-    /// Lets everything through again, also what was written meanwhile.
+    /// Resumes delivery, including data that was written while the link was cut.
     pub(crate) fn join(&self, now: Duration) {
         let writer = {
             let mut state = self.lock();
@@ -218,12 +218,12 @@ impl Pipe {
         self.arrive(now);
     }
 
-    /// Returns whether one side at least is there.
+    /// Returns whether either socket still exists.
     pub(crate) fn is_used(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// Notes that nobody reads any more: the writer is told at its next write.
+    /// Records that the reader is gone, so that the next write fails.
     pub(crate) fn abandon(&self) {
         let mut state = self.lock();
         state.reader_gone = true;
@@ -234,13 +234,12 @@ impl Pipe {
         }
     }
 
-    /// Returns how many bytes were written, and how many of them read.
+    /// Returns the total numbers of bytes written and read.
     pub(crate) fn transferred(&self) -> (u64, u64) {
         let state = self.lock();
         (state.written, state.read)
     }
 
-    /// Returns whether data was written that nobody has read.
     pub(crate) fn has_unread(&self) -> bool {
         !self.lock().pieces.is_empty()
     }
@@ -250,7 +249,7 @@ impl Pipe {
     }
 }
 
-/// Draws how much of `possible` bytes is taken: mostly all, at times a part.
+/// Picks the length of a read or write. It is usually all `possible` bytes, and occasionally fewer.
 fn portion(possible: usize, rng: &mut Rng) -> usize {
     if possible > 1 && rng.chance(PARTIAL_PERMILLE) {
         1 + rng.index(possible)

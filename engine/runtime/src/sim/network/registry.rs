@@ -1,4 +1,4 @@
-//! Who listens where, and which connections there are.
+//! The registry of listeners, connections and link faults.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,21 +14,21 @@ use crate::queue::LocalQueue;
 use crate::sim::executor::HostId;
 use crate::sim::faults::NetworkPlan;
 
-/// Connections that may wait to be accepted, per listener.
+/// The capacity of a listener's accept queue.
 const BACKLOG_MAX: usize = 1024;
 
 pub(crate) type Backlog = LocalQueue<Arc<Socket>>;
 
-/// A connection that can be reset and cut from outside.
+/// A connection, tracked so that a test can reset or cut it.
 #[derive(Debug)]
 struct Link {
     ends: [HostId; 2],
-    /// What carries data from the first end, and what carries it back.
+    /// The pipe from `ends[0]` to `ends[1]`, then the reverse one.
     pipes: [Pipe; 2],
 }
 
 impl Link {
-    /// Returns what carries data from one host to another.
+    /// Returns the pipe from one host to another, if this connection links them.
     fn pipe(&self, from: HostId, to: HostId) -> Option<&Pipe> {
         let [near, far] = self.ends;
         if (near, far) == (from, to) {
@@ -46,9 +46,9 @@ impl Link {
 pub(crate) struct Network {
     listeners: RefCell<BTreeMap<(HostId, u16), Rc<Backlog>>>,
     links: RefCell<Vec<Link>>,
-    /// From which host nothing reaches which other one.
+    /// The links that are cut, as `(from, to)`.
     cuts: RefCell<BTreeSet<(HostId, HostId)>>,
-    /// The steady latency from one host to another, beyond that of the plan.
+    /// The fixed latency of each link, in addition to the plan's random latency.
     delays: RefCell<BTreeMap<(HostId, HostId), Duration>>,
     plan: RefCell<NetworkPlan>,
     made: Cell<u64>,
@@ -67,7 +67,8 @@ impl Network {
         self.delays.borrow_mut().insert((from, to), delay);
     }
 
-    /// Returns the steady latency to a host, which is looked up only if any link has one.
+    /// Returns the fixed latency to a host. `to` is only called if some link has one, which saves a
+    /// lookup.
     pub(crate) fn delay(&self, from: HostId, to: impl FnOnce() -> Option<HostId>) -> Duration {
         let delays = self.delays.borrow();
         let to = if delays.is_empty() { None } else { to() };
@@ -75,7 +76,7 @@ impl Network {
         delay.copied().unwrap_or_default()
     }
 
-    /// Opens a port for connections.
+    /// Starts listening on a port, and returns its accept queue.
     pub(crate) fn listen(&self, host: HostId, port: u16) -> io::Result<Rc<Backlog>> {
         let mut listeners = self.listeners.borrow_mut();
         if listeners.contains_key(&(host, port)) {
@@ -86,12 +87,11 @@ impl Network {
         Ok(backlog)
     }
 
-    /// Returns whether a port is open.
     pub(crate) fn listens(&self, host: HostId, port: u16) -> bool {
         self.listeners.borrow().contains_key(&(host, port))
     }
 
-    /// Closes a port; connections that nobody accepted are reset.
+    /// Closes a port and resets the connections in its accept queue.
     pub(crate) fn stop_listening(&self, host: HostId, port: u16) {
         let backlog = self.listeners.borrow_mut().remove(&(host, port));
         if let Some(backlog) = backlog {
@@ -100,7 +100,8 @@ impl Network {
         }
     }
 
-    /// Offers a connection to whoever listens.
+    /// Adds a connection to a listener's accept queue. Fails if there is no listener or its queue
+    /// is full.
     pub(crate) fn offer(
         &self,
         ends: [HostId; 2],
@@ -114,7 +115,7 @@ impl Network {
         backlog.try_push(accepting).map_err(|_| refused())
     }
 
-    /// Aborts every connection that has an end at a host; returns how many.
+    /// Resets every connection to or from a host, and returns how many there were.
     pub(crate) fn reset_all(&self, host: HostId) -> usize {
         let links = self.links.borrow();
         let of_host = links.iter().filter(|link| link.ends.contains(&host));
@@ -127,7 +128,7 @@ impl Network {
         count
     }
 
-    /// Lets nothing from one host reach another; the way back is not touched.
+    /// Blocks traffic from one host to another. The reverse direction is unaffected.
     pub(crate) fn cut(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().insert((from, to));
         for link in &*self.links.borrow() {
@@ -137,7 +138,7 @@ impl Network {
         }
     }
 
-    /// Lets everything from one host reach another again.
+    /// Unblocks traffic from one host to another.
     pub(crate) fn join(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().remove(&(from, to));
         for link in &*self.links.borrow() {
@@ -147,7 +148,7 @@ impl Network {
         }
     }
 
-    /// Returns whether each of two hosts reaches the other.
+    /// Returns whether traffic flows in both directions between two hosts.
     pub(crate) fn are_joined(&self, [near, far]: [HostId; 2]) -> bool {
         let cuts = self.cuts.borrow();
         !cuts.contains(&(near, far)) && !cuts.contains(&(far, near))

@@ -1,5 +1,5 @@
-//! One side of a connection: a pipe in, a pipe out, two addresses. `Send`, since an accepted one may
-//! cross shards.
+//! One end of a simulated connection. It is `Send`, because an accepted socket can move between
+//! shards.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use super::pipe::Pipe;
 
-/// One side of a connection, shared by its two halves.
+/// A socket, shared by its read and write halves.
 ///
-/// Dropping it closes the connection if writing was finished and all was read, else aborts it.
+/// Dropping it closes the connection gracefully if writing was shut down and all incoming data was
+/// read. Otherwise it resets the connection.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) incoming: Pipe,
@@ -21,7 +22,7 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Makes both sides of a connection from `near` to `far`.
+    /// Creates both ends of a connection from `near` to `far`.
     pub(crate) fn pair(near: SocketAddr, far: SocketAddr, window: usize) -> (Arc<Self>, Arc<Self>) {
         let (there, back) = (Pipe::new(window), Pipe::new(window));
         let dialling = Self {
@@ -41,13 +42,13 @@ impl Socket {
         (Arc::new(dialling), Arc::new(accepting))
     }
 
-    /// Ends writing, for the reader to learn after the data; returns when.
+    /// Shuts down writing, and returns the time at which the peer sees EOF.
     pub(crate) fn finish(&self, now: Duration, latency: Duration) -> Duration {
         self.finished.store(true, Ordering::Relaxed);
         self.outgoing.finish(now, latency)
     }
 
-    /// Aborts both directions; what is still under way is lost.
+    /// Resets both directions, discarding data in transit.
     pub(crate) fn reset(&self) {
         self.incoming.reset();
         self.outgoing.reset();

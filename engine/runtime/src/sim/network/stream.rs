@@ -23,13 +23,12 @@ use crate::sim::context::Context;
 use crate::sim::executor::{Event, HostId};
 use crate::sim::world::World;
 
-/// The most bytes of a file that are sent at a time.
+/// The maximum number of bytes read from a file for one write.
 const FILE_STEP_MAX: u64 = 64 * 1024;
 
-/// How long until a host is dialled again that did not answer.
+/// The interval between connection attempts while the link is cut.
 const DIAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// A listening port.
 pub(crate) struct Listener {
     world: Rc<World>,
     host: HostId,
@@ -84,7 +83,6 @@ impl fmt::Debug for Listener {
     }
 }
 
-/// An accepted connection.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     socket: Arc<Socket>,
@@ -120,7 +118,7 @@ impl Accepted {
     }
 }
 
-/// A connection that was dialled.
+/// An outgoing connection.
 #[derive(Debug)]
 pub(crate) struct Connected {
     pub(crate) peer: SocketAddr,
@@ -129,7 +127,7 @@ pub(crate) struct Connected {
     pub(crate) write: WriteHalf,
 }
 
-/// Dials: the way there and back takes its time, then the other side has it to accept.
+/// Connects to an address. The connection enters the listener's accept queue after one round trip.
 pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     let Context { world, host, .. } = Context::current();
     let round_trip = latency(&world, address) + latency(&world, address);
@@ -170,7 +168,6 @@ fn halves(socket: Arc<Socket>) -> (ReadHalf, WriteHalf) {
     (read, WriteHalf { socket })
 }
 
-/// The reading half of a connection.
 #[derive(Debug)]
 pub(crate) struct ReadHalf {
     socket: Arc<Socket>,
@@ -190,13 +187,12 @@ impl ReadHalf {
     }
 }
 
-/// The writing half of a connection.
 #[derive(Debug)]
 pub(crate) struct WriteHalf {
     socket: Arc<Socket>,
 }
 
-/// The counts of a connection that may be over.
+/// A connection's byte counters. Does not keep the connection open.
 pub(crate) struct Traffic(Weak<Socket>);
 
 impl Traffic {
@@ -256,7 +252,7 @@ impl WriteHalf {
         Ok(())
     }
 
-    /// Writes as much of the bytes as there is room for, once there is; returns how much.
+    /// Waits for space in the window, writes as many bytes as fit, and returns the count.
     async fn write(&self, mut bytes: Bytes) -> io::Result<usize> {
         let world = Context::with(|context| Rc::clone(&context.world));
         let executor = &world.executor;
@@ -281,7 +277,7 @@ fn wake_reader_at(world: &World, at: Duration, pipe: &Pipe) {
     world.executor.schedule_at(at, arrive);
 }
 
-/// Draws the latency from the current host to a peer.
+/// Picks a random latency from the current host to a peer.
 fn latency(world: &World, peer: SocketAddr) -> Duration {
     let (least, most) = world.network.with_plan(|plan| plan.latency);
     let from = Context::with(|context| context.host.id);

@@ -1,4 +1,4 @@
-//! The calls of one shard to one other that wait for their answers.
+//! Tracks the calls from one shard to another that are awaiting a response.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -9,14 +9,15 @@ use std::task::{Context, Poll, Waker};
 
 use crate::contract::PeerGone;
 
-/// Identifies a call between two shards until its answer has come; reused afterwards.
+/// Identifies a call between two shards. It is reused after the response has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CallId(u32);
 
-/// One shard's open calls to one other.
+/// One shard's outstanding calls to one peer.
 ///
-/// 1. The id of a sent request is not reused before its answer, or the peer's end, has come.
-/// 2. A slot belongs to its `Reply` and, once sent, to the answer: the later of the two frees it.
+/// 1. A request's ID is not reused until its response has arrived or the peer has stopped.
+/// 2. A slot is freed only when its response has arrived and its `Reply` has been consumed or
+///    dropped.
 pub(super) struct Calls<R> {
     slots: Vec<Slot<R>>,
     free: Vec<u32>,
@@ -25,9 +26,9 @@ pub(super) struct Calls<R> {
 enum Slot<R> {
     Free,
     Waiting(Option<Waker>),
-    /// `None`: the peer is gone, or dropped the request.
+    /// Holds `None` if the peer stopped or dropped the request.
     Answered(Option<R>),
-    /// The reply was dropped; the answer is still to come.
+    /// The `Reply` was dropped, but the response is still outstanding.
     Abandoned,
 }
 
@@ -39,7 +40,7 @@ impl<R> Calls<R> {
         }
     }
 
-    /// Takes an id for a request about to be sent.
+    /// Allocates an ID for a request that is about to be sent.
     pub(super) fn open(&mut self) -> CallId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::Free);
@@ -50,12 +51,12 @@ impl<R> Calls<R> {
         CallId(id)
     }
 
-    /// Gives back the id of a request that was not sent.
+    /// Frees the ID of a request that was not sent.
     pub(super) fn withdraw(&mut self, id: CallId) {
         self.release(id);
     }
 
-    /// Takes an answer.
+    /// Stores a response and wakes the caller.
     pub(super) fn answer(&mut self, id: CallId, response: Option<R>) {
         let before = std::mem::replace(self.slot(id), Slot::Answered(response));
         match before {
@@ -69,7 +70,7 @@ impl<R> Calls<R> {
         }
     }
 
-    /// Ends all calls that wait: no answer comes any more.
+    /// Fails all outstanding calls, because the peer has stopped.
     pub(super) fn peer_gone(&mut self) {
         for id in (0..).map(CallId).take(self.slots.len()) {
             if matches!(self.slot(id), Slot::Waiting(_) | Slot::Abandoned) {
@@ -117,9 +118,9 @@ impl<R> Calls<R> {
     }
 }
 
-/// The answer to a call, when it comes.
+/// A future for the response to a call.
 pub(crate) struct Reply<R> {
-    /// `None` once the answer was taken, or if the peer was gone before the call.
+    /// `None` once the response has been taken, or if the peer had stopped before the call.
     open: Option<(Rc<RefCell<Calls<R>>>, CallId)>,
 }
 

@@ -1,4 +1,4 @@
-//! How a shard's pump is woken from other threads, and how a shard's end is told.
+//! Cross-thread wake-ups of a shard's mesh pump, and notification that a shard has stopped.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -10,14 +10,13 @@ use types::ShardId;
 use crate::uring::load::Load;
 use crate::uring::sys;
 
-/// What the other threads may touch of a shard.
+/// The part of a shard's state that other threads can access.
 #[derive(Debug)]
 pub(in crate::uring) struct Doorbell {
     pub(super) bell: OwnedFd,
     pub(super) asleep: AtomicBool,
     pub(super) closed: AtomicBool,
     gone: AtomicBool,
-    /// How busy the shard is.
     pub(super) load: Arc<Load>,
 }
 
@@ -32,7 +31,7 @@ impl Doorbell {
         })
     }
 
-    /// Wakes the shard's pump if it sleeps; what it shall see was set down before.
+    /// Wakes the shard's mesh pump if it is asleep. The caller must publish its data first.
     pub(super) fn ring(&self) {
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
@@ -40,13 +39,13 @@ impl Doorbell {
         }
     }
 
-    /// Wakes the shard, asleep or not.
+    /// Wakes the shard unconditionally.
     pub(in crate::uring) fn kick(&self) {
         let rung = sys::event_add(self.bell.as_fd(), 1);
         rung.expect("an eventfd takes small counts as long as it is open");
     }
 
-    /// Returns whether the shard has ended.
+    /// Returns whether the shard has stopped.
     pub(in crate::uring) fn is_gone(&self) -> bool {
         self.gone.load(Ordering::SeqCst)
     }
@@ -56,7 +55,7 @@ impl Doorbell {
     }
 }
 
-/// Tells the other shards, when it is dropped, that this one has ended.
+/// Notifies the other shards on drop that this shard has stopped.
 pub(in crate::uring) struct Departure {
     pub(super) id: ShardId,
     pub(super) doorbells: Arc<[Doorbell]>,

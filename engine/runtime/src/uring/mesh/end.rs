@@ -1,4 +1,4 @@
-//! One shard's end of the mesh: calling, being called, and the pump between.
+//! One shard's endpoint of the mesh, and the pump that delivers its requests and responses.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -18,7 +18,7 @@ use crate::semaphore::Semaphore;
 use crate::uring::poller::{Poller, Registration};
 
 impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
-    /// Opens the port on its shard: the mesh, and the pump that the shard must run.
+    /// Opens the port on its shard. Returns the endpoint and its pump, which the shard must spawn.
     pub(in crate::uring) fn open(
         self,
         poller: &Rc<Poller>,
@@ -63,7 +63,7 @@ impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
     }
 }
 
-/// One shard's end of the mesh.
+/// One shard's endpoint of the mesh.
 pub(crate) struct Mesh<Q, R>(Rc<Inner<Q, R>>);
 
 struct Inner<Q, R> {
@@ -71,7 +71,7 @@ struct Inner<Q, R> {
     doorbells: Arc<[Doorbell]>,
     peers: Vec<Peer<Q, R>>,
     arrivals: RefCell<Arrivals<Q>>,
-    /// The shard is about to end: the pump stops.
+    /// Set when the shard is shutting down, to stop the pump.
     ended: Cell<bool>,
 }
 
@@ -83,18 +83,18 @@ struct Peer<Q, R> {
     wanted_out: Arc<AtomicBool>,
     wanted_in: Arc<AtomicBool>,
     calls: Rc<RefCell<Calls<R>>>,
-    /// Callers of a full queue wait in line; the first of them waits for room.
+    /// Keeps callers in FIFO order while the queue is full. Only the first one waits for space.
     turnstile: Semaphore,
     room: RefCell<Option<Waker>>,
 }
 
 struct Arrivals<Q> {
-    /// The request that the pump found while `incoming` was waiting.
+    /// A request that the pump dequeued while `incoming` was waiting.
     stash: Option<(usize, CallId, Q)>,
     waiting: Option<Waker>,
-    /// The peer whose queue is looked at first, so that none is served twice before another once.
+    /// The peer whose queue is checked first, for round-robin fairness.
     next: usize,
-    /// `incoming` has said that nothing comes any more.
+    /// Set once `incoming` has returned `None`.
     finished: bool,
 }
 
@@ -105,27 +105,23 @@ impl<Q, R> Clone for Mesh<Q, R> {
 }
 
 impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
-    /// Returns the shard this end belongs to.
     pub(crate) fn id(&self) -> ShardId {
         self.0.id
     }
 
-    /// Returns how many shards there are.
     pub(crate) fn shards(&self) -> u16 {
         u16::try_from(self.0.peers.len()).expect("the launcher has counted the shards")
     }
 
-    /// Returns whether a shard has time for more work.
     pub(crate) fn has_time(&self, to: ShardId) -> bool {
         self.0.bell(to).load.has_time()
     }
 
-    /// Returns whether a shard has time for the work of one more connection; that one is counted.
     pub(crate) fn admits(&self, to: ShardId) -> bool {
         self.0.bell(to).load.admits()
     }
 
-    /// Puts a request, waiting while the queue is full.
+    /// Enqueues a request, waiting while the queue is full.
     pub(crate) async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
         let (peer, bell) = (self.0.peer(to), self.0.bell(to));
         let mut request = Some(request);
@@ -158,28 +154,27 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
             bell.ring();
         }
         if bell.is_gone() {
-            // It may have ended, and told so, between the look above and the put.
+            // The peer may have stopped and rung the doorbell between the check above and the
+            // enqueue.
             peer.settle(true);
         }
         reply
     }
 
-    /// Waits for the next request.
     pub(crate) async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
         poll_fn(|context| self.0.poll_incoming(context)).await
     }
 
-    /// Stops taking requests.
     pub(crate) fn close(&self) {
         self.0.bell(self.0.id).closed.store(true, Ordering::SeqCst);
         self.0.wake_incoming();
-        // Callers that wait for room shall see it; this shard's own pump as well.
+        // Wake every pump, including this shard's, so that blocked callers see the close.
         for doorbell in &*self.0.doorbells {
             doorbell.ring();
         }
     }
 
-    /// Ends the pump: the shard's main task has returned.
+    /// Stops the pump after the shard's main task has returned.
     pub(in crate::uring) fn end(&self) {
         self.close();
         self.0.ended.set(true);
@@ -204,7 +199,7 @@ impl<Q, R> Inner<Q, R> {
         }
     }
 
-    /// Takes a request off the queues, round robin.
+    /// Dequeues a request, visiting peers in round-robin order.
     fn take_request(&self, next: &mut usize) -> Option<(usize, CallId, Q)> {
         let count = self.peers.len();
         for step in 0..count {
@@ -247,7 +242,7 @@ impl<Q, R> Inner<Q, R> {
         Poll::Pending
     }
 
-    /// Does all there is to do and returns whether there was anything.
+    /// Delivers pending responses, wake-ups and requests. Returns whether there were any.
     fn pass(&self) -> bool {
         let mut busy = false;
         for peer in &self.peers {
@@ -260,7 +255,7 @@ impl<Q, R> Inner<Q, R> {
     fn pass_requests(&self) -> bool {
         let mut arrivals = self.arrivals.borrow_mut();
         if arrivals.finished {
-            // Put after the end was told: dropped, which answers that this shard is gone.
+            // Drop requests that arrive after the close, which fails them with `PeerGone`.
             let mut next = 0;
             let late = std::iter::from_fn(|| self.take_request(&mut next));
             return late.fold(false, |_, (index, id, _)| {
@@ -272,7 +267,7 @@ impl<Q, R> Inner<Q, R> {
             });
         }
         if arrivals.waiting.is_none() || arrivals.stash.is_some() {
-            // Whoever comes for the next request looks at the queues itself.
+            // The next call to `incoming` checks the queues itself.
             return false;
         }
         let mut next = arrivals.next;
@@ -289,7 +284,8 @@ impl<Q, R> Inner<Q, R> {
 }
 
 impl<Q, R> Peer<Q, R> {
-    /// Tries to put a request; gives it back, and remembers the waker, if the queue is full.
+    /// Tries to enqueue a request. If the queue is full, registers the waker and returns the
+    /// request.
     fn poll_put(&self, context: &Context<'_>, request: Q) -> Result<CallId, Q> {
         let id = self.calls.borrow_mut().open();
         let request = match self.try_put(id, request) {
@@ -314,7 +310,8 @@ impl<Q, R> Peer<Q, R> {
             })
     }
 
-    /// Takes the answers that have come; if the peer is gone, ends the calls that got none.
+    /// Delivers the responses that have arrived. If the peer has stopped, fails the remaining
+    /// calls.
     fn settle(&self, gone: bool) -> bool {
         let mut calls = self.calls.borrow_mut();
         let mut busy = false;
@@ -337,7 +334,7 @@ impl<Q, R> Peer<Q, R> {
     }
 }
 
-/// Sleeps on the doorbell and does what it was rung for.
+/// Waits on the doorbell, and delivers messages whenever it rings.
 async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
     loop {
         let Some(mesh) = inner.upgrade() else { break };
@@ -354,27 +351,27 @@ async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
         }
         drop(mesh);
         poll_fn(|context| bell.poll_readable(context)).await;
-        // What rings from here on is another event, though the count is never taken.
+        // The eventfd is edge-triggered, so the next ring produces a new event even though the
+        // counter is never read.
         bell.read_blocked();
     }
 }
 
-/// Where the answers to one peer's requests go.
+/// The channel for responses to one peer.
 struct AnswerPort<R> {
     answers: Sender<(CallId, Option<R>)>,
     doorbells: Arc<[Doorbell]>,
     to: ShardId,
-    /// A shard's calls to itself are answered in place.
+    /// Set for calls from a shard to itself, which are completed directly.
     own: Option<Rc<RefCell<Calls<R>>>>,
 }
 
-/// Where the answer to one request goes.
+/// Sends the response to one request.
 pub(crate) struct Responder<R> {
     call: Option<(Rc<AnswerPort<R>>, CallId)>,
 }
 
 impl<R> Responder<R> {
-    /// Answers the request.
     pub(crate) fn respond(mut self, response: R) {
         self.send(Some(response));
     }
@@ -387,7 +384,7 @@ impl<R> Responder<R> {
             calls.borrow_mut().answer(id, response);
             return;
         }
-        // A caller that has ended takes no answers.
+        // The send fails if the calling shard has stopped.
         if port.answers.send((id, response)).is_ok()
             && let Some(doorbell) = port.doorbells.get(port.to.index())
         {

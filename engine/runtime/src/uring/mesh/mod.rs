@@ -1,22 +1,24 @@
-//! The mesh: bounded queues from every shard to every other, and a doorbell each.
+//! The mesh: a bounded queue from every shard to every other, and one doorbell per shard.
 //!
 //! ```text
 //!   shard a                                        shard b
 //!   call ──► requests a→b (bounded) ─────────────► incoming
-//!   Reply ◄─ pump ◄──────── answers b→a ◄───────── Responder
+//!   Reply ◄─ pump ◄────── responses b→a ◄───────── Responder
 //!                 doorbell a: eventfd, rung only while a's pump sleeps
 //! ```
 //!
-//! Queues are the standard library's lock-free channels, two per ordered pair of shards. Answers are
-//! not bounded of their own: there are no more of them than open calls, and were they bounded, two
-//! shards that fill each other's queues would wait for each other for ever.
+//! The queues are the standard library's lock-free channels, two per ordered pair of shards.
+//! Response queues are unbounded, but never hold more entries than there are outstanding calls. If
+//! they were bounded, two shards that filled each other's queues would deadlock.
 //!
-//! # No wake-up is lost
+//! # Avoiding lost wake-ups
 //!
-//! The pump of a shard, before it sleeps, sets `asleep` and looks at the queues once more; who puts
-//! something in sets it down first and then looks at `asleep`, with a fence between the two on either
-//! side. So either the pump finds it, or the bell is rung. The same holds for a full queue: who waits
-//! for room sets `wanted` and tries once more, who makes room looks at `wanted` after.
+//! Before a pump sleeps, it sets `asleep` and checks the queues once more. A sender enqueues first
+//! and then checks `asleep`. Both sides have a fence between the two steps, so either the pump
+//! finds the message or the sender rings the doorbell.
+//!
+//! A full queue works the same way. The sender sets `send_blocked` and tries once more, and the
+//! receiver checks that flag after it dequeues.
 
 mod calls;
 mod doorbell;

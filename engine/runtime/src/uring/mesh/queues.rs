@@ -1,4 +1,4 @@
-//! The queues between shards, made all at once and handed out by port.
+//! Creates all queues between shards, and groups their ends into one port per shard.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,29 +12,29 @@ use super::calls::CallId;
 use super::doorbell::{Departure, Doorbell};
 use crate::uring::load::Load;
 
-/// Requests from one shard to one other that are put and not yet taken.
+/// The capacity of the request queue from one shard to another.
 pub(in crate::uring) const QUEUE_REQUESTS_MAX: usize = 256;
 
-/// The four ends that one shard holds of its two queues with one other.
+/// The four channel ends that connect one shard to one peer.
 pub(super) struct Ends<Q, R> {
     pub(super) requests_out: SyncSender<(CallId, Q)>,
     pub(super) requests_in: Receiver<(CallId, Q)>,
     pub(super) answers_out: Sender<(CallId, Option<R>)>,
     pub(super) answers_in: Receiver<(CallId, Option<R>)>,
-    /// This shard waits for room in `requests_out`.
+    /// Set while this shard waits for space in `requests_out`.
     pub(super) wanted_out: Arc<AtomicBool>,
-    /// The other waits for room in `requests_in`.
+    /// Set while the peer waits for space in `requests_in`.
     pub(super) wanted_in: Arc<AtomicBool>,
 }
 
-/// One shard's end of the mesh on its way to the shard's thread.
+/// A shard's mesh endpoint in a form that can be sent to the shard's thread.
 pub(in crate::uring) struct Port<Q, R> {
     pub(super) id: ShardId,
     pub(super) doorbells: Arc<[Doorbell]>,
     pub(super) ends: Vec<Ends<Q, R>>,
 }
 
-/// Makes the mesh of a node: one port per shard, in order, and the doorbells.
+/// Creates a node's mesh. Returns one port and one doorbell per shard, in shard order.
 #[expect(clippy::type_complexity, reason = "read once, by the launcher")]
 pub(in crate::uring) fn fabric<Q, R>(
     shards: usize,
@@ -43,7 +43,8 @@ pub(in crate::uring) fn fabric<Q, R>(
         .map(|_| Doorbell::new())
         .collect::<io::Result<Vec<_>>>()?
         .into();
-    // Of the queue from a to b: a keeps the sending ends, b takes the receiving ones.
+    // Row a holds the calling ends of the queues from shard a. Column b holds the serving ends of
+    // the queues to shard b.
     let mut sending: Vec<VecDeque<_>> = Vec::new();
     let mut receiving: Vec<VecDeque<_>> = (0..shards).map(|_| VecDeque::new()).collect();
     for _ in 0..shards {
@@ -81,13 +82,13 @@ pub(in crate::uring) fn fabric<Q, R>(
 }
 
 impl<Q, R> Port<Q, R> {
-    /// Returns where this shard tells how busy it is.
+    /// Returns the shared counters in which this shard publishes its load.
     pub(in crate::uring) fn load(&self) -> Arc<Load> {
         let own = self.doorbells.get(self.id.index());
         Arc::clone(&own.expect("every shard has its doorbell").load)
     }
 
-    /// Returns what tells the others of this shard's end.
+    /// Returns a guard that notifies the other shards when this one stops.
     pub(in crate::uring) fn departure(&self) -> Departure {
         Departure {
             id: self.id,

@@ -1,4 +1,5 @@
-//! Limits of descriptors: raised, waited for, kept to.
+//! Tests of raising the descriptor limit, waiting for descriptors, and staying within the
+//! documented counts.
 
 use std::cell::Cell;
 use std::fs;
@@ -9,19 +10,19 @@ use super::super::cold_limits;
 use super::support::{in_child, is_child, on_shard, on_shards};
 use crate::{FILE_DESCRIPTORS, File, Mesh, OpenMode, Queue, SHARD_DESCRIPTORS};
 
-/// Sets the limits of this process, which no other test may share.
+/// Sets the limit on open files. It is process-wide, so the test must run in its own process.
 fn limit(soft: u64, hard: u64) {
     let limit = libc::rlimit {
         rlim_cur: soft,
         rlim_max: hard,
     };
-    // SAFETY: `limit` is readable during the call.
+    // SAFETY: `limit` is valid for reads during the call.
     #[expect(unsafe_code, reason = "a limit for this process alone")]
     let result = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
     assert_eq!(result, 0);
 }
 
-/// Opens files until there is no descriptor left.
+/// Opens files until descriptors run out.
 fn take_all() -> Vec<fs::File> {
     std::iter::from_fn(|| fs::File::open("/dev/null").ok()).collect()
 }
@@ -52,7 +53,7 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
     }
     limit(128, 128);
     on_shard("waiting", |dir| async move {
-        // glommio looks at a device when it opens the first file on it.
+        // glommio inspects a device when it opens the first file on it, which needs descriptors.
         File::open(&dir.join("first"), OpenMode::Create)
             .await
             .unwrap();
@@ -73,7 +74,8 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
         while told.get() < 2 {
             crate::sleep(Duration::from_millis(1)).await;
         }
-        // At some time there is a descriptor for the first of two steps alone, which makes the file.
+        // Free descriptors one at a time, until there are just enough for the first open, which
+        // creates the file.
         while !path.exists() {
             held.pop();
             crate::sleep(Duration::from_millis(60)).await;
@@ -92,7 +94,7 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
     });
 }
 
-/// What budgets count with.
+/// Descriptor budgets rely on these constants.
 #[test]
 fn shards_and_files_take_no_more_descriptors_than_they_say() {
     const SHARDS: usize = 3;

@@ -1,4 +1,4 @@
-//! Direct files.
+//! Tests of direct I/O files.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsRawFd;
@@ -8,8 +8,8 @@ use super::super::{shard, sys};
 use super::support::{in_child, is_child, on_shard, pattern, write_pattern};
 use crate::{AlignedBuffer, File, OpenMode};
 
-/// By glommio's own ring this fails with EOPNOTSUPP on ext4 and xfs: it tries an empty first file, and
-/// takes the device for one that can be polled.
+/// With glommio's own ring, this fails with `EOPNOTSUPP` on ext4 and XFS. glommio probes the empty
+/// first file and wrongly concludes that the device supports polled I/O.
 #[test]
 fn a_first_file_that_was_empty_can_be_read_back() {
     on_shard("first_file", |dir| async move {
@@ -49,7 +49,7 @@ fn reads_are_cut_at_any_position_and_at_the_end_of_the_file() {
     });
 }
 
-/// The pool hands out what was freed before; padding must not carry another's bytes to disk.
+/// Freed memory is reused, and padding must not leak its old content to disk.
 #[test]
 fn a_new_buffer_holds_zeros_whatever_was_in_its_memory() {
     on_shard("zeroed_buffers", |_| async move {
@@ -96,7 +96,7 @@ fn synced_writes_go_through_a_descriptor_with_o_dsync() {
     on_shard("synced_writes", |dir| async move {
         let path = dir.join("file");
         let file = write_pattern(&path, 4096).await;
-        // The name may go: the descriptor is opened through the one that is open.
+        // A rename does not matter, because the file is reopened through its existing descriptor.
         std::fs::rename(&path, dir.join("renamed")).unwrap();
         let mut buffer = AlignedBuffer::zeroed(4096);
         buffer.fill(7);
@@ -116,8 +116,7 @@ fn synced_writes_go_through_a_descriptor_with_o_dsync() {
     });
 }
 
-/// What the promise to be on disk hangs on: a sync that is answered without the kernel would lose
-/// nothing in any test but this one.
+/// Durability depends on this. No other test would notice a sync that never reached the kernel.
 #[test]
 fn a_sync_is_the_kernels_of_the_descriptor_that_was_written_through() {
     on_shard("kernel_sync", |dir| async move {
@@ -129,13 +128,13 @@ fn a_sync_is_the_kernels_of_the_descriptor_that_was_written_through() {
         let mut written = open.filter(|&(_, flags)| writable(flags));
         let (number, _) = written.next().unwrap();
         assert_eq!(written.next(), None);
-        // Something else that cannot be synced stands there now. *Source*: fsync(2), EINVAL.
+        // Replace the descriptor with an eventfd, on which fsync(2) fails with `EINVAL`.
         let other = sys::event_fd(0, 0).unwrap();
         #[expect(
             unsafe_code,
             reason = "no other way to another file behind a descriptor"
         )]
-        // SAFETY: both are open, and nobody else uses the first.
+        // SAFETY: both descriptors are open, and nothing else is using them.
         let replaced = unsafe { libc::dup2(other.as_raw_fd(), number) };
         assert_eq!(replaced, number);
         let refused = file.sync_data().await.unwrap_err();
@@ -143,7 +142,7 @@ fn a_sync_is_the_kernels_of_the_descriptor_that_was_written_through() {
     });
 }
 
-/// Returns the descriptors of a file with their flags, from /proc.
+/// Returns the process's descriptors for a file and their flags, from `/proc`.
 fn descriptors(path: &std::path::Path) -> BTreeMap<i32, i32> {
     let entries = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     entries
@@ -199,7 +198,7 @@ fn a_full_disk_is_an_error_of_its_kind() {
             .await
             .unwrap();
         let error = file.allocate(0, 1 << 50).await.unwrap_err();
-        // ext4 and xfs refuse such a size before they look for room.
+        // ext4 and XFS may reject this size before they check for free space.
         let kinds = [
             std::io::ErrorKind::StorageFull,
             std::io::ErrorKind::FileTooLarge,
@@ -208,7 +207,7 @@ fn a_full_disk_is_an_error_of_its_kind() {
     });
 }
 
-/// Two workers let two syncs run at a time: asking for the limit tells that it was raised.
+/// The default limit allows only two concurrent syncs. Querying the limit shows that it was raised.
 #[test]
 fn the_kernel_gives_this_shards_rings_more_workers() {
     on_shard("ring_workers", |_| async move {
@@ -222,11 +221,11 @@ fn the_kernel_gives_this_shards_rings_more_workers() {
     });
 }
 
-/// Half of it is on disk and half is not: that is a failed write, and the kernel says why.
+/// A write that only partly reaches the disk must fail with the kernel's error.
 #[test]
 fn a_write_that_ends_early_is_an_error() {
     if !is_child() {
-        // The limit is the whole process's.
+        // The file size limit is process-wide.
         let name = "uring::tests::files::a_write_that_ends_early_is_an_error";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
@@ -238,7 +237,7 @@ fn a_write_that_ends_early_is_an_error() {
             rlim_cur: 8192,
             rlim_max: libc::RLIM_INFINITY,
         };
-        // SAFETY: a plain structure that outlives the call.
+        // SAFETY: `limit` is valid for reads during the call.
         #[expect(unsafe_code, reason = "a limit for the child alone")]
         let result = unsafe { libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit) };
         assert_eq!(result, 0);
@@ -246,7 +245,7 @@ fn a_write_that_ends_early_is_an_error() {
             unsafe_code,
             reason = "the signal would end the child before the error is told"
         )]
-        // SAFETY: no handler is called.
+        // SAFETY: `SIG_IGN` installs no handler.
         let ignored = unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
         assert_ne!(ignored, libc::SIG_ERR);
         let error = file.write_at(AlignedBuffer::zeroed(16384), 4096).await;
@@ -255,7 +254,7 @@ fn a_write_that_ends_early_is_an_error() {
     });
 }
 
-/// A dropped write may or may not have happened, but its memory and its file stay in order.
+/// A dropped write may or may not take effect, but must not corrupt memory or other blocks.
 #[test]
 fn a_dropped_write_leaves_the_file_usable() {
     on_shard("dropped_write", |dir| async move {
@@ -274,7 +273,8 @@ fn a_dropped_write_leaves_the_file_usable() {
     });
 }
 
-/// XFS needs free space for all of the range that is passed to it, also for the part that is allocated already.
+/// XFS needs free space for the whole range passed to fallocate, including parts that are already
+/// allocated.
 #[test]
 fn only_the_given_range_is_allocated() {
     use std::os::unix::fs::MetadataExt;

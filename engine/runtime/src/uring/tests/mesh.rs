@@ -1,4 +1,4 @@
-//! The mesh between shards.
+//! Tests of the mesh between real shards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use super::super::mesh::QUEUE_REQUESTS_MAX;
 use super::support::on_shards;
 use crate::{LaunchError, Mesh, PeerGone, Queue, spawn};
 
-/// Something that has happened on one shard, for another to wait for, whatever the mesh does.
+/// A flag that synchronizes two shards without using the mesh.
 #[derive(Clone, Default)]
 struct Happened(Arc<AtomicBool>);
 
@@ -132,7 +132,7 @@ fn callers_of_a_closed_or_ended_shard_are_told() {
                 assert!(mesh.incoming().await.is_none());
                 closed.tell();
                 refused.wait().await;
-                // Ends without an answer to what it holds.
+                // Exit without responding to the held request.
                 drop(held);
                 return;
             }
@@ -175,12 +175,12 @@ fn a_panicking_shard_leaves_no_caller_waiting() {
     }
 }
 
-/// How many calls may take as long as the watchdog's look because the machine stalls: wake-ups that
-/// can be lost are lost again and again.
+/// The number of calls that may take as long as the watchdog interval because the test machine
+/// stalls. A real lost wake-up bug would exceed it.
 const SLOW_MAX: usize = 2;
 
-/// Both shards call and serve at once, with pauses that let them fall asleep at every moment: a lost
-/// wake-up would leave a call waiting until the watchdog's look.
+/// Both shards call and serve concurrently, with pauses that make them fall asleep at varying
+/// points. A lost wake-up would leave a call waiting until the next watchdog check.
 #[test]
 fn no_wake_up_is_lost_between_busy_and_sleepy_shards() {
     let done = [Happened::default(), Happened::default()];
@@ -209,7 +209,7 @@ fn no_wake_up_is_lost_between_busy_and_sleepy_shards() {
                     crate::sleep(Duration::from_micros(round % 300)).await;
                 }
             }
-            // The other may still call: it is served until both have said that they are done.
+            // Keep serving until the other shard has finished its calls too.
             done[mesh.id().index()].tell();
             done[other.index()].wait().await;
             mesh.close();

@@ -1,4 +1,4 @@
-//! Rules of glommio and of the kernel that this arm obeys, each where it would break.
+//! Regression tests for this backend's workarounds of glommio and kernel behaviour.
 
 mod descriptors;
 mod files;

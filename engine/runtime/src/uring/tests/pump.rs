@@ -1,4 +1,4 @@
-//! The pump: timers, the disk ring, and queues that must not starve each other.
+//! Tests of the pump: timers, the disk ring, and fairness between queues.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -13,10 +13,11 @@ use super::super::context;
 use super::support::{on_shard, pair, pattern, write_pattern};
 use crate::{AlignedBuffer, File, OpenMode, Queue, spawn};
 
-/// Far beyond what any of it takes, and below the watchdog's look, which would end a rest too.
+/// Much longer than any expected delay, but shorter than the watchdog interval, which would also
+/// wake the shard.
 const LONG: Duration = Duration::from_millis(700);
 
-/// Calls a future once and drops it.
+/// Polls a future once and drops it.
 async fn poll_once(future: impl Future<Output = std::io::Result<()>>) {
     let mut future = pin!(future);
     poll_fn(|context| {
@@ -28,7 +29,8 @@ async fn poll_once(future: impl Future<Output = std::io::Result<()>>) {
 
 #[test]
 fn a_timer_made_while_the_pump_rests_until_a_later_one_is_in_time() {
-    // A machine that stalls is not late every time; a pump that sees the timer too late is.
+    // A stalled test machine is only late occasionally, but a pump that misses the timer is late
+    // every time.
     let is_in_time = Arc::new(AtomicBool::new(false));
     for _ in 0..3 {
         let is_in_time = Arc::clone(&is_in_time);
@@ -36,7 +38,8 @@ fn a_timer_made_while_the_pump_rests_until_a_later_one_is_in_time() {
             let is_in_time = Arc::clone(&is_in_time);
             async move {
                 let late = spawn(Queue::Latency, crate::sleep(Duration::from_mins(1)));
-                // Longer than the pump sleeps outside the reactor; its end is seen in there.
+                // This takes longer than the pump sleeps outside the reactor, so it completes
+                // during a sleep in the reactor.
                 crate::offload(|| std::thread::sleep(Duration::from_millis(50))).await;
                 let began = crate::now();
                 crate::sleep(Duration::from_millis(5)).await;
@@ -109,8 +112,8 @@ fn a_write_that_fails_says_why() {
     });
 }
 
-/// Work that pauses as it should, and sockets that always have something, leave room for the other
-/// queues, for timers, and for what glommio completes.
+/// A computation that yields and sockets that are always ready must not starve other queues, timers
+/// or glommio's operations.
 #[test]
 fn a_busy_queue_lets_the_others_run() {
     on_shard("busy", |dir| async move {

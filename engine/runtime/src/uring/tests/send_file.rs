@@ -1,4 +1,5 @@
-//! File ranges on their way to a socket: the same bytes, warm or cold, with a full socket or not.
+//! Tests that file ranges arrive intact, whether or not they are cached and whether or not the
+//! socket fills up.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 
 const FILE_SIZE: usize = 12 * 1024 * 1024;
 
-/// Writes a file past the page cache: nothing of it is resident.
+/// Writes a file with direct I/O, so that none of it is in the page cache.
 async fn cold_file(path: &Path) -> File {
     let file = File::open(path, OpenMode::CreateNew).await.unwrap();
     let step = 1024 * 1024;
@@ -39,8 +40,8 @@ fn is_resident(reader: &FileReader, position: u64, length: u64) -> bool {
     residency::is_resident(uring(reader).file(), position, length)
 }
 
-/// Asserts that whole pages were brought into the page cache. The kernel may evict them at any time, and one that reclaims
-/// memory proactively does so within a test.
+/// Asserts that a page-aligned range was read into the page cache. Evicted pages count too, because
+/// a kernel with proactive reclaim can evict them during the test.
 #[track_caller]
 fn assert_cached(file: &std::fs::File, position: u64, length: u64) {
     let pages = sys::cache_stat(file.as_fd(), position, length).unwrap();
@@ -60,7 +61,8 @@ async fn receive(reader: &mut FrameReader, len: usize) -> Vec<u8> {
     received
 }
 
-/// Sends a head, a range and a tail to a peer that reads only once the socket is full.
+/// Sends a header, a file range and a trailer to a peer that only starts reading once the socket is
+/// full.
 async fn sends_the_range(reader: &FileReader, position: u64, length: u64) {
     let Pair {
         mut client,
@@ -205,8 +207,8 @@ fn a_range_past_the_end_of_the_file_is_an_error() {
     });
 }
 
-/// Runs a test in a process of its own, because a refusal is remembered for the whole process. Returns whether this
-/// is that process; the calls fail with `EPERM` in it.
+/// Reruns a test in a child process, because a rejected system call is remembered process-wide.
+/// Returns true in the child, where `calls` fail with `EPERM`.
 fn is_refused(test: &str, calls: &[libc::c_long]) -> bool {
     if super::support::is_child() {
         calls.iter().copied().for_each(sys::refuse);
@@ -249,7 +251,7 @@ fn without_mincore_too_everything_counts_as_cold() {
     });
 }
 
-/// What is read for peers that do not take it holds no turn at the disk.
+/// Data that was read ahead for a stalled peer must not hold an in-flight read permit.
 #[test]
 fn slow_readers_of_cold_ranges_do_not_stop_others() {
     on_shard("slow_cold_readers", |dir| async move {
@@ -258,7 +260,7 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
         let mut slow = Vec::new();
         for index in 0..6 {
             let Pair { client, mut server } = pair().await;
-            // What others have read would come into the page cache.
+            // Use a separate file, because a shared one would become hot and be cached.
             let own = cold_file(&dir.join(index.to_string())).await;
             let reader = own.reader();
             server.1.queue(Chunk::File {
@@ -271,7 +273,7 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
             });
             slow.push((client, flush, own));
         }
-        // Each holds what it may have ahead, and the disk has none of it any more.
+        // Wait until every slow reader has filled its read-ahead and no read is in flight.
         let (memory, under_way) =
             context::with(|context| (context.cold.memory.clone(), context.cold.under_way.clone()));
         let ahead = 6 * u64::try_from(cold::AHEAD_MAX).unwrap() * cold::PIECE;

@@ -1,4 +1,4 @@
-//! Launching, tasks, the mesh, signals, the watchdog.
+//! Tests of launching, tasks, signals and the watchdog.
 
 use std::cell::Cell;
 use std::os::unix::process::CommandExt;
@@ -14,7 +14,8 @@ use super::super::{context, sys};
 use super::support::{in_child, is_child, on_shard, on_shards};
 use crate::{LaunchError, LaunchOptions, Mesh, Pinning, Queue, Signal, allowed_cpus, spawn};
 
-/// A shard that has not turned for so long is idle: ten times what its pump sleeps at a time.
+/// A shard with no turn for this long is idle. This is ten times the pump's longest sleep outside
+/// the reactor.
 const QUIET_MIN: Duration = Duration::from_millis(100);
 
 #[test]
@@ -116,7 +117,7 @@ fn a_panic_in_offloaded_work_reaches_who_waits_for_it() {
     }
 }
 
-/// glommio's own yields never poll I/O; with those the reading below would never get its turn.
+/// glommio's own yields never poll I/O, so with them the reads below would never complete.
 #[test]
 fn a_long_computation_that_yields_lets_io_through() {
     on_shard("yields", |dir| async move {
@@ -182,7 +183,8 @@ fn a_dropped_task_is_cancelled_and_a_detached_one_is_not() {
 
 #[test]
 fn a_turn_that_is_too_long_is_counted() {
-    // The machine's own stalls are counted too: there may be more than those of the test.
+    // Stalls of the test machine are counted too, so the count may exceed those that the test
+    // causes.
     const SLEEPS: u64 = 5;
     let began = Instant::now();
     on_shard("stalls", move |_| async move {
@@ -234,9 +236,10 @@ fn an_idle_shard_costs_next_to_nothing() {
 fn signals_are_told_in_order_of_arrival() {
     if !is_child() {
         let name = "uring::tests::shards::signals_are_told_in_order_of_arrival";
-        // The test harness starts threads before the launcher blocks the signals.
+        // Block the signals before exec, because the test harness starts threads before the
+        // launcher can block them.
         let output = in_child(name, |command| {
-            // SAFETY: between fork and exec only calls that are safe there.
+            // SAFETY: the hook only makes async-signal-safe calls.
             #[expect(unsafe_code, reason = "a signal mask for the child alone")]
             unsafe {
                 command.pre_exec(sys::hold_signals)
@@ -267,7 +270,7 @@ fn signals_are_told_in_order_of_arrival() {
     .unwrap();
 }
 
-/// The cure for a wake-up that glommio lost: an idle shard, which does not turn by itself, is made to.
+/// The watchdog recovers from a wake-up that glommio lost by forcing an idle shard to take a turn.
 #[test]
 fn the_watchdog_makes_an_idle_shard_turn() {
     let idle = Arc::new(OnceLock::new());
@@ -288,7 +291,7 @@ fn the_watchdog_makes_an_idle_shard_turn() {
                 loop {
                     let (turns, since) = quiet_since;
                     if heartbeat.turns() != turns {
-                        // After so long in which it did not, it was made to.
+                        // A turn after such a long idle period must have come from the watchdog.
                         if since.elapsed() >= QUIET_MIN {
                             return true;
                         }

@@ -1,4 +1,4 @@
-//! Listeners and connections.
+//! Tests of listeners and connections.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ fn framed(body: &[u8]) -> Bytes {
     [&length, body].concat().into()
 }
 
-/// glommio's own bind shares the port: two brokers would each get half of the connections.
+/// glommio's bind sets `SO_REUSEPORT`, so two brokers would each get half of the connections.
 #[test]
 fn a_second_listener_on_the_port_is_refused() {
     on_shard("second_bind", |_| async move {
@@ -61,7 +61,7 @@ fn an_accepted_descriptor_closes_on_exec_and_has_no_delay() {
     });
 }
 
-/// Lists the process's TCP sockets by duplicates of them, with the flags of the originals.
+/// Returns a duplicate of each of the process's sockets, with the flags of the original descriptor.
 fn socket_descriptors() -> Vec<(i32, TcpStream)> {
     use std::os::fd::{FromRawFd, OwnedFd};
     let entries = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
@@ -75,13 +75,13 @@ fn socket_descriptors() -> Vec<(i32, TcpStream)> {
             let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{number}")).ok()?;
             let flags = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
             let flags = i32::from_str_radix(flags.trim(), 8).ok()?;
-            // SAFETY: `dup` of any number is safe; its result is owned only when it is one.
+            // SAFETY: `dup` is safe on any number, and the result is only owned if it is valid.
             #[expect(unsafe_code, reason = "std duplicates only what is already owned")]
             let copy = unsafe { libc::dup(number) };
             if copy < 0 {
                 return None;
             }
-            // SAFETY: just returned by the kernel to this caller.
+            // SAFETY: the kernel has just returned the descriptor, so it has no other owner.
             #[expect(unsafe_code, reason = "owning the duplicate")]
             let copy = unsafe { OwnedFd::from_raw_fd(copy) };
             Some((flags, TcpStream::from(copy)))
@@ -131,7 +131,7 @@ fn frames_of_all_sizes_arrive_whole_in_both_directions() {
         for size in sizes {
             let body = pattern(1, size);
             client.1.queue(Chunk::Memory(framed(&body)));
-            // The echo needs its answer read while this still sends.
+            // Read while sending, or the echo would block on a full socket.
             let (mut reader, mut writer) = client;
             let sending = spawn(Queue::Latency, async move {
                 writer.flush().await.unwrap();
@@ -181,7 +181,7 @@ fn a_flush_waits_for_a_peer_that_does_not_read_and_can_be_dropped() {
         } = pair().await;
         let body = pattern(0, 32 * 1024 * 1024);
         server.1.queue(Chunk::Memory(Bytes::from(body.clone())));
-        // The peer reads nothing: cut the flush short, twice.
+        // The peer is not reading, so cancel the flush twice.
         for _ in 0..2 {
             let cut = crate::timeout(Duration::from_millis(20), server.1.flush()).await;
             assert!(cut.is_err(), "32 MiB do not fit two socket buffers");
@@ -198,7 +198,7 @@ fn a_flush_waits_for_a_peer_that_does_not_read_and_can_be_dropped() {
     });
 }
 
-/// A long answer must not hold the shard: others are served while it leaves.
+/// A large response must not block other connections on the shard.
 #[test]
 fn other_connections_are_served_during_a_long_flush() {
     on_shard("fair_flush", |_| async move {
@@ -300,7 +300,8 @@ fn a_refused_connection_is_an_error() {
     });
 }
 
-/// Without descriptors accepting must neither fail nor spin, and go on when there are some again.
+/// When descriptors run out, accept must neither fail nor spin, and must resume once some are
+/// freed.
 #[test]
 fn accepting_pauses_without_descriptors_and_goes_on_after() {
     if !is_child() {
@@ -313,7 +314,7 @@ fn accepting_pauses_without_descriptors_and_goes_on_after() {
         rlim_cur: 64,
         rlim_max: 64,
     };
-    // SAFETY: `limit` is readable during the call.
+    // SAFETY: `limit` is valid for reads during the call.
     #[expect(unsafe_code, reason = "a limit for this process alone")]
     let result = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
     assert_eq!(result, 0);
@@ -336,13 +337,13 @@ fn accepting_pauses_without_descriptors_and_goes_on_after() {
     });
 }
 
-/// Returns the processor time of this process, without opening anything.
+/// Returns the CPU time of this process without using a descriptor.
 fn cpu_time() -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: `time` is writable during the call.
+    // SAFETY: `time` is valid for writes during the call.
     #[expect(unsafe_code, reason = "the clock that needs no descriptor")]
     let result = unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
     assert_eq!(result, 0);

@@ -1,4 +1,4 @@
-//! Shards, directories and connections for the tests.
+//! Test helpers for shards, files and connections.
 
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -34,18 +34,18 @@ where
     crate::launch(&options, main)
 }
 
-/// An address of this machine with a port of the system's choice.
+/// Returns a loopback address with port 0.
 pub(super) fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-/// Both ends of a connection of this shard.
+/// Both ends of a connection on the current shard.
 pub(super) struct Pair {
     pub(super) client: (FrameReader, ChunkWriter),
     pub(super) server: (FrameReader, ChunkWriter),
 }
 
-/// Connects to a listener of this shard.
+/// Opens a loopback connection on the current shard.
 pub(super) async fn pair() -> Pair {
     let listener = Listener::bind(any_port()).unwrap();
     let limits = ConnectionLimits::default();
@@ -57,7 +57,8 @@ pub(super) async fn pair() -> Pair {
     }
 }
 
-/// Bytes that differ at every place, up to a period that is no power of two.
+/// Returns position-dependent bytes. The period is not a power of two, so misplaced blocks are
+/// detected.
 pub(super) fn pattern(position: u64, len: usize) -> Vec<u8> {
     (position..)
         .take(len)
@@ -68,7 +69,7 @@ pub(super) fn pattern(position: u64, len: usize) -> Vec<u8> {
         .collect()
 }
 
-/// Writes a file of blocks filled with the pattern.
+/// Creates a file of `len` bytes filled with [`pattern`].
 pub(super) async fn write_pattern(path: &Path, len: usize) -> File {
     let file = File::open(path, OpenMode::CreateNew).await.unwrap();
     let mut buffer = AlignedBuffer::zeroed(len);
@@ -77,7 +78,7 @@ pub(super) async fn write_pattern(path: &Path, len: usize) -> File {
     file
 }
 
-/// Runs one test of this binary in a process of its own, with a variable that tells it so.
+/// Runs one test of this binary in a child process, in which [`is_child`] returns true.
 pub(super) fn in_child(test: &str, prepare: impl FnOnce(&mut Command)) -> Output {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command

@@ -1,13 +1,13 @@
-//! The content of a file against a plain model of it: a list of every value each sector has had.
+//! Checks file content against a simple model that lists every value each sector has had.
 
 use super::*;
 
-/// Sectors of the modelled file.
+/// The number of sectors in the modelled file.
 const SECTORS: usize = 32;
 
-/// What a file could hold, written down without any cleverness.
+/// A naive model of the states in which a power failure can leave a file.
 struct Model {
-    /// Per sector: the values since the last sync that covered it, oldest first.
+    /// Each sector's values since the last sync that covered it, oldest first.
     possible: Vec<Vec<u8>>,
 }
 
@@ -38,7 +38,7 @@ fn write(content: &mut Content, first: usize, count: usize, value: u8) {
     assert!(content.finish_write(key, SECTOR * count).is_some());
 }
 
-/// Reads one value per sector; a sector of two values is torn.
+/// Returns the fill byte of each sector, and asserts that no sector is torn.
 fn values(content: &Content) -> Vec<u8> {
     let read = content.read(0, SECTORS * SECTOR);
     let sectors = read.chunks(SECTOR);
@@ -154,7 +154,8 @@ fn sizes_survive_in_the_order_they_were_set() {
         let later = content.read(position(8), 1).first().copied();
         seen.insert((size, tail.first().copied(), later));
     }
-    // Nothing survived; the cut alone; the cut and the growth, with and without the write.
+    // The possible outcomes are no change, only the truncation, and the truncation and the
+    // extension with or without the write.
     assert!(seen.contains(&(position(16), Some(1), Some(1))), "{seen:?}");
     assert!(seen.contains(&(1000, None, None)), "{seen:?}");
     assert!(seen.contains(&(position(16), Some(0), Some(0))), "{seen:?}");
