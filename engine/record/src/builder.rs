@@ -1,4 +1,4 @@
-//! Makes batches: for clients, benches and tests.
+//! Builds record batches for clients, benchmarks and tests.
 
 use std::io;
 
@@ -16,40 +16,33 @@ use crate::iter::Header;
 use crate::varint::{put_varint, put_varlong, varlong_size};
 use crate::view::crc_of;
 
-/// A record to put into a batch.
+/// A record to add to a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct NewRecord<'a> {
-    /// Its time.
     pub timestamp: TimestampMs,
-    /// The key; `None` is null.
+    /// The key, or `None` for a null key.
     pub key: Option<&'a [u8]>,
-    /// The value; `None` is null.
+    /// The value, or `None` for a null value.
     pub value: Option<&'a [u8]>,
-    /// The headers, in order.
     pub headers: &'a [Header<'a>],
 }
 
-/// A record or a batch cannot be written.
+/// An error from adding a record or building a batch.
 #[derive(Debug, Error)]
 pub enum BuildError {
-    /// The batch would not fit its length field.
+    /// The batch size would overflow the length field.
     #[error("batch is full")]
     Full,
-    /// The distance to the first record's timestamp does not fit 64 bits.
+    /// The delta from the first record's timestamp overflows 64 bits.
     #[error("timestamp {timestamp} is too far from the batch's first")]
-    TimestampTooFar {
-        /// The record's timestamp.
-        timestamp: TimestampMs,
-    },
-    /// A batch has at least one record.
+    TimestampTooFar { timestamp: TimestampMs },
     #[error("batch has no record")]
     Empty,
-    /// The codec failed.
     #[error("body cannot be compressed")]
     Compression(#[source] io::Error),
 }
 
-/// Collects records and writes them as one batch, base offset 0, as a producer sends it.
+/// Collects records and encodes them as a producer would, in one batch with base offset 0.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -62,7 +55,6 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// Starts an empty batch.
     pub fn new(compression: Compression) -> Self {
         Self {
             compression,
@@ -75,38 +67,36 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes the batch that of an idempotent producer.
+    /// Sets the ID, epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn with_producer(mut self, producer: Producer) -> Self {
         self.producer = Some(producer);
         self
     }
 
-    /// Makes the batch part of a transaction.
+    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> Self {
         self.transactional = true;
         self
     }
 
-    /// Returns how many records were pushed.
     pub fn record_count(&self) -> u32 {
         self.record_count.unsigned_abs()
     }
 
-    /// Returns whether no record was pushed.
     pub fn is_empty(&self) -> bool {
         self.record_count == 0
     }
 
-    /// Returns the size of the batch so far, before compression, in bytes.
+    /// Returns the current uncompressed size of the batch in bytes, including the header.
     pub fn plain_size(&self) -> usize {
         BATCH_HEADER_SIZE + self.body.len()
     }
 
-    /// Adds one record behind the others.
+    /// Appends a record.
     ///
-    /// *Errors*: [`BuildError::Full`], [`BuildError::TimestampTooFar`]; the batch is unchanged then.
+    /// On [`BuildError::Full`] or [`BuildError::TimestampTooFar`], the batch is left unchanged.
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BuildError> {
         let base_timestamp = match self.record_count {
             0 => record.timestamp,
@@ -120,7 +110,8 @@ impl BatchBuilder {
         let offset_delta = self.record_count;
         let length =
             record_length(record, timestamp_delta, offset_delta).ok_or(BuildError::Full)?;
-        // A length takes five bytes at most, which the difference of 49 covers.
+        // The record's length prefix takes at most five bytes. `plain_size` includes the 12 header
+        // bytes that the batch length does not count, which leaves room for it.
         let fits = i32::try_from(self.plain_size())
             .ok()
             .and_then(|size| size.checked_add(length))
@@ -149,10 +140,9 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Writes the batch.
+    /// Compresses and encodes the batch.
     ///
-    /// *Errors*: [`BuildError::Empty`], [`BuildError::Compression`], and [`BuildError::Full`] if
-    /// compression made it too large.
+    /// Fails if the batch is empty, if the codec fails, or if the compressed batch is too large.
     pub fn build(&self) -> Result<Bytes, BuildError> {
         if self.is_empty() {
             return Err(BuildError::Empty);
@@ -163,7 +153,7 @@ impl BatchBuilder {
         seal(batch, self.header())
     }
 
-    /// Makes the header, all but length and checksum.
+    /// Builds the header, leaving the length and CRC for [`seal`] to fill in.
     fn header(&self) -> BatchHeader {
         let mut attributes = self.compression.bits();
         if self.transactional {
@@ -195,9 +185,9 @@ impl BatchBuilder {
     }
 }
 
-/// Puts a header over the first bytes of a batch, with the length and the checksum that it must say.
+/// Writes `header` over the start of `batch`, filling in the length and CRC.
 ///
-/// *Errors*: [`BuildError::Full`].
+/// Fails with [`BuildError::Full`] if the size overflows the length field.
 pub(crate) fn seal(mut batch: Vec<u8>, mut header: BatchHeader) -> Result<Bytes, BuildError> {
     header.length = I32::new(length_of(batch.len() - LENGTH_END)?);
     write_header(&mut batch, &header);
@@ -228,7 +218,7 @@ fn put_nullable(body: &mut Vec<u8>, bytes: Option<&[u8]>) -> Result<(), BuildErr
     Ok(())
 }
 
-/// Counts what follows a record's length field; `None` beyond 2^31.
+/// Returns the encoded size of a record without its length prefix, or `None` if it overflows `i32`.
 fn record_length(record: &NewRecord<'_>, timestamp_delta: i64, offset_delta: i32) -> Option<i32> {
     let mut length = 1 + varlong_size(timestamp_delta) + varlong_size(offset_delta.into());
     let header_count = i64::try_from(record.headers.len()).ok()?;

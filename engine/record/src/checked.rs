@@ -1,6 +1,6 @@
-//! A batch that was checked once, with what its next owners need to know of it.
+//! Batches that have passed validation.
 //!
-//! Storage takes a [`CheckedBatch`] and checks nothing again; only this crate can make one.
+//! Only this crate can construct a [`CheckedBatch`], so storage does not need to check it again.
 
 use std::cell::RefCell;
 
@@ -12,18 +12,18 @@ use crate::header::{BATCH_HEADER_SIZE, BatchHeader, CRC_COVER_START};
 use crate::stamp::{self, Stamp};
 use crate::view::Batch;
 
-/// Who wrote an idempotent batch, and where it stands in that producer's order.
+/// The idempotent producer that wrote a batch, and the batch's position in its sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     pub id: ProducerId,
-    /// Its generation.
     pub epoch: ProducerEpoch,
-    /// The sequence of the first record.
+    /// The sequence number of the first record.
     pub base_sequence: Sequence,
 }
 
 impl Producer {
-    /// Returns whom a batch's header names; `None` for a plain producer and for control batches.
+    /// Reads the producer fields of a header. Returns `None` for non-idempotent and control
+    /// batches.
     pub fn of(header: &BatchHeader) -> Option<Self> {
         Some(Self {
             id: header.producer_id()?,
@@ -33,13 +33,14 @@ impl Producer {
     }
 }
 
-/// One batch whose frame, checksum and counts hold, borrowed.
+/// A borrowed batch whose framing, CRC and counts are valid.
 ///
 /// Invariants:
-/// 1. The checksum matches the bytes.
-/// 2. `1 <= offset_count`, and base offset + offset count is an offset.
-/// 3. From [`validate_produced`](crate::validate_produced) also: every record follows the grammar,
-///    offset deltas are 0, 1, 2, ..., and the largest timestamp is that of the records.
+/// 1. The CRC matches the bytes.
+/// 2. `offset_count >= 1`, and adding it to the base offset does not overflow.
+/// 3. If the batch came from [`validate_produced`](crate::validate_produced), every record is
+///    well-formed, the offset deltas are 0, 1, 2, ..., and the max timestamp was computed from the
+///    records.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckedBatch<'a> {
     batch: Batch<'a>,
@@ -48,17 +49,18 @@ pub struct CheckedBatch<'a> {
     copy: Option<&'a Copied>,
 }
 
-/// The largest timestamp of a batch, and the first record that has it if records were read.
+/// The max timestamp of a batch and, if the records were parsed, the first record that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LargestTimestamp {
     pub(crate) timestamp: TimestampMs,
     pub(crate) offset_delta: Option<u32>,
 }
 
-/// A batch's bytes once more, for whoever stores them; `None` once they are taken.
+/// A mutable copy of a batch, made ahead of the append. `None` if there is none or it has been
+/// taken.
 type Copied = RefCell<Option<BytesMut>>;
 
-/// A [`CheckedBatch`] that has its bytes.
+/// A [`CheckedBatch`] that owns its bytes.
 #[derive(Debug)]
 pub struct OwnedBatch {
     bytes: Bytes,
@@ -68,7 +70,7 @@ pub struct OwnedBatch {
 }
 
 impl OwnedBatch {
-    /// Keeps bytes that pass a check.
+    /// Runs `check` on `bytes` and keeps the batch if it passes.
     pub(crate) fn check<E>(
         mut bytes: Bytes,
         check: impl for<'a> FnOnce(&'a [u8]) -> Result<CheckedBatch<'a>, E>,
@@ -89,8 +91,8 @@ impl OwnedBatch {
         })
     }
 
-    /// Copies the batch now, so that storing it costs nothing per byte: a large one would hold up the
-    /// shard that stores it.
+    /// Copies the batch now, so that the append has no per-byte cost. Copying a large batch during
+    /// the append would stall the shard that stores it.
     #[must_use]
     pub fn copied(self) -> Self {
         let copy = BytesMut::from(&self.bytes[..]);
@@ -110,9 +112,9 @@ impl OwnedBatch {
 }
 
 impl<'a> CheckedBatch<'a> {
-    /// Vouches for invariants 1 to 3.
+    /// The caller must have established invariants 1 to 3.
     pub(crate) fn new(batch: Batch<'a>, offset_count: u32, largest: LargestTimestamp) -> Self {
-        assert!(offset_count >= 1); // invariant 2
+        assert!(offset_count >= 1); // Invariant 2.
         Self {
             batch,
             offset_count,
@@ -125,73 +127,77 @@ impl<'a> CheckedBatch<'a> {
         self.batch
     }
 
-    /// Returns the header as it came, not yet stamped.
+    /// Returns the header as received, before stamping.
     pub fn header(&self) -> &'a BatchHeader {
         self.batch.header()
     }
 
-    /// Returns the whole batch as it came.
+    /// Returns the whole batch as received.
     pub fn bytes(&self) -> &'a [u8] {
         self.batch.bytes()
     }
 
-    /// Returns the bytes behind the header.
+    /// Returns the bytes after the header.
     pub fn body(&self) -> &'a [u8] {
         self.batch.body()
     }
 
-    /// Returns the size of the whole batch.
+    /// Returns the size of the batch, including the header.
     pub fn size(&self) -> ByteCount {
         ByteCount::of(self.batch.bytes())
     }
 
-    /// Returns how many offsets the batch takes: last offset delta + 1.
+    /// Returns the number of offsets that the batch spans (last offset delta + 1).
     ///
-    /// In a compacted batch that is more than the number of its records.
+    /// In a compacted batch this can exceed the record count.
     pub fn offset_count(&self) -> u32 {
         self.offset_count
     }
 
-    /// Returns the base offset of the header: zero from a client, a place in the log when stored.
+    /// Returns the base offset in the header: zero for a produced batch, the log offset for a
+    /// stored one.
     pub fn base_offset(&self) -> Offset {
         self.header().base_offset()
     }
 
-    /// Returns the offset behind the last one, by the header's base offset.
+    /// Returns the offset after the last record, relative to the base offset in the header.
     pub fn end_offset(&self) -> Offset {
         self.base_offset().advance(self.offset_count)
     }
 
-    /// Returns the largest timestamp: of the records if they were read, else of the header.
+    /// Returns the max timestamp, taken from the records if they were parsed and otherwise from the
+    /// header.
     pub fn max_timestamp(&self) -> TimestampMs {
         self.largest.timestamp
     }
 
-    /// Returns the offset delta of the first record with the largest timestamp.
+    /// Returns the offset delta of the first record with the max timestamp.
     ///
-    /// `None` if the records were not read ([`check_stored`]); [`Records`](crate::Records) tells.
+    /// Returns `None` if the records were not parsed, as with [`check_stored`]. Use
+    /// [`Records`](crate::Records) to find it in that case.
     pub fn max_timestamp_offset_delta(&self) -> Option<u32> {
         self.largest.offset_delta
     }
 
-    /// Returns the idempotent producer; `None` for a plain one and for control batches.
+    /// Returns the producer fields, or `None` for non-idempotent and control batches.
     pub fn producer(&self) -> Option<Producer> {
         Producer::of(self.header())
     }
 
-    /// Returns the header that a leader writes in front of [`CheckedBatch::body`].
+    /// Returns the header that the leader writes in front of [`CheckedBatch::body`].
     ///
-    /// So a batch can be copied to its place in the log in two pieces, and is never changed there.
-    /// A largest timestamp in the header that is not the records' is put right.
+    /// This lets the caller copy header and body into the log separately and never modify them
+    /// there. A max timestamp that disagrees with the records is corrected.
     ///
-    /// *Cost*: nothing per byte, unless a field under the checksum changes (log append time, a
-    /// wrong largest timestamp): then one pass over a body of up to 1 MiB, and 20 us for a larger one.
+    /// There is no per-byte cost unless a field covered by the CRC changes (log append time, or a
+    /// corrected max timestamp). In that case a small body is read once, and the new CRC of a large
+    /// one is derived from the old CRC.
     pub fn stamped_header(&self, stamp: &Stamp) -> [u8; BATCH_HEADER_SIZE] {
         stamp::stamped_header(&self.batch, self.max_timestamp(), stamp)
     }
 
-    /// Returns the stamped batch as bytes of its own: those that were [`OwnedBatch::copied`], else what
-    /// `copy` makes of header and body.
+    /// Returns the stamped batch in its own buffer. Uses the copy made by [`OwnedBatch::copied`] if
+    /// there is one, and otherwise calls `copy` with the header and body.
     pub fn stamped(
         &self,
         stamp: &Stamp,
@@ -207,13 +213,10 @@ impl<'a> CheckedBatch<'a> {
     }
 }
 
-/// Checks a batch that comes from a log: our own disk, or a leader.
+/// Checks a batch that was read from disk or fetched from a leader.
 ///
-/// Checks the checksum and that the offsets can be; not the records, which were checked when they
-/// were produced and which the checksum covers since.
-///
-/// *Errors*: [`Damaged`].
-/// *Cost*: one pass for the checksum.
+/// Verifies the CRC, in one pass, and that the offsets are consistent. The records are not parsed:
+/// they were validated when they were produced, and the CRC has covered them since.
 pub fn check_stored(batch: Batch<'_>) -> Result<CheckedBatch<'_>, Damaged> {
     batch.check_crc()?;
     let header = batch.header();
@@ -225,17 +228,18 @@ pub fn check_stored(batch: Batch<'_>) -> Result<CheckedBatch<'_>, Damaged> {
     Ok(CheckedBatch::new(batch, offset_count, largest))
 }
 
-/// Checks a batch that comes from a log without ever having it whole: as [`check_stored`], piece by piece.
+/// The streaming form of [`check_stored`], for a batch that is never in memory all at once.
 #[derive(Clone, Debug)]
 pub struct PieceCheck {
     header: BatchHeader,
     crc: u32,
-    /// How many bytes of the pieces to come the checksum does not cover.
+    /// The number of upcoming bytes that precede the range covered by the CRC.
     uncovered: usize,
 }
 
 impl PieceCheck {
-    /// Begins with a batch's header, of which no byte has been added yet.
+    /// Starts checking the batch with this header. The header's bytes must still be passed to
+    /// `add`.
     pub fn new(header: &BatchHeader) -> Self {
         Self {
             header: *header,
@@ -244,7 +248,7 @@ impl PieceCheck {
         }
     }
 
-    /// Adds the next bytes of the batch, from its first to its last.
+    /// Adds the next bytes of the batch.
     pub fn add(&mut self, piece: &[u8]) {
         let uncovered = self.uncovered.min(piece.len());
         self.uncovered -= uncovered;
@@ -252,9 +256,8 @@ impl PieceCheck {
         self.crc = crc32c::crc32c_append(self.crc, covered);
     }
 
-    /// Returns how many offsets the batch takes, all of its bytes having been added.
-    ///
-    /// *Errors*: [`Damaged`].
+    /// Completes the check after the last byte, and returns the number of offsets that the batch
+    /// spans.
     pub fn finish(self) -> Result<u32, Damaged> {
         let (want, got) = (self.header.crc(), self.crc);
         if want != got {
@@ -264,7 +267,7 @@ impl PieceCheck {
     }
 }
 
-/// Returns how many offsets a stored batch takes.
+/// Returns the number of offsets that a stored batch spans, if its header is consistent.
 fn stored_offset_count(header: &BatchHeader) -> Result<u32, Damaged> {
     let offsets = Damaged::Offsets {
         base_offset: header.base_offset().get(),
@@ -275,7 +278,7 @@ fn stored_offset_count(header: &BatchHeader) -> Result<u32, Damaged> {
         return Err(offsets);
     };
     let offset_count = last_offset_delta + 1;
-    // Compaction leaves fewer records than offsets, down to none.
+    // Compaction can leave fewer records than offsets, or none at all.
     let record_count_fits =
         u32::try_from(header.record_count()).is_ok_and(|count| count <= offset_count);
     let end = header.base_offset().get().checked_add(offset_count.into());

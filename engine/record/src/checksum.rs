@@ -1,16 +1,16 @@
-//! Checksums over whole batches, computed from the one in their header instead of from their bytes.
+//! Computes CRCs over whole batches from the CRC in their header, without rereading the bytes.
 //!
-//! A CRC is the remainder of a division of polynomials over GF(2), so `crc(a ++ b)` is
-//! `crc(a) * x^(8 * len(b)) + crc(b)`. `crc32c::crc32c_combine` computes the power anew in each call, which
-//! takes longer than to sum 100 KiB; here it comes from a table.
+//! A CRC is the remainder of a polynomial division over GF(2), so `crc(a ++ b)` is
+//! `crc(a) * x^(8 * len(b)) + crc(b)`. `crc32c::crc32c_combine` recomputes the power on every call,
+//! which is slower than checksumming 100 KiB. This module looks it up in a table.
 
 use crate::header::CRC_COVER_START;
 use crate::view::Batch;
 
-/// Castagnoli's polynomial. As in every checksum, the highest bit stands for `x^0`.
+/// The Castagnoli polynomial in reflected form: the highest bit is the coefficient of `x^0`.
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 
-/// Smaller batches are summed in less time.
+/// Below this size, checksumming the bytes is faster than combining CRCs.
 pub(crate) const COMBINED_SIZE_MIN: usize = 8 * 1024;
 
 /// `x^(8 * 2^n)` at index `n`.
@@ -24,7 +24,7 @@ const POWERS: [u32; usize::BITS as usize] = {
     powers
 };
 
-/// Continues a CRC-32C over all bytes of one batch, whose own checksum was checked.
+/// Extends a CRC-32C over one whole batch. The batch's own CRC must already have been verified.
 pub fn crc_append_batch(crc: u32, bytes: &[u8]) -> u32 {
     if bytes.len() >= COMBINED_SIZE_MIN
         && let Ok((batch, [])) = Batch::split_first(bytes)
@@ -38,14 +38,14 @@ pub fn crc_append_batch(crc: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, bytes)
 }
 
-/// Returns the checksum of two pieces, one behind the other.
+/// Returns the CRC of the concatenation of two byte strings, given the CRC of each.
 pub(crate) fn combine(first: u32, second: u32, second_size: usize) -> u32 {
     let powers = POWERS.iter().enumerate();
     let factors = powers.filter(|(bit, _)| (second_size >> bit) & 1 == 1);
     factors.fold(first, |crc, (_, &power)| multiply(crc, power)) ^ second
 }
 
-/// Horner's method, from the highest power of `left` down.
+/// Multiplies modulo [`POLYNOMIAL`] by Horner's method, starting at the highest power of `left`.
 const fn multiply(left: u32, right: u32) -> u32 {
     let (mut product, mut bit) = (0_u32, 0);
     while bit < u32::BITS {

@@ -1,32 +1,28 @@
-//! The names and numbers of the codecs.
+//! Compression codecs, with their names and attribute bits.
 
 use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
 
-/// How a batch's body is compressed.
+/// The compression codec of a batch's body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Compression {
     #[default]
     None,
-    /// Deflate in gzip's form.
     Gzip,
-    /// Snappy in blocks.
     Snappy,
-    /// LZ4 in its frame.
     Lz4,
-    /// Zstandard.
     Zstd,
 }
 
-/// A codec number or name without a meaning.
+/// An unrecognized codec ID or name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("there is no such codec")]
 pub struct UnknownCodec;
 
 impl Compression {
-    /// Every codec, in the order of their numbers.
+    /// All codecs, ordered by ID.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     pub(crate) fn from_bits(bits: u16) -> Result<Self, UnknownCodec> {
@@ -50,7 +46,7 @@ impl Compression {
         }
     }
 
-    /// Returns the name that clients' configurations use.
+    /// Returns the name used for `compression.type` in client configs.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",

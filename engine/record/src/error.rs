@@ -1,120 +1,89 @@
-//! What can be wrong with bytes that should be a batch, whoever sent them.
+//! Errors that apply to any batch, produced or stored.
 //!
-//! Not here: what only a produce request can do wrong (`validate.rs`), and failures of a codec
-//! (`compression`).
+//! Errors specific to Produce requests are in `invalid.rs`, and codec errors are in `compression`.
 
 use thiserror::Error;
 
-/// The bytes are not one whole batch of version 2.
+/// The bytes are not one complete v2 batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
-    /// Fewer bytes than a header.
     #[error("{available} bytes are too short for a batch header")]
-    HeaderTruncated {
-        /// How many bytes there are.
-        available: usize,
-    },
-    /// The length field leaves no room for the header it stands in.
+    HeaderTruncated { available: usize },
+    /// The length field is too small to cover the rest of the header.
     #[error("batch length {length} is shorter than a header")]
-    LengthTooSmall {
-        /// The length field.
-        length: i32,
-    },
-    /// The batch ends behind the bytes.
+    LengthTooSmall { length: i32 },
+    /// The input ends before the batch does.
     #[error("batch of {size} bytes is cut off after {available}")]
     Truncated {
-        /// The size by the length field, in bytes.
+        /// The size in bytes according to the length field.
         size: usize,
-        /// How many bytes there are.
         available: usize,
     },
-    /// Bytes follow where only one batch may be.
+    /// Exactly one batch was expected, but more bytes follow it.
     #[error("{count} bytes follow the batch")]
     TrailingBytes { count: usize },
-    /// Another version of the format, or no batch at all.
+    /// The data is in another format version, or is not a batch at all.
     #[error("batch format version {magic} is not 2")]
-    UnknownMagic {
-        /// The byte at position 16.
-        magic: u8,
-    },
-    /// A base offset that no log has.
+    UnknownMagic { magic: u8 },
     #[error("base offset {base_offset} is negative")]
-    NegativeBaseOffset {
-        /// The base offset field.
-        base_offset: i64,
-    },
+    NegativeBaseOffset { base_offset: i64 },
 }
 
-/// The bytes are not those that the checksum was made of.
+/// The CRC in the header does not match the batch's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("checksum of the batch is {got:#010x}, but its header has {want:#010x}")]
 pub struct ChecksumMismatch {
-    /// What the header says.
+    /// The CRC in the header.
     pub want: u32,
-    /// What the bytes give.
+    /// The CRC computed from the bytes.
     pub got: u32,
 }
 
-/// A batch of a log is not what this crate or a leader wrote.
+/// Corruption in a batch that was read from disk or fetched from a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Damaged {
-    /// No batch stands here.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// Bytes have changed.
     #[error(transparent)]
     Checksum(#[from] ChecksumMismatch),
-    /// The header's offsets and counts contradict each other, under a right checksum.
+    /// The CRC matches, but the offsets and the record count are inconsistent.
     #[error(
         "base offset {base_offset}, last offset delta {last_offset_delta} and record count {record_count} are inconsistent"
     )]
     Offsets {
-        /// The base offset field.
         base_offset: i64,
-        /// The last offset delta field.
         last_offset_delta: i32,
-        /// The record count field.
         record_count: i32,
     },
 }
 
-/// One record's bytes do not follow the grammar.
+/// A syntax error in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordFault {
-    /// A field reaches behind the end of its record, or a record behind the end of the body.
+    /// A field extends past the end of its record, or a record past the end of the body.
     #[error("record is cut off")]
     Truncated,
-    /// A variable-length number has more bits than its type.
+    /// A varint or varlong has more bits than its type.
     #[error("variable-length number is too long")]
     VarintTooLong,
-    /// A length below -1, or below 0 where null is not allowed.
+    /// A length is less than -1, or is -1 for a field that is not nullable.
     #[error("length {length} is negative")]
-    NegativeLength {
-        /// The length field.
-        length: i32,
-    },
-    /// A negative number of headers.
+    NegativeLength { length: i32 },
     #[error("header count {count} is negative")]
-    NegativeHeaderCount {
-        /// The count field.
-        count: i32,
-    },
-    /// The record's fields end before its length does.
+    NegativeHeaderCount { count: i32 },
+    /// The record's fields are shorter than its declared length.
     #[error("bytes follow the last field of the record")]
     TrailingBytes,
-    /// The body goes on after as many records as the header announces.
+    /// The body continues after the number of records given in the header.
     #[error("bytes follow the last record of the batch")]
     TrailingRecords,
-    /// Base timestamp and delta do not add up to a timestamp.
+    /// Adding the delta to the base timestamp overflows.
     #[error("timestamp delta {delta} overflows")]
     TimestampOverflow {
-        /// The timestamp delta field, in ms.
+        /// The timestamp delta in milliseconds.
         delta: i64,
     },
-    /// An offset outside the range that the batch's header gives.
+    /// The offset is outside the range given in the batch header.
     #[error("offset delta {delta} is outside the batch")]
-    OffsetOutOfRange {
-        /// The offset delta field.
-        delta: i32,
-    },
+    OffsetOutOfRange { delta: i32 },
 }

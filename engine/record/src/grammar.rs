@@ -1,4 +1,4 @@
-//! The grammar of one record, the same for every source of bytes.
+//! Parses one record from any [`Source`].
 //!
 //! ```text
 //! record  = length:varint attributes:int8 timestampDelta:varlong offsetDelta:varint
@@ -7,24 +7,24 @@
 //! nullable = -1:varint | length:varint byte*
 //! ```
 //!
-//! The attributes byte of a record has no meaning yet, so any value passes, as in Kafka.
+//! A record's attributes byte is unused, so any value is accepted, as in Kafka.
 
 use crate::error::RecordFault;
 use crate::short::Fields;
 use crate::source::Source;
 
-/// What one record holds, in terms of its source.
+/// The fields of one record. `S` is the source's slice type.
 pub(crate) struct RawRecord<S> {
     pub(crate) timestamp_delta: i64,
     pub(crate) offset_delta: i32,
     pub(crate) key: Option<S>,
     pub(crate) value: Option<S>,
-    /// How many headers `headers` holds.
+    /// The number of headers encoded in `headers`.
     pub(crate) header_count: u32,
     pub(crate) headers: S,
 }
 
-/// Reads the next record and makes sure that its fields fill its length exactly.
+/// Reads the next record and checks that its fields fill its declared length exactly.
 #[inline]
 pub(crate) fn read_record<S: Source>(source: &mut S) -> Result<RawRecord<S::Slice>, S::Error> {
     source.open_record()?;
@@ -53,7 +53,7 @@ pub(crate) fn read_record<S: Source>(source: &mut S) -> Result<RawRecord<S::Slic
     })
 }
 
-/// Reads the next record for what a walk asks of it.
+/// Reads the next record, keeping only the fields needed for validation and timestamp lookup.
 pub(crate) fn read_fields<S: Source>(source: &mut S) -> Result<Fields, S::Error> {
     read_record(source).map(|record| Fields {
         timestamp_delta: record.timestamp_delta,
@@ -65,7 +65,7 @@ pub(crate) fn read_fields<S: Source>(source: &mut S) -> Result<Fields, S::Error>
 /// A header's key and value.
 pub(crate) type RawHeader<S> = (S, Option<S>);
 
-/// Reads one header of the open record.
+/// Reads one header of the current record.
 #[inline]
 pub(crate) fn read_header<S: Source>(source: &mut S) -> Result<RawHeader<S::Slice>, S::Error> {
     let length = source.varint()?;
@@ -95,7 +95,7 @@ mod tests {
     use crate::short::read_short;
     use crate::source::SliceSource;
 
-    /// Reads the first record by the whole grammar.
+    /// Reads the first record with the general parser.
     fn read_whole(body: &[u8]) -> Option<(Fields, &[u8])> {
         let mut source = SliceSource::new(body);
         let fields = read_fields(&mut source).ok()?;

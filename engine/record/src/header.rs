@@ -1,6 +1,6 @@
-//! The 61 bytes in front of every batch, as a view over the bytes themselves.
+//! A zero-copy view of the 61-byte batch header.
 //!
-//! Not here: the body, and any judgement beyond "this can be a header" ([`BatchHeader::read`]).
+//! Only the minimal checks in [`BatchHeader::read`] are done here.
 
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use zerocopy::byteorder::big_endian::{I16, I32, I64, U16, U32};
@@ -12,24 +12,24 @@ use crate::error::Malformed;
 /// The size of a batch header, in bytes.
 pub const BATCH_HEADER_SIZE: usize = size_of::<BatchHeader>();
 
-/// Where the length field ends: it counts the bytes from here on.
+/// The position just after the length field. The length counts the bytes from here on.
 pub const LENGTH_END: usize = 12;
 
-/// Where the checksum begins to cover.
+/// The position of the first byte covered by the CRC.
 pub(crate) const CRC_COVER_START: usize = 21;
 
-/// Where the format version stands, in this format and in the two before it.
+/// The position of the magic byte, which is the same in format versions 0, 1 and 2.
 const MAGIC_POSITION: usize = 16;
 
-/// The version of the format.
+/// The supported format version.
 pub(crate) const MAGIC: u8 = 2;
 
 const _: () = assert!(BATCH_HEADER_SIZE == 61);
 
-/// A view of a batch's header.
+/// A view of a batch header.
 ///
-/// *Layout*: the fields in this order, big-endian, packed.
-/// *Source*: docs/formats/record_batch.md; KIP-98.
+/// The fields are packed in this order and are big-endian. See docs/formats/record_batch.md and
+/// KIP-98.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct BatchHeader {
@@ -49,13 +49,13 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads the header at the start of `bytes`; the body need not be there.
+    /// Reads the header at the start of `bytes`. The body does not need to be present.
     ///
-    /// Checks magic, a length that holds the header, and the sign of the base offset.
-    ///
-    /// *Errors*: [`Malformed`], never `Truncated` or `TrailingBytes`.
+    /// Checks the magic byte, that the length covers the header, and that the base offset is not
+    /// negative. Never fails with `Truncated` or `TrailingBytes`.
     pub fn read(bytes: &[u8]) -> Result<&Self, Malformed> {
-        // First, so that a message of the old formats is named as such even if it is short.
+        // Check the magic first, so that a v0 or v1 message is reported as such even if it is
+        // shorter than a v2 header.
         match bytes.get(MAGIC_POSITION) {
             Some(&magic) if magic != MAGIC => return Err(Malformed::UnknownMagic { magic }),
             _ => {}
@@ -81,92 +81,92 @@ impl BatchHeader {
         (size >= BATCH_HEADER_SIZE).then_some(size)
     }
 
-    /// Returns the size of the whole batch, header and body, in bytes: 61 to 2^31 + 11.
+    /// Returns the size of header and body in bytes, from 61 to 2^31 + 11.
     ///
-    /// *Panics*: if the header does not come from [`BatchHeader::read`].
+    /// May panic if the header did not come from [`BatchHeader::read`].
     pub fn total_size(&self) -> usize {
         self.checked_total_size()
             .expect("a header that was read has a length that holds it")
     }
 
-    /// Returns the offset of the batch's first record, as the last writer stamped it.
+    /// Returns the offset of the first record.
     ///
-    /// *Panics*: if the header does not come from [`BatchHeader::read`].
+    /// May panic if the header did not come from [`BatchHeader::read`].
     pub fn base_offset(&self) -> Offset {
         Offset::new(self.base_offset.get()).expect("a header that was read has a base offset")
     }
 
-    /// Returns the epoch of the leader that stamped the batch; `None` before a leader did.
+    /// Returns the partition leader epoch, or `None` if no leader has stamped the batch yet.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.leader_epoch.get())
     }
 
-    /// Returns the checksum field.
     pub fn crc(&self) -> u32 {
         self.crc.get()
     }
 
-    /// Returns the attribute bits.
     pub fn attributes(&self) -> Attributes {
         Attributes(self.attributes.get())
     }
 
-    /// Returns the last record's offset minus the base offset, unchecked.
+    /// Returns the last record's offset minus the base offset. The value has not been validated.
     pub fn last_offset_delta(&self) -> i32 {
         self.last_offset_delta.get()
     }
 
-    /// Returns what record timestamp deltas count from.
+    /// Returns the timestamp that the records' timestamp deltas are relative to.
     pub fn base_timestamp(&self) -> TimestampMs {
         TimestampMs(self.base_timestamp.get())
     }
 
-    /// Returns when the tombstones of the batch may go; `None` if compaction has not said so yet.
+    /// Returns the time after which the batch's tombstones may be removed, if compaction has set
+    /// one.
     pub fn delete_horizon(&self) -> Option<TimestampMs> {
         let has_horizon = self.attributes().has_delete_horizon();
         has_horizon.then(|| self.base_timestamp())
     }
 
-    /// Returns the largest timestamp of the batch as its writer gave it.
+    /// Returns the max timestamp field, which a producer may have set incorrectly.
     pub fn max_timestamp(&self) -> TimestampMs {
         TimestampMs(self.max_timestamp.get())
     }
 
-    /// Returns the idempotent producer; `None` for a plain one.
+    /// Returns the producer ID, or `None` if the producer is not idempotent.
     pub fn producer_id(&self) -> Option<ProducerId> {
         let id = self.producer_id.get();
         (id >= 0).then_some(ProducerId(id))
     }
 
-    /// Returns the producer's epoch, meaningful if there is a producer id.
+    /// Returns the producer epoch, which is only meaningful if there is a producer ID.
     pub fn producer_epoch(&self) -> ProducerEpoch {
         ProducerEpoch(self.producer_epoch.get())
     }
 
-    /// Returns the first record's sequence; `None` for a plain producer and in control batches.
+    /// Returns the first record's sequence number, or `None` for non-idempotent and control
+    /// batches.
     pub fn base_sequence(&self) -> Option<Sequence> {
         Sequence::new(self.base_sequence.get())
     }
 
-    /// Returns the number of records, unchecked.
+    /// Returns the record count. The value has not been validated.
     pub fn record_count(&self) -> i32 {
         self.record_count.get()
     }
 }
 
-/// What a record's timestamp means.
+/// The meaning of record timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's time, each record its own.
+    /// The producer sets a timestamp on each record.
     #[default]
     CreateTime,
-    /// The leader's time of appending, one for the whole batch.
+    /// The leader sets one timestamp for the whole batch when it appends it.
     LogAppendTime,
 }
 
 /// The attribute bits of a batch.
 ///
-/// *Layout*: bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon.
+/// Bits 0-2 are the codec, 3 the timestamp type, 4 transactional, 5 control and 6 delete horizon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes(u16);
 
@@ -177,14 +177,11 @@ impl Attributes {
     pub(crate) const CONTROL: u16 = 0b0010_0000;
     pub(crate) const DELETE_HORIZON: u16 = 0b0100_0000;
 
-    /// Returns the codec of the body.
-    ///
-    /// *Errors*: [`UnknownCodec`] for the three numbers without a meaning.
+    /// Returns the codec of the body. Fails for the three unassigned codec IDs.
     pub fn compression(self) -> Result<Compression, UnknownCodec> {
         Compression::from_bits(self.0 & Self::CODEC_MASK)
     }
 
-    /// Returns what the timestamps mean.
     pub fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -193,17 +190,16 @@ impl Attributes {
         }
     }
 
-    /// Returns whether the records belong to a transaction.
     pub fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// Returns whether the batch is a marker that brokers write and consumers skip.
+    /// Returns whether this is a control batch, which brokers write and consumers skip.
     pub fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// Returns whether the base timestamp is a time to delete tombstones at.
+    /// Returns whether the base timestamp field holds the delete horizon for tombstones.
     pub fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }

@@ -1,6 +1,4 @@
-//! Why a produced batch is refused, with what its answer needs.
-//!
-//! The handler turns each variant into a code; the docs here say which.
+//! Reasons for rejecting a produced batch, with the details needed for the response.
 
 use std::io;
 
@@ -11,102 +9,88 @@ use crate::codec::UnknownCodec;
 use crate::error::{ChecksumMismatch, Malformed, RecordFault};
 use crate::rules::TimestampWindow;
 
-/// Why a produced batch is refused; each variant names the code to answer.
+/// The reason a produced batch was rejected. Each variant documents its Kafka error code.
 #[derive(Debug, Error)]
 pub enum Invalid {
-    /// Not one whole batch of version 2, or more than one: `INVALID_RECORD`; `CORRUPT_MESSAGE` for a
-    /// version or a length that no batch has.
+    /// The data is not exactly one v2 batch. Maps to `CORRUPT_MESSAGE` for an impossible magic or
+    /// length, and otherwise to `INVALID_RECORD`.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// Clients count offsets from 0: `INVALID_RECORD`.
+    /// Producers must use base offset 0. Maps to `INVALID_RECORD`.
     #[error("base offset {base_offset} of a produced batch is not 0")]
-    BaseOffset {
-        /// The base offset field.
-        base_offset: i64,
-    },
-    /// `MESSAGE_TOO_LARGE`.
+    BaseOffset { base_offset: i64 },
+    /// The batch exceeds `max.message.bytes`. Maps to `MESSAGE_TOO_LARGE`.
     #[error("batch of {size} is larger than {max}")]
-    TooLarge {
-        /// The size of the batch.
-        size: ByteCount,
-        /// What the topic takes.
-        max: ByteCount,
-    },
-    /// `CORRUPT_MESSAGE`.
+    TooLarge { size: ByteCount, max: ByteCount },
+    /// Maps to `CORRUPT_MESSAGE`.
     #[error(transparent)]
     Checksum(#[from] ChecksumMismatch),
-    /// The counts contradict each other or are not positive: `INVALID_RECORD`.
+    /// The record count is not positive or disagrees with the last offset delta. Maps to
+    /// `INVALID_RECORD`.
     #[error("record count {record_count} does not match last offset delta {last_offset_delta}")]
     Counts {
-        /// The record count field.
         record_count: i32,
-        /// The last offset delta field.
         last_offset_delta: i32,
     },
-    /// Only brokers write control batches: `INVALID_RECORD`.
+    /// Only brokers write control batches. Maps to `INVALID_RECORD`.
     #[error("clients cannot send control batches")]
     ControlBatch,
-    /// A producer id without epoch or sequence, or a transaction without producer:
-    /// `INVALID_RECORD`.
+    /// The batch has a producer ID but no epoch or sequence, or is transactional without a producer
+    /// ID. Maps to `INVALID_RECORD`.
     #[error("invalid combination of producer ID {id}, epoch {epoch} and sequence {base_sequence}")]
     ProducerFields {
-        /// The producer id field.
         id: i64,
-        /// The producer epoch field.
         epoch: i16,
-        /// The base sequence field.
         base_sequence: i32,
     },
-    /// `UNSUPPORTED_COMPRESSION_TYPE`.
+    /// Maps to `UNSUPPORTED_COMPRESSION_TYPE`.
     #[error(transparent)]
     Codec(#[from] UnknownCodec),
-    /// Only leaders set the time of appending, where that counts: `INVALID_TIMESTAMP`.
+    /// The producer set the log append time flag, which only the leader may set. Maps to
+    /// `INVALID_TIMESTAMP`.
     #[error("timestamp type of a produced batch is log append time")]
     TimestampType,
-    /// The body cannot be decompressed: `INVALID_RECORD`.
+    /// Maps to `INVALID_RECORD`.
     #[error("body cannot be decompressed")]
     Decompression(#[source] io::Error),
-    /// The body decompresses to more than any consumer takes: `MESSAGE_TOO_LARGE`, on which
+    /// The decompressed body is too large for consumers. Maps to `MESSAGE_TOO_LARGE`, which makes
     /// clients split the batch.
     #[error("body decompresses to more than {max}")]
     DecompressedTooLarge {
-        /// [`DECOMPRESSED_SIZE_MAX`](crate::DECOMPRESSED_SIZE_MAX).
+        /// Normally [`DECOMPRESSED_SIZE_MAX`](crate::DECOMPRESSED_SIZE_MAX).
         max: ByteCount,
     },
-    /// One record does not follow the grammar: `INVALID_RECORD`.
+    /// A record is malformed. Maps to `INVALID_RECORD`.
     #[error("record {batch_index} of the batch is malformed")]
     Record {
-        /// The record's index in its batch.
         batch_index: u32,
-        /// What is wrong with it.
         #[source]
         fault: RecordFault,
     },
-    /// Offset deltas of a compressed batch are not 0, 1, 2, ...: `INVALID_RECORD`.
+    /// The offset deltas are not 0, 1, 2, ... Maps to `INVALID_RECORD`.
     #[error("record {batch_index} of the batch has offset delta {offset_delta}")]
     OffsetDelta {
-        /// The record's index in its batch, which the delta should be.
+        /// The record's index in the batch, which is the expected delta.
         batch_index: u32,
-        /// The offset delta field.
         offset_delta: i32,
     },
-    /// At least one timestamp is not taken: `INVALID_TIMESTAMP` with record errors.
+    /// At least one timestamp is out of range. Maps to `INVALID_TIMESTAMP` with record errors.
     #[error("{} records rejected, at least one because of its timestamp", .0.count)]
     Timestamps(RecordErrors),
-    /// Records without the key they need: `INVALID_RECORD` with record errors.
+    /// Records for a compacted topic have no key. Maps to `INVALID_RECORD` with record errors.
     #[error("{} records rejected because they have no key", .0.count)]
     KeysMissing(RecordErrors),
 }
 
-/// How many record errors an answer lists at most.
+/// The maximum number of record errors listed in a response.
 pub const RECORD_ERRORS_MAX: usize = 64;
 
-/// The records that stand in the way of their batch.
+/// The records that caused a batch to be rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordErrors {
-    /// The first [`RECORD_ERRORS_MAX`] of them.
+    /// The first [`RECORD_ERRORS_MAX`] errors.
     pub errors: Vec<RecordError>,
-    /// How many there are in all.
+    /// The total number of rejected records, including those not listed.
     pub count: u32,
 }
 
@@ -115,22 +99,18 @@ pub struct RecordErrors {
 pub struct RecordError {
     /// The record's index in its batch.
     pub batch_index: u32,
-    /// Why; its text is the message to answer.
+    /// The reason. Its `Display` text is the error message in the response.
     pub rejection: Rejection,
 }
 
-/// Why a well-formed record is not taken.
+/// The reason a well-formed record was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
-    /// A compacted topic needs a key.
     #[error("records of a compacted topic must have a key")]
     KeyMissing,
-    /// The timestamp is outside the topic's window.
     #[error("timestamp {timestamp} is not within [{}, {}]", .window.earliest, .window.latest)]
     Timestamp {
-        /// The record's timestamp.
         timestamp: TimestampMs,
-        /// What the topic takes.
         window: TimestampWindow,
     },
 }

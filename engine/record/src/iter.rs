@@ -1,7 +1,7 @@
-//! The records of one batch, one by one, as borrowed slices.
+//! Iterates over the records of a batch without copying them.
 //!
-//! For reading what a log holds: compaction, consumers. Each record is checked as it
-//! is reached, so a body needs no check before.
+//! Compaction and consumers use this to read stored batches. Each record is checked as it is
+//! parsed, so the body does not need to be validated first.
 
 use std::iter::FusedIterator;
 
@@ -14,30 +14,29 @@ use crate::source::{SliceSource, Source};
 
 #[derive(Clone, Debug)]
 pub struct Record<'a> {
-    /// Its place in the log.
     pub offset: Offset,
-    /// Its time: the producer's, or that of the append if the batch says so.
+    /// The create time, or the batch's log append time if the batch uses that timestamp type.
     pub timestamp: TimestampMs,
-    /// The key; `None` is null, which is not the same as empty.
+    /// The key, or `None` if it is null. A null key is distinct from an empty one.
     pub key: Option<&'a [u8]>,
-    /// The value; `None` is null, a tombstone in a compacted topic.
+    /// The value, or `None` if it is null (a tombstone in a compacted topic).
     pub value: Option<&'a [u8]>,
-    /// The headers, in order; keys may repeat.
+    /// The headers in their original order. Keys may repeat.
     pub headers: Headers<'a>,
 }
 
-/// One header of a record.
+/// A record header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// The key: text by convention, but nothing makes sure of it.
+    /// The key, which is UTF-8 by convention but is not validated.
     pub key: &'a [u8],
-    /// The value; `None` is null.
+    /// The value, or `None` if it is null.
     pub value: Option<&'a [u8]>,
 }
 
-/// The headers of one record.
+/// An iterator over the headers of one record.
 ///
-/// Invariant: the bytes hold `left` headers and nothing else; [`Records`] made sure of it.
+/// [`Records`] has already checked that `bytes` holds exactly `remaining` headers.
 #[derive(Clone, Debug)]
 pub struct Headers<'a> {
     left: u32,
@@ -63,9 +62,9 @@ impl<'a> Iterator for Headers<'a> {
 impl ExactSizeIterator for Headers<'_> {}
 impl FusedIterator for Headers<'_> {}
 
-/// Walks the records of a batch in the order of their offsets.
+/// An iterator over the records of a batch, in offset order.
 ///
-/// Ends after as many records as the header announces, or after the first error.
+/// Stops after the number of records given in the header, or after the first error.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     base: Base,
@@ -74,10 +73,10 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Starts in front of the first record.
+    /// Starts at the first record.
     ///
-    /// *Layout*: `body` is what [`decompress`](crate::decompress) returns for the batch that
-    /// `header` belongs to. A negative record count is read as zero.
+    /// `body` is the result of [`decompress`](crate::decompress) for the batch that `header`
+    /// belongs to. A negative record count is treated as zero.
     pub fn new(header: &BatchHeader, body: &'a [u8]) -> Self {
         Self {
             base: Base::of(header),
@@ -86,7 +85,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Continues a walk with the last `left` records, which are all that `rest` holds.
+    /// Resumes iteration. `rest` must hold exactly the last `remaining` records of the batch.
     pub fn resume(header: &BatchHeader, rest: &'a [u8], left: u32) -> Self {
         Self {
             left,
@@ -94,7 +93,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Returns the bytes and the number of the records that are left, for [`Records::resume`].
+    /// Returns the unread bytes and the number of records in them, for [`Records::resume`].
     pub fn rest(&self) -> (&'a [u8], u32) {
         (self.source.behind(), self.left)
     }
@@ -134,7 +133,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl FusedIterator for Records<'_> {}
 
-/// What the offsets and timestamps of a batch's records are counted from.
+/// The header fields that turn a record's deltas into an absolute offset and timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Base {
     offset: Offset,
@@ -144,7 +143,6 @@ pub(crate) struct Base {
 }
 
 impl Base {
-    /// Returns what a batch's header says.
     pub(crate) fn of(header: &BatchHeader) -> Self {
         let log_append_time = match header.attributes().timestamp_type() {
             TimestampType::CreateTime => None,

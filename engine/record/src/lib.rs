@@ -1,7 +1,7 @@
-//! The record batch, format version 2: the same bytes on disk and on the wire.
+//! Kafka's v2 record batch format, which is the same on disk and on the wire.
 //!
-//! A batch is a header of 61 bytes and a body of records; the body may be compressed as a whole.
-//! docs/formats/record_batch.md has every byte of it.
+//! A batch is a 61-byte header followed by a body of records. The body may be compressed as a
+//! whole. docs/formats/record_batch.md describes the format in full.
 //!
 //! ```text
 //!  0        8      12      16    17   21         23               27
@@ -12,20 +12,21 @@
 //!  | timestamp | timestamp| id       | epoch    | sequence | count  |
 //! ```
 //!
-//! The crc covers everything from byte 21 on. Invariant: once a batch is checked, nobody changes a
-//! byte of it but [`stamp`], and only the fields that a leader owns.
+//! The CRC covers everything from byte 21 on. After validation, a batch is only modified by
+//! [`stamp`] and its variants, which set the fields that the leader owns.
 //!
-//! | to do | use |
+//! | task | use |
 //! |---|---|
-//! | check what a client sent | [`validate_produced`] gives a [`CheckedBatch`] |
-//! | check what a disk or a leader gave | [`Batches`], [`check_stored`] |
-//! | set offsets before an append | [`CheckedBatch::stamped_header`], [`stamp`] |
-//! | read records | [`decompress`], then [`Records`]; [`visit_times`] for offsets and timestamps alone |
-//! | make a batch | [`BatchBuilder`]; [`recompress`] for another codec |
-//! | drop records of a stored batch | [`retain`], [`without_records`] |
+//! | validate a produced batch | [`validate_produced`], which returns a [`CheckedBatch`] |
+//! | check batches from disk or from a leader | [`Batches`], [`check_stored`] |
+//! | assign offsets before an append | [`CheckedBatch::stamped_header`], [`stamp`] |
+//! | read records | [`decompress`], then [`Records`] |
+//! | read only offsets and timestamps | [`visit_times`] |
+//! | build a batch, or change its codec | [`BatchBuilder`], [`recompress`] |
+//! | remove records from a stored batch | [`retain`], [`without_records`] |
 //!
-//! Nothing of a batch is believed, indexed or allocated for before it is checked, and no byte from
-//! outside can make this crate panic.
+//! Every field is validated before it is used as an index or an allocation size, so untrusted input
+//! cannot cause a panic.
 
 #![deny(clippy::indexing_slicing)]
 

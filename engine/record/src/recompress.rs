@@ -1,4 +1,4 @@
-//! Changes the codec of a checked batch, for topics that fix one.
+//! Changes the codec of a checked batch, for topics that set `compression.type`.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -10,24 +10,21 @@ use crate::codec::Compression;
 use crate::compression::{DECOMPRESSED_SIZE_MAX, DecompressError, compress, decompress};
 use crate::header::{Attributes, BATCH_HEADER_SIZE};
 
-/// A batch cannot be moved to another codec.
+/// An error from [`recompress`].
 #[derive(Debug, Error)]
 pub enum RecompressError {
-    /// The body does not come out of its codec.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
-    /// The body does not go into the new one.
     #[error(transparent)]
     Build(#[from] BuildError),
 }
 
-/// Writes a batch anew with its records under another codec; `None` if it has that codec already.
+/// Re-encodes a batch with another codec, or returns `None` if it already uses that codec.
 ///
-/// All else stays as it was, and the checksum is new. The result is a well-formed batch, but not a
-/// [`CheckedBatch`]: it may be larger than a topic takes, so it is validated as if it had come so.
+/// Only the codec bits, the length and the CRC change in the header. The result is well-formed but
+/// is not a [`CheckedBatch`]: it may exceed the topic's size limit, so it must be validated again.
 ///
-/// *Errors*: [`RecompressError`].
-/// *Cost*: decompresses and compresses the whole body in memory.
+/// The whole body is decompressed and compressed in memory.
 pub fn recompress(
     batch: &CheckedBatch<'_>,
     compression: Compression,

@@ -1,6 +1,4 @@
-//! Numbers a plain batch's records anew, for clients that number them otherwise than 0, 1, 2, ...
-//!
-//! Kafka stores such a batch as it came, and its consumers see offsets twice, or never.
+//! Renumbers the records of an uncompressed batch.
 
 use bytes::Bytes;
 
@@ -11,18 +9,20 @@ use crate::source::{SliceSource, Source};
 use crate::varint::{put_varint, put_varlong, varlong_size};
 use crate::view::Batch;
 
-/// A batch cannot be numbered.
+/// An error from [`renumber`].
 pub(crate) enum RenumberError {
-    /// A record does not follow the grammar.
     Record {
         batch_index: u32,
         fault: RecordFault,
     },
-    /// The batch would not fit its length field.
+    /// The batch size would overflow the length field.
     Full,
 }
 
-/// Writes a plain batch of `record_count` records anew, their offsets in order; all else stays as it was.
+/// Rewrites an uncompressed batch so that its offset deltas are 0, 1, 2, ...
+///
+/// Some clients number records differently. Kafka stores such a batch unchanged, and its consumers
+/// then see duplicate or missing offsets.
 pub(crate) fn renumber(batch: &Batch<'_>, record_count: u32) -> Result<Bytes, RenumberError> {
     let mut target = Vec::with_capacity(batch.bytes().len());
     target.resize(BATCH_HEADER_SIZE, 0);

@@ -1,13 +1,12 @@
-//! Writes a stored batch anew with some of its records: what compaction leaves of it.
+//! Rewrites a stored batch with a subset of its records, for compaction.
 //!
-//! Those that stay keep their offsets, timestamps and headers, and the batch its range of offsets and
-//! sequences. So whoever knows the batch knows it again, and a producer's last sequence can still be read
-//! from a batch without records.
+//! Retained records keep their offsets, timestamps and headers, and the batch keeps its offset and
+//! sequence range. Duplicate detection therefore still recognizes the batch, and a producer's last
+//! sequence number can be read even from a batch with no records.
 //!
-//! A batch that holds tombstones says when they may go: attribute bit 6 is set, and the base timestamp is
-//! that time.
-//!
-//! *Source*: docs/formats/record_batch.md; KIP-534 for the time.
+//! A batch with tombstones gets a delete horizon, after which they may be removed. Attribute bit 6
+//! is set and the horizon is stored as the base timestamp. See KIP-534 and
+//! docs/formats/record_batch.md.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -23,33 +22,30 @@ use crate::iter::{Record, Records};
 use crate::source::{SliceSource, Source};
 use crate::varint::{put_varint, put_varlong, varlong_size};
 
-/// The records of a batch cannot be read or written.
+/// An error from [`retain`].
 #[derive(Debug, Error)]
 pub enum RetainError {
-    /// The body does not come out of its codec.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
-    /// A record does not follow the grammar.
     #[error(transparent)]
     Record(#[from] RecordFault),
-    /// The body does not go into its codec.
     #[error(transparent)]
     Build(#[from] BuildError),
 }
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Retained {
     Unchanged,
-    /// Some of its records, or all of them and a time at which tombstones may go.
+    /// A rewritten batch, which has fewer records, a new delete horizon, or both.
     Changed(Bytes),
-    /// No record.
+    /// No record was retained.
     Nothing,
 }
 
-/// What the records that stay have in common.
+/// A summary of the records to retain.
 struct Survey {
-    /// Which records stay, in order.
+    /// Whether to keep each record, in batch order.
     stays: Vec<bool>,
     count: i32,
     has_tombstones: bool,
@@ -57,14 +53,14 @@ struct Survey {
     latest: TimestampMs,
 }
 
-/// Keeps the records of a stored batch that `stays` says yes to.
+/// Keeps the records of a stored batch for which `keep` returns `true`.
 ///
-/// Tombstones among them may go at `horizon`, unless the batch has said before when. That time makes the
-/// timestamps longer, so a batch does not get it if it would become larger than `size_max` or decompress to more
-/// than [`DECOMPRESSED_SIZE_MAX`]. A batch that is too large even without it stays as it was.
+/// If tombstones remain and the batch has no delete horizon yet, `horizon` becomes its delete
+/// horizon. That lengthens the timestamp deltas, so it is skipped if the batch would exceed
+/// `size_max` or decompress to more than [`DECOMPRESSED_SIZE_MAX`]. A batch that is too large even
+/// without the horizon is left unchanged.
 ///
-/// *Errors*: [`RetainError`].
-/// *Cost*: the body is decompressed, and compressed again by the same codec if something changes.
+/// The body is decompressed, and is recompressed with the same codec if anything changes.
 pub fn retain(
     batch: &CheckedBatch<'_>,
     horizon: TimestampMs,
@@ -89,7 +85,7 @@ pub fn retain(
     Ok(changed.map_or(Retained::Unchanged, Retained::Changed))
 }
 
-/// Returns a batch of the records that stay, or `None` if it would be too large to be read.
+/// Builds a batch of the retained records, or returns `None` if it would be too large to consume.
 fn rewrite(
     header: &BatchHeader,
     body: &[u8],
@@ -120,7 +116,8 @@ fn rewrite(
     Ok(Some(seal(target, new)?))
 }
 
-/// Returns a stored batch without its records: its offsets, its epoch, its producer's sequences.
+/// Returns a stored batch with its records removed. The offset range, leader epoch and producer
+/// fields are preserved.
 pub fn without_records(header: &BatchHeader) -> Bytes {
     let dropped = Attributes::CODEC_MASK | Attributes::DELETE_HORIZON;
     let mut empty = *header;
@@ -130,9 +127,9 @@ pub fn without_records(header: &BatchHeader) -> Bytes {
     seal(vec![0; BATCH_HEADER_SIZE], empty).expect("a header alone fits its length field")
 }
 
-/// Returns a batch without records and without a producer that takes `count` offsets.
+/// Returns a batch that spans `count` offsets but has no records and no producer.
 ///
-/// *Panics*: unless `count` is from 1 to `i32::MAX`.
+/// Panics unless `count` is between 1 and `i32::MAX`.
 pub fn empty_batch(first: Offset, count: u32, epoch: LeaderEpoch) -> Bytes {
     let count = i32::try_from(count).ok().filter(|&count| count > 0);
     let header = BatchHeader {
@@ -180,9 +177,10 @@ fn survey(
 }
 
 impl Survey {
-    /// Returns the base timestamp that the batch gets, if it gets one: the time for its tombstones.
+    /// Returns the delete horizon to store as the new base timestamp, if the batch needs one.
     ///
-    /// Timestamps that cannot be counted from there keep their base, and the tombstones stay.
+    /// If a timestamp delta from the horizon would overflow, the batch keeps its base timestamp,
+    /// and its tombstones are never removed.
     fn new_base(&self, header: &BatchHeader, horizon: TimestampMs) -> Option<TimestampMs> {
         let is_due = self.has_tombstones && !header.attributes().has_delete_horizon();
         let is_near = |timestamp: TimestampMs| timestamp.0.checked_sub(horizon.0).is_some();
@@ -190,7 +188,7 @@ impl Survey {
     }
 }
 
-/// Writes the records that stay, their timestamps counted from a new base if there is one.
+/// Encodes the retained records, rebasing their timestamp deltas on `new_base` if it is set.
 fn write_records(
     header: &BatchHeader,
     body: &[u8],
@@ -199,7 +197,7 @@ fn write_records(
 ) -> Result<Vec<u8>, RetainError> {
     let shift = match header.attributes().timestamp_type() {
         TimestampType::CreateTime => new_base.map(|base| (header.base_timestamp().0, base.0)),
-        // All have the same, whatever they say.
+        // With log append time, the deltas are ignored.
         TimestampType::LogAppendTime => None,
     };
     let mut target = Vec::with_capacity(body.len());

@@ -1,32 +1,30 @@
-//! What a topic asks of the batches that are produced to it.
+//! The topic settings that produced batches are validated against.
 
 use types::{ByteCount, TimestampMs};
 
 use crate::header::TimestampType;
 
-/// What a topic asks of a produced batch.
+/// A topic's requirements for a produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// The largest whole batch, `max.message.bytes`.
+    /// The maximum batch size, including the header (`max.message.bytes`).
     pub batch_size_max: ByteCount,
-    /// What timestamps mean in this topic; the leader's time needs no window.
+    /// The topic's timestamp type. With log append time, `timestamp_window` is ignored.
     pub timestamp_type: TimestampType,
-    /// Which record timestamps are taken.
     pub timestamp_window: TimestampWindow,
-    /// Whether records need a key.
     pub keys: Keys,
 }
 
-/// Whether records need a key.
+/// Whether records must have a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// A record may come without.
     Optional,
-    /// The topic is compacted: a record without a key could never be replaced.
+    /// The topic is compacted, and a record without a key could never be superseded.
     Required,
 }
 
-/// Which record timestamps a topic takes, both ends included; "no timestamp" is always taken.
+/// The inclusive range of record timestamps that a topic accepts. [`TimestampMs::NONE`] is always
+/// accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampWindow {
     pub earliest: TimestampMs,
@@ -34,15 +32,15 @@ pub struct TimestampWindow {
 }
 
 impl TimestampWindow {
-    /// Takes every timestamp.
+    /// Accepts every timestamp.
     pub const UNBOUNDED: Self = Self {
         earliest: TimestampMs(i64::MIN),
         latest: TimestampMs(i64::MAX),
     };
 
-    /// Takes timestamps from `before_ms` before `now` to `after_ms` after it.
+    /// Accepts timestamps from `now - before_ms` to `now + after_ms`.
     ///
-    /// *Source*: `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
+    /// The bounds come from `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
     pub fn around(now: TimestampMs, before_ms: u64, after_ms: u64) -> Self {
         Self {
             earliest: TimestampMs(now.0.saturating_sub_unsigned(before_ms)),

@@ -1,13 +1,6 @@
-//! The shape that nearly every record has, read in one straight line.
-//!
-//! A short record has no headers and no number of more than two bytes: values up to 8 KiB, batches
-//! of up to 8,192 records within eight seconds. Whatever else a record is, also a broken one, is
-//! `grammar.rs`'s, which this must agree with.
-//!
-//! *Cost*: about 8 ns a record beside 12 by the grammar (bench `record_check`, 100-byte records, one
-//! core of an EPYC VM): the walk over 64 records of 1 KiB is a fifth of their checksum.
+//! The fast path for parsing typical records.
 
-/// What a walk asks of a record.
+/// The record fields needed for validation and timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fields {
     pub(crate) timestamp_delta: i64,
@@ -15,7 +8,16 @@ pub(crate) struct Fields {
     pub(crate) has_key: bool,
 }
 
-/// Reads the first record of a body and returns the body behind it; `None` if it is not short.
+/// Parses the first record of `body` if it is short, and returns it with the rest of the body.
+///
+/// This is the fast path for nearly all records. A short record has no headers and no varint longer
+/// than two bytes, which allows values of up to 8 KiB and batches of up to 8,192 records within
+/// eight seconds. Any other record, including a malformed one, returns `None` and is left to
+/// `grammar.rs`. The two parsers must agree.
+///
+/// It takes about 8 ns per record, against 12 ns for the general parser (benchmark `record_check`,
+/// 100-byte records, one core of an EPYC VM). Parsing 64 records of 1 KiB takes a fifth as long as
+/// their CRC.
 #[inline]
 pub(crate) fn read_short(body: &[u8]) -> Option<(Fields, &[u8])> {
     let (length, rest) = short_varint(body)?;
@@ -35,7 +37,7 @@ pub(crate) fn read_short(body: &[u8]) -> Option<(Fields, &[u8])> {
     (header_count == [0]).then_some((fields, behind))
 }
 
-/// Takes a number of one or two bytes.
+/// Reads a varint of one or two bytes.
 #[inline]
 fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (zigzag, rest) = match bytes {

@@ -1,8 +1,8 @@
-//! Where the grammar of records reads from: a slice, or a decompressing stream.
+//! Byte sources for the record parser: a slice or a decompression stream.
 //!
-//! [`SliceSource`] hands out slices of the body and costs a few instructions a field;
-//! [`StreamSource`] holds one window of decompressed bytes and hands out nothing, so that a body can
-//! be checked without ever being in memory as a whole.
+//! [`SliceSource`] returns slices of the body and costs a few instructions per field.
+//! [`StreamSource`] buffers one window of decompressed bytes and skips over field contents, so a
+//! body can be validated without holding all of it in memory.
 
 use std::io::Read;
 
@@ -13,40 +13,37 @@ use crate::error::RecordFault;
 use crate::short::{Fields, read_short};
 use crate::varint::{VARINT_SIZE_MAX, VARLONG_SIZE_MAX, unzigzag, unzigzag_32};
 
-/// The window of decompressed bytes, in bytes.
+/// The size of the buffer for decompressed data, in bytes.
 const WINDOW_SIZE: usize = 32 << 10;
 
-/// Bytes of a body, record by record.
+/// The bytes of a batch's body, read one record at a time.
 ///
-/// Reads go to the body until [`Source::open_record`] fences them into one record.
+/// [`Source::open_record`] limits the reads that follow to one record.
 pub(crate) trait Source {
-    /// What a run of bytes is handed out as.
+    /// The type returned for a byte range.
     type Slice;
-    /// Why reading fails.
     type Error: From<RecordFault>;
 
-    /// Takes the next record whole if it is short; else nothing is read.
+    /// Consumes the next record if the fast path can parse it. Otherwise consumes nothing.
     fn short_record(&mut self) -> Option<Fields>;
 
-    /// Reads the next record's length; everything is read inside that record from now on.
+    /// Reads the next record's length and limits further reads to that record.
     fn open_record(&mut self) -> Result<(), Self::Error>;
 
-    /// Returns whether the open record is used up.
+    /// Returns whether the current record has been read completely.
     fn record_is_spent(&self) -> bool;
 
-    /// Returns whether the body is used up; the last record must be.
+    /// Returns whether the body has been read completely. Call only at the end of a record.
     fn body_is_spent(&mut self) -> Result<bool, Self::Error>;
 
-    /// Takes one byte of the record.
     fn byte(&mut self) -> Result<u8, Self::Error>;
 
-    /// Takes `count` bytes of the record.
+    /// Consumes `count` bytes of the current record.
     fn take(&mut self, count: usize) -> Result<Self::Slice, Self::Error>;
 
-    /// Returns what is left of the record, without taking it.
+    /// Returns the rest of the current record without consuming it.
     fn rest_of_record(&self) -> Self::Slice;
 
-    /// Takes a 32-bit number.
     #[inline]
     fn varint(&mut self) -> Result<i32, Self::Error> {
         let first = self.byte()?;
@@ -60,7 +57,6 @@ pub(crate) trait Source {
         }
     }
 
-    /// Takes a 64-bit number.
     #[inline]
     fn varlong(&mut self) -> Result<i64, Self::Error> {
         let first = self.byte()?;
@@ -71,7 +67,7 @@ pub(crate) trait Source {
     }
 }
 
-/// Reads on behind a first byte that has its high bit set.
+/// Reads the rest of a varint whose first byte has the continuation bit set.
 #[inline]
 fn long_varint<E: From<RecordFault>>(
     first: u8,
@@ -83,7 +79,7 @@ fn long_varint<E: From<RecordFault>>(
         let byte = next()?;
         let bits = u64::from(byte & 0x7f);
         let shift = 7 * place;
-        // The tenth byte has room for one bit of 64.
+        // Only one bit of the tenth byte fits in a `u64`.
         if shift == 63 && bits > 1 {
             break;
         }
@@ -95,7 +91,7 @@ fn long_varint<E: From<RecordFault>>(
     Err(RecordFault::VarintTooLong.into())
 }
 
-/// A body in memory.
+/// A body that is entirely in memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SliceSource<'a> {
     record: &'a [u8],
@@ -103,7 +99,6 @@ pub(crate) struct SliceSource<'a> {
 }
 
 impl<'a> SliceSource<'a> {
-    /// Starts in front of a body's first record.
     pub(crate) fn new(body: &'a [u8]) -> Self {
         Self {
             record: &[],
@@ -111,12 +106,12 @@ impl<'a> SliceSource<'a> {
         }
     }
 
-    /// Returns the body behind the record that was opened last.
+    /// Returns the part of the body after the current record.
     pub(crate) fn behind(&self) -> &'a [u8] {
         self.behind
     }
 
-    /// Starts inside a record, of which `fields` are left.
+    /// Starts in the middle of a record whose unread bytes are `fields`.
     pub(crate) fn within_record(fields: &'a [u8]) -> Self {
         Self {
             record: fields,
@@ -179,7 +174,7 @@ impl<'a> Source for SliceSource<'a> {
     }
 }
 
-/// Why a stream of records cannot be read on.
+/// An error from a [`StreamSource`].
 #[derive(Debug)]
 pub(crate) enum StreamFault {
     Record(RecordFault),
@@ -193,21 +188,21 @@ impl From<RecordFault> for StreamFault {
     }
 }
 
-/// A body that comes out of a decoder.
+/// A body that is decompressed as it is read.
 pub(crate) struct StreamSource<'a> {
     decoder: Decoder<'a>,
     window: Box<[u8]>,
-    /// The part of `window` that is not read yet.
+    /// `window[start..end]` has not been read yet.
     start: usize,
     end: usize,
-    /// How many bytes may still come out of the decoder.
+    /// The number of bytes that the decoder may still produce.
     budget: u64,
-    /// How many bytes of the open record are left; no bound while its length is read.
+    /// The unread bytes of the current record, or `usize::MAX` while its length is being read.
     record_left: usize,
 }
 
 impl<'a> StreamSource<'a> {
-    /// Starts in front of a body's first record; at most `max` bytes of it are read.
+    /// Creates a source that fails after `max` decompressed bytes.
     pub(crate) fn new(decoder: Decoder<'a>, max: ByteCount) -> Self {
         Self {
             decoder,
@@ -219,7 +214,7 @@ impl<'a> StreamSource<'a> {
         }
     }
 
-    /// Fills the empty window; returns whether it holds bytes now.
+    /// Refills the empty window. Returns `false` at the end of the stream.
     fn fill(&mut self) -> Result<bool, StreamFault> {
         let count = self
             .decoder

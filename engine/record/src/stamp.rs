@@ -1,12 +1,11 @@
-//! The only functions that change a batch: what a leader may write into it.
+//! Sets the header fields that the leader owns. No other code modifies a batch in place.
 //!
-//! | field | under the checksum | changed by |
+//! | field | covered by the CRC | changed when |
 //! |---|---|---|
-//! | base offset, leader epoch | no | every append |
-//! | timestamp type, max timestamp | yes, recomputed | log append time |
-//! | timestamp type, max timestamp | yes, recomputed | a client that got one of them wrong |
+//! | base offset, leader epoch | no | on every append |
+//! | timestamp type, max timestamp | yes | the topic uses log append time, or the client set them incorrectly |
 //!
-//! *Source*: docs/formats/record_batch.md; KIP-32 for log append time.
+//! See docs/formats/record_batch.md, and KIP-32 for log append time.
 
 use types::{LeaderEpoch, Offset, TimestampMs};
 use zerocopy::{FromBytes, IntoBytes};
@@ -15,47 +14,44 @@ use crate::checksum::{COMBINED_SIZE_MIN, combine};
 use crate::header::{Attributes, BATCH_HEADER_SIZE, BatchHeader, CRC_COVER_START, MAGIC};
 use crate::view::{Batch, crc_of};
 
-/// What a leader stamps on a batch.
+/// The values that the leader writes into a batch header on append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// Where the first record stands in the log.
+    /// The log offset of the first record.
     pub base_offset: Offset,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The time of the append, for topics whose timestamps are that.
+    /// The time of the append, if the topic uses log append time.
     pub log_append_time: Option<TimestampMs>,
 }
 
-/// Stamps one batch in place with its offset and the leader's epoch.
+/// Sets the base offset and leader epoch of a batch in place.
 ///
-/// *Panics*: if `batch` does not start with a batch header of version 2.
+/// Panics if `batch` does not start with a v2 batch header.
 pub fn stamp(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) {
     let header = header_mut(batch);
     header.base_offset.set(base_offset.get());
     header.leader_epoch.set(leader_epoch.get());
 }
 
-/// Sets one batch's timestamps to the time of its append, in place.
+/// Sets the log append time of a batch in place and recomputes its CRC.
 ///
-/// *Panics*: if `batch` does not start with a batch header of version 2.
-/// *Cost*: one pass for the checksum.
+/// Panics if `batch` does not start with a v2 batch header.
 pub fn stamp_log_append_time(batch: &mut [u8], now: TimestampMs) {
     set_log_append_time(header_mut(batch), now);
     let crc = crc_of(batch);
     header_mut(batch).crc.set(crc);
 }
 
-/// Sets one batch's largest timestamp, in place.
+/// Sets the max timestamp of a batch in place and recomputes its CRC.
 ///
-/// *Panics*: if `batch` does not start with a batch header of version 2.
-/// *Cost*: one pass for the checksum.
+/// Panics if `batch` does not start with a v2 batch header.
 pub fn stamp_max_timestamp(batch: &mut [u8], max_timestamp: TimestampMs) {
     header_mut(batch).max_timestamp.set(max_timestamp.0);
     let crc = crc_of(batch);
     header_mut(batch).crc.set(crc);
 }
 
-/// Makes the header that goes in front of `batch`'s body in the log.
+/// Builds the header that is stored in front of `batch`'s body in the log.
 pub(crate) fn stamped_header(
     batch: &Batch<'_>,
     max_timestamp: TimestampMs,
@@ -79,7 +75,7 @@ pub(crate) fn stamped_header(
     zerocopy::transmute!(header)
 }
 
-/// Computes the checksum of a batch's body under another header.
+/// Computes the CRC that `batch` would have with `header` in place of its own.
 fn crc_under(header: &BatchHeader, batch: &Batch<'_>) -> u32 {
     let covered =
         |header: &BatchHeader| crc32c::crc32c(header.as_bytes().split_at(CRC_COVER_START).1);
@@ -87,7 +83,8 @@ fn crc_under(header: &BatchHeader, batch: &Batch<'_>) -> u32 {
     if body.len() < COMBINED_SIZE_MIN {
         return crc32c::crc32c_append(new, body);
     }
-    // Checksums are linear: what the headers differ by, moved in front of the body, is what the sums do.
+    // CRCs are linear, so the new CRC differs from the old one by the difference of the two header
+    // CRCs, shifted by the length of the body.
     let difference = new ^ covered(batch.header());
     combine(difference, batch.header().crc(), body.len())
 }

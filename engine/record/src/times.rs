@@ -1,6 +1,6 @@
-//! The offsets and timestamps of a batch's records, for who looks for one by them.
+//! Scans the offsets and timestamps of a batch's records, for lookups by timestamp.
 //!
-//! A compressed body is read through a window, and no further than to the record looked for.
+//! A compressed body is streamed, and is only decompressed up to the record that is found.
 
 use std::ops::ControlFlow;
 
@@ -14,22 +14,21 @@ use crate::iter::Base;
 use crate::source::{SliceSource, Source, StreamFault, StreamSource};
 use crate::view::Batch;
 
-/// The records of a batch cannot be read on.
+/// An error from [`visit_times`].
 #[derive(Debug, Error)]
 pub enum TimesError {
-    /// The body does not come out of its codec, or more of it than the caller takes.
+    /// The body is corrupt or exceeds the caller's size limit.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
-    /// A record does not follow the grammar.
     #[error(transparent)]
     Record(#[from] RecordFault),
 }
 
-/// Shows the offset and timestamp of each record to `visit`, in order, until it breaks.
+/// Calls `visit` with the offset and timestamp of each record in order, until it returns `Break`.
 ///
-/// *Errors*: [`TimesError`] at the first record that cannot be read; [`DecompressError::TooLarge`] when
-/// `decompressed_max` bytes of a compressed body were read and `visit` wants more.
-/// *Cost*: a few nanoseconds a record, and decompression as far as it goes; nothing is held but a window.
+/// Fails at the first malformed record, or with [`DecompressError::TooLarge`] if the scan needs
+/// more than `decompressed_max` decompressed bytes. Apart from decompression, it takes a few
+/// nanoseconds per record and buffers only one window.
 pub fn visit_times(
     batch: &Batch<'_>,
     decompressed_max: ByteCount,

@@ -1,19 +1,20 @@
-//! What a produced batch must be before it enters a log.
+//! Validates a produced batch before it is appended to a log.
 //!
-//! Checks run in this order, and the first that fails is the answer:
+//! The checks run in this order, and the first failure is reported:
 //!
-//! 1. exactly one whole batch of version 2, and nothing behind it that could be another;
-//! 2. base offset 0, size, checksum;
-//! 3. counts, no control batch, producer fields, codec, timestamp type;
-//! 4. every record: grammar, offset deltas 0, 1, 2, ..., key if the topic is compacted, timestamp.
+//! 1. There is exactly one complete v2 batch.
+//! 2. Base offset 0, size and CRC.
+//! 3. Counts, control flag, producer fields, codec and timestamp type.
+//! 4. For every record: syntax, offset deltas 0, 1, 2, ..., a key if the topic is compacted, and
+//!    the timestamp.
 //!
-//! A compressed body is walked too, through a window: it is never in memory as a whole. Nothing is
-//! skipped, and nothing is allocated per record.
+//! A compressed body is streamed through a fixed buffer and is never in memory all at once. Every
+//! record is checked, with no allocation per record.
 //!
-//! Not here: whether the producer's sequence follows (storage), who may write (handlers), and zstd
-//! with old Produce versions (handlers; the header tells the codec).
+//! Storage checks producer sequence numbers. The Produce handler checks whether the client may
+//! write, and rejects zstd in old request versions.
 //!
-//! *Source*: docs/formats/record_batch.md; KIP-467 for answers per record.
+//! See docs/formats/record_batch.md, and KIP-467 for per-record errors.
 
 use bytes::Bytes;
 use types::{ByteCount, TimestampMs};
@@ -30,21 +31,20 @@ use crate::source::{SliceSource, StreamSource};
 use crate::view::Batch;
 use crate::walk::Walk;
 
-/// Checks the bytes that a client sent for one partition, in the order above.
+/// Validates the records that a client sent for one partition.
 ///
-/// *Layout*: `bytes` is one batch, nothing in front; what is too short for another one behind it is not
-/// looked at.
-/// *Errors*: [`Invalid`], which names the code to answer.
-/// *Cost*: one pass for the checksum and a few nanoseconds a record; a compressed body is
-/// decompressed once, through a window.
+/// `bytes` must start with the batch. An incomplete batch after it is ignored. Validation takes one
+/// pass for the CRC, a few nanoseconds per record, and one streaming decompression if the body is
+/// compressed.
 pub fn validate_produced<'a>(bytes: &'a [u8], rules: &Rules) -> Result<CheckedBatch<'a>, Invalid> {
     validate_produced_within(bytes, rules, DECOMPRESSED_SIZE_MAX)
 }
 
-/// The same as [`validate_produced_within`], and keeps the bytes: for who checks elsewhere than where
-/// the batch is used. The records of a plain batch that are not numbered in order are numbered anew.
+/// Like [`validate_produced_within`], but returns an owned batch, so that it can be validated away
+/// from the task that appends it.
 ///
-/// *Errors*: as there, but [`Invalid::OffsetDelta`] for a compressed batch alone.
+/// An uncompressed batch with wrong offset deltas is renumbered, so [`Invalid::OffsetDelta`] is
+/// only returned for compressed batches.
 pub fn validate_owned(
     bytes: &Bytes,
     rules: &Rules,
@@ -78,7 +78,7 @@ fn renumbered(bytes: &[u8], rules: &Rules) -> Result<Bytes, Invalid> {
     })
 }
 
-/// Takes the one batch of a request. As in Kafka, a rest that is no whole batch is not looked at.
+/// Returns the only batch in `bytes`. As in Kafka, an incomplete batch after it is ignored.
 fn only_batch(bytes: &[u8]) -> Result<Batch<'_>, Malformed> {
     let (batch, behind) = Batch::split_first(bytes)?;
     match Batch::split_first(behind) {
@@ -89,10 +89,9 @@ fn only_batch(bytes: &[u8]) -> Result<Batch<'_>, Malformed> {
     }
 }
 
-/// The same as [`validate_produced`] for a batch that decompresses to `decompressed_max` at most: what
-/// takes few bytes on the wire may take long to look at.
-///
-/// *Errors*: as [`validate_produced`]; [`Invalid::DecompressedTooLarge`] for a larger one.
+/// Like [`validate_produced`], but fails with [`Invalid::DecompressedTooLarge`] if the body
+/// decompresses to more than `decompressed_max`. This bounds the time spent on a batch that is
+/// small on the wire but expands greatly.
 pub fn validate_produced_within<'a>(
     bytes: &'a [u8],
     rules: &Rules,
@@ -132,10 +131,11 @@ pub fn validate_produced_within<'a>(
         .map(|largest| CheckedBatch::new(batch, record_count, largest))
 }
 
-/// Checks that the leader's time was not set by a client where it counts. Where the records' own times do,
-/// the flag means nothing, and the leader clears it.
+/// Rejects a batch with the log append time flag if the flag would take effect. If the records' own
+/// timestamps apply, the flag is ignored and the leader clears it.
 ///
-/// *Source*: Kafka's `LogValidator.validateTimestamp`, which takes it there from records with a time.
+/// This matches Kafka's `LogValidator.validateTimestamp`, which accepts the flag on records that
+/// have a timestamp.
 fn check_timestamp_type(header: &BatchHeader, rules: &Rules) -> Result<(), Invalid> {
     let counts = rules.timestamp_type == TimestampType::LogAppendTime
         || header.max_timestamp() == TimestampMs::NONE;
@@ -145,7 +145,7 @@ fn check_timestamp_type(header: &BatchHeader, rules: &Rules) -> Result<(), Inval
     Ok(())
 }
 
-/// Checks counts, flags and producer fields; returns the number of records, 1 or more.
+/// Checks the counts, flags and producer fields. Returns the record count, which is at least 1.
 fn check_header(header: &BatchHeader) -> Result<u32, Invalid> {
     let record_count = match u32::try_from(header.record_count()) {
         Ok(count) if count > 0 && header.last_offset_delta() == header.record_count() - 1 => count,

@@ -1,22 +1,18 @@
-//! Variable-length numbers: zigzag, seven bits a byte, least significant first, as in protobuf.
+//! Zigzag varints as in protobuf: seven bits per byte, least significant first.
 //!
-//! Writing is here; reading is [`Source`](crate::source::Source)'s, since it depends on where the
-//! bytes come from.
-//!
-//! *Source*: the protocol guide, VARINT and VARLONG.
+//! These are the VARINT and VARLONG types of the Kafka protocol guide. Decoding depends on where
+//! the bytes come from, so it is part of [`Source`](crate::source::Source).
 
-/// The longest encoding of 32 bits, in bytes.
+/// The maximum encoded size of a 32-bit varint, in bytes.
 pub(crate) const VARINT_SIZE_MAX: usize = 5;
-/// The longest encoding of 64 bits, in bytes.
+/// The maximum encoded size of a 64-bit varlong, in bytes.
 pub(crate) const VARLONG_SIZE_MAX: usize = 10;
 
-/// Appends a 32-bit number.
 pub(crate) fn put_varint(target: &mut Vec<u8>, number: i32) {
-    // Sign extension keeps the zigzag form of 32 bits within 32 bits.
+    // A sign-extended `i32` has the same zigzag encoding in 64 bits as in 32.
     put_varlong(target, i64::from(number));
 }
 
-/// Appends a 64-bit number.
 pub(crate) fn put_varlong(target: &mut Vec<u8>, number: i64) {
     let mut rest = zigzag(number);
     while rest >= 0x80 {
@@ -26,7 +22,7 @@ pub(crate) fn put_varlong(target: &mut Vec<u8>, number: i64) {
     target.push(low_seven(rest));
 }
 
-/// Returns how many bytes [`put_varlong`] appends.
+/// Returns the number of bytes that [`put_varlong`] appends.
 pub(crate) fn varlong_size(number: i64) -> usize {
     let bits = 64 - (zigzag(number) | 1).leading_zeros();
     usize::try_from(bits.div_ceil(7)).expect("at most ten")
@@ -36,13 +32,11 @@ fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)).cast_unsigned()
 }
 
-/// Undoes zigzag on 64 bits.
 #[inline]
 pub(crate) fn unzigzag(number: u64) -> i64 {
     (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
 }
 
-/// Undoes zigzag on 32 bits.
 #[inline]
 pub(crate) fn unzigzag_32(number: u32) -> i32 {
     (number >> 1).cast_signed() ^ -(number & 1).cast_signed()

@@ -1,7 +1,7 @@
-//! One batch, and a run of batches, as borrowed bytes.
+//! Borrowed views of one batch and of a sequence of batches.
 //!
-//! What is checked here is the frame: magic, length, the whole batch present. Checksum and contents
-//! are `checked.rs` and `validate.rs`.
+//! Parsing only checks the framing: the magic byte, the length, and that the whole batch is
+//! present. `checked.rs` and `validate.rs` check the CRC and the contents.
 
 use std::iter::FusedIterator;
 
@@ -10,7 +10,7 @@ use crate::header::{BATCH_HEADER_SIZE, BatchHeader, CRC_COVER_START};
 
 /// The bytes of exactly one batch.
 ///
-/// Invariant: the header can be read, and the bytes are as many as it says.
+/// The header is always readable, and its length field matches the size of `bytes`.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     header: &'a BatchHeader,
@@ -18,9 +18,7 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Takes `bytes` as one batch, nothing in front and nothing behind.
-    ///
-    /// *Errors*: any [`Malformed`].
+    /// Parses `bytes` as exactly one batch.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let (batch, rest) = Self::split_first(bytes)?;
         if rest.is_empty() {
@@ -30,9 +28,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Takes the first batch from `bytes` and returns it with the bytes behind it.
+    /// Splits the first batch off `bytes` and returns it with the remaining bytes.
     ///
-    /// *Errors*: any [`Malformed`] but `TrailingBytes`.
+    /// Never fails with [`Malformed::TrailingBytes`].
     pub fn split_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Malformed> {
         let header = BatchHeader::read(bytes)?;
         let size = header.total_size();
@@ -49,12 +47,12 @@ impl<'a> Batch<'a> {
         self.header
     }
 
-    /// Returns the whole batch.
+    /// Returns the whole batch, including the header.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// Returns the records, compressed if the header says so.
+    /// Returns the encoded records, which may be compressed.
     pub fn body(&self) -> &'a [u8] {
         let (_, body) = self
             .bytes
@@ -63,10 +61,7 @@ impl<'a> Batch<'a> {
         body
     }
 
-    /// Compares the checksum with the bytes.
-    ///
-    /// *Errors*: [`ChecksumMismatch`].
-    /// *Cost*: one pass over the batch, about 30 us a MiB.
+    /// Verifies the CRC, which takes about 30 us per MiB.
     pub fn check_crc(&self) -> Result<(), ChecksumMismatch> {
         let (want, got) = (self.header.crc(), crc_of(self.bytes));
         if want == got {
@@ -77,9 +72,9 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Computes what a batch's checksum field must say.
+/// Computes the CRC of a batch.
 ///
-/// *Panics*: if `batch` is shorter than a header, which no [`Batch`] is.
+/// Panics if `batch` ends before the range covered by the CRC starts.
 pub(crate) fn crc_of(batch: &[u8]) -> u32 {
     let covered = batch
         .get(CRC_COVER_START..)
@@ -87,11 +82,11 @@ pub(crate) fn crc_of(batch: &[u8]) -> u32 {
     crc32c::crc32c(covered)
 }
 
-/// Walks whole batches that lie one behind the other.
+/// An iterator over consecutive batches.
 ///
-/// Ends at the first batch that is not whole, which is no error: a fetch answer and the end of a
-/// log may cut one off. [`Batches::remainder`] has its bytes. A header that cannot be one is an
-/// error, after which the walk ends too.
+/// An incomplete last batch ends the iteration without an error, because a Fetch response or a log
+/// may end in the middle of a batch. [`Batches::remainder`] returns its bytes. An invalid header
+/// yields an error and also ends the iteration.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],
@@ -100,7 +95,6 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// Starts at the first byte of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
@@ -109,12 +103,12 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Returns the bytes not walked over: empty, or a partial batch, or what was refused.
+    /// Returns the unconsumed bytes, which start at the incomplete or invalid batch, if any.
     pub fn remainder(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Returns how many bytes the batches so far take.
+    /// Returns the total size of the batches returned so far.
     pub fn position(&self) -> usize {
         self.total - self.rest.len()
     }

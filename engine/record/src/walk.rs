@@ -1,5 +1,5 @@
-//! The walk over a produced batch's records: each must follow the grammar, stand at its offset, and
-//! be what the topic's rules ask.
+//! Validates the records of a produced batch: their syntax, their offset deltas and the topic's
+//! rules.
 
 use types::TimestampMs;
 
@@ -13,16 +13,16 @@ use crate::rules::{Keys, Rules, TimestampWindow};
 use crate::short::Fields;
 use crate::source::{Source, StreamFault};
 
-/// One walk over a body's records.
+/// The state of one validation pass over a batch's records.
 pub(crate) struct Walk<'a> {
     base_timestamp: i64,
     rules: &'a Rules,
-    /// What the topic's timestamp type leaves of the window.
+    /// The accepted timestamps. Unbounded if the topic uses log append time.
     window: TimestampWindow,
     largest: TimestampMs,
     largest_index: u32,
     errors: RecordErrors,
-    /// Whether a timestamp is among the errors, listed or not.
+    /// Whether any record had an invalid timestamp, even one that `errors` had no room to list.
     timestamp_rejected: bool,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Walks over `record_count` records, which must be all there are.
+    /// Validates `record_count` records and checks that nothing follows them.
     pub(crate) fn run<S: Source>(
         &mut self,
         record_count: u32,
@@ -94,7 +94,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Returns what was seen, unless a record stands in the way.
+    /// Returns the max timestamp, or the record errors if there were any.
     pub(crate) fn finish(self) -> Result<LargestTimestamp, Invalid> {
         if self.errors.count > 0 {
             return Err(if self.timestamp_rejected {
@@ -110,7 +110,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// A source's failure, on its way to the record it happened at.
+/// A read error that has not yet been attributed to a record.
 pub(crate) struct Refused(StreamFault);
 
 impl From<RecordFault> for Refused {

@@ -1,7 +1,8 @@
-//! A small batch that promises much must not take much memory.
+//! A decompression bomb must not use much memory.
 //!
-//! One test in a process of its own, since the kernel counts peak memory per process. Nothing here
-//! ever holds a body whole either: freed memory that an allocator keeps would hide a peak.
+//! This test has its own binary because the kernel tracks peak memory per process. The test itself
+//! never holds a whole body either, since freed memory retained by the allocator would hide a later
+//! peak.
 
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -22,7 +23,7 @@ const RULES: Rules = Rules {
     keys: Keys::Optional,
 };
 
-/// Writes one record with a value of `value_size` zeros, without ever holding it.
+/// Streams out one record whose value is `value_size` zeros.
 fn write_record(target: &mut impl Write, value_size: u64) -> io::Result<()> {
     let mut fields = vec![0, 0, 0, 1];
     put_varint(&mut fields, value_size);
@@ -47,7 +48,7 @@ fn put_varint(target: &mut Vec<u8>, number: u64) {
     target.push(u8::try_from(rest).expect("seven bits"));
 }
 
-/// Makes one framed block of every write.
+/// A writer that turns each write into one framed snappy block.
 struct SnappyBlocks(Vec<u8>);
 
 impl Write for SnappyBlocks {
@@ -64,7 +65,7 @@ impl Write for SnappyBlocks {
     }
 }
 
-/// Packs a compressed body into a batch of one record.
+/// Wraps a compressed body in a batch that declares one record.
 fn batch(compression: Compression, body: &[u8]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(compression);
     let record = NewRecord {
@@ -112,7 +113,7 @@ fn bomb(compression: Compression, value_size: u64) -> io::Result<Vec<u8>> {
     Ok(batch(compression, &body))
 }
 
-/// Returns the most memory this process has held since the last [`reset_peak`], in KiB.
+/// Returns the peak RSS of this process since the last [`reset_peak`], in KiB.
 fn peak_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("linux has it");
     let peak = status
@@ -123,7 +124,7 @@ fn peak_kib() -> u64 {
     peak.trim().parse().expect("a number")
 }
 
-/// Makes what is held now the peak.
+/// Resets the peak RSS to the current RSS.
 fn reset_peak() {
     std::fs::write("/proc/self/clear_refs", "5").expect("a process may reset its own peak");
 }

@@ -1,10 +1,9 @@
-//! Numbers that tell one life of something from the next, as the cluster's metadata counts them.
+//! Broker and partition epochs.
 
 use std::fmt;
 
-/// One registration of a broker; a later one has a higher number.
-///
-/// *Source*: KIP-903, broker epochs fence requests of earlier lives.
+/// Identifies one registration of a broker. A later registration has a higher epoch, which fences
+/// requests from earlier ones (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerEpoch(pub i64);
 
@@ -14,12 +13,12 @@ impl fmt::Display for BrokerEpoch {
     }
 }
 
-/// How often a partition's leader or replicas have changed; counts up from 0.
+/// Counts the changes to a partition's leader or replicas, starting at 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionEpoch(pub i32);
 
 impl PartitionEpoch {
-    /// *Panics*: after 2^31-1 changes.
+    /// Returns the next epoch. Panics after 2^31 - 1 changes.
     #[must_use]
     pub fn next(self) -> Self {
         let next = self.0.checked_add(1);

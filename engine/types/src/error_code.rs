@@ -1,12 +1,12 @@
-//! The error codes of the Kafka protocol, as far as this broker raises or its client meets them.
+//! The Kafka error codes that this broker returns or its client handles.
 //!
-//! *Source*: the error table of the protocol; names and retriability as in Kafka 4.3's `Errors`.
+//! Names and retriability follow the `Errors` class of Kafka 4.3.
 
 use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal, $text:literal, $retriable:literal;)*) => {
-        /// An error code of the protocol.
+        /// A Kafka protocol error code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -14,10 +14,10 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code of the table, in numeric order.
+            /// All known codes in numeric order.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Returns the code of a number from the wire; `None` if it is not in the table.
+            /// Converts a wire value, or returns `None` if the code is unknown.
             pub fn from_wire(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$name),)*
@@ -32,7 +32,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Returns whether a client may send the same request again.
+            /// Returns whether a client may retry the request.
             pub fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$name => $retriable,)*
@@ -43,200 +43,200 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// A broken invariant of ours; the log says more.
+    /// An internal error. The broker's log has the details.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", false;
     /// Success.
     None = 0, "NONE", false;
-    /// Below the log start or beyond the high watermark.
+    /// The offset is below the log start offset or beyond the end of the log.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", false;
-    /// A checksum did not match.
+    /// A batch failed its CRC check or is otherwise corrupt.
     CorruptMessage = 2, "CORRUPT_MESSAGE", true;
-    /// No such topic or partition here.
+    /// This broker does not know the topic or partition.
     UnknownTopicOrPartition = 3, "UNKNOWN_TOPIC_OR_PARTITION", true;
-    /// A negative byte limit.
+    /// A fetch size limit is negative.
     InvalidFetchSize = 4, "INVALID_FETCH_SIZE", false;
-    /// The partition has no leader yet.
+    /// The partition currently has no leader.
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", true;
-    /// This node does not lead the partition.
+    /// This broker is not the partition's leader.
     NotLeaderOrFollower = 6, "NOT_LEADER_OR_FOLLOWER", true;
-    /// Not done within the time the request allows.
+    /// The request did not complete within its timeout.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", true;
-    /// No replica of this partition here.
+    /// This broker has no replica of the partition.
     ReplicaNotAvailable = 9, "REPLICA_NOT_AVAILABLE", true;
-    /// Larger than max.message.bytes.
+    /// A batch exceeds `max.message.bytes`.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", false;
-    /// More text beside an offset than a group may keep.
+    /// The metadata string of a committed offset is too long.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", false;
-    /// The connection broke before the answer.
+    /// The connection was lost before the response arrived.
     Network = 13, "NETWORK_EXCEPTION", true;
-    /// The coordinator is reading its log.
+    /// The coordinator is still loading its state.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", true;
-    /// No coordinator for this group yet.
+    /// The group currently has no coordinator.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", true;
-    /// Another node coordinates this group.
+    /// Another broker is the group's coordinator.
     NotCoordinator = 16, "NOT_COORDINATOR", true;
-    /// A bad topic name, or an internal topic.
+    /// The topic name is invalid, or the topic is internal.
     InvalidTopic = 17, "INVALID_TOPIC_EXCEPTION", false;
-    /// More records than a segment holds.
+    /// The records are larger than a segment.
     RecordListTooLarge = 18, "RECORD_LIST_TOO_LARGE", false;
-    /// Too few in sync, nothing was written.
+    /// The ISR is smaller than `min.insync.replicas`. Nothing was written.
     NotEnoughReplicas = 19, "NOT_ENOUGH_REPLICAS", true;
-    /// Too few in sync, written on the leader.
+    /// The leader appended the records, but the ISR is now smaller than `min.insync.replicas`.
     NotEnoughReplicasAfterAppend = 20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", true;
-    /// Acks other than -1, 0 and 1.
+    /// `acks` is not -1, 0 or 1.
     InvalidRequiredAcks = 21, "INVALID_REQUIRED_ACKS", false;
-    /// An old generation of the group.
+    /// The request is for another generation of the group.
     IllegalGeneration = 22, "ILLEGAL_GENERATION", false;
-    /// Nothing in common with the other members of the group.
+    /// The member has no protocol in common with the rest of the group.
     InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", false;
-    /// A bad group name.
+    /// The group ID is invalid.
     InvalidGroupId = 24, "INVALID_GROUP_ID", false;
-    /// Not a member of the group.
+    /// The member ID is not in the group.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", false;
-    /// A session timeout outside what the node takes.
+    /// The session timeout is outside the range that the broker allows.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", false;
-    /// The group is being rebalanced.
+    /// The group is rebalancing.
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", false;
-    /// Not allowed for this topic.
+    /// Access to the topic was denied.
     TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", false;
-    /// Not allowed for this group.
+    /// Access to the group was denied.
     GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", false;
-    /// Not allowed for the cluster.
+    /// Access to the cluster resource was denied.
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", false;
-    /// A record time outside what the topic takes.
+    /// A record's timestamp is outside the range that the topic allows.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", false;
-    /// This login mechanism is not served.
+    /// The broker does not support the SASL mechanism.
     UnsupportedSaslMechanism = 33, "UNSUPPORTED_SASL_MECHANISM", false;
-    /// Not at this point of the login.
+    /// The request is not valid in the current SASL state.
     IllegalSaslState = 34, "ILLEGAL_SASL_STATE", false;
-    /// This version of the request is not served.
+    /// The broker does not support this version of the API.
     UnsupportedVersion = 35, "UNSUPPORTED_VERSION", false;
-    /// The name is taken.
+    /// A topic with this name exists.
     TopicAlreadyExists = 36, "TOPIC_ALREADY_EXISTS", false;
-    /// A partition count that cannot be.
+    /// The partition count is invalid.
     InvalidPartitions = 37, "INVALID_PARTITIONS", false;
-    /// More replicas than brokers, or none.
+    /// The replication factor is below 1 or exceeds the number of brokers.
     InvalidReplicationFactor = 38, "INVALID_REPLICATION_FACTOR", false;
-    /// Replicas that cannot be placed so.
+    /// The replica assignment is invalid.
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", false;
-    /// An unknown key, or a value it cannot have.
+    /// A config key is unknown, or its value is invalid.
     InvalidConfig = 40, "INVALID_CONFIG", false;
     /// Another node is the controller.
     NotController = 41, "NOT_CONTROLLER", true;
-    /// Fields that contradict each other.
+    /// The request is malformed or inconsistent.
     InvalidRequest = 42, "INVALID_REQUEST", false;
-    /// The record format cannot express it.
+    /// The record format does not support the request.
     UnsupportedForMessageFormat = 43, "UNSUPPORTED_FOR_MESSAGE_FORMAT", false;
-    /// A limit of this cluster forbids it.
+    /// The request violates a limit of this cluster.
     PolicyViolation = 44, "POLICY_VIOLATION", false;
-    /// A gap in an idempotent sequence.
+    /// There is a gap in the producer's sequence numbers.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", false;
-    /// A duplicate older than the remembered batches.
+    /// The batch is a duplicate that is older than the batches the broker retains.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", false;
-    /// Fenced by a newer epoch.
+    /// The producer was fenced by a newer epoch.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", false;
-    /// Not in a transaction that allows it.
+    /// The operation is not valid in the transaction's current state.
     InvalidTxnState = 48, "INVALID_TXN_STATE", false;
-    /// The producer id is not this transactional id's.
+    /// The producer ID does not belong to the transactional ID.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", false;
-    /// Not allowed for this transactional id.
+    /// Access to the transactional ID was denied.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false;
-    /// No authoriser is configured.
+    /// No authorizer is configured.
     SecurityDisabled = 54, "SECURITY_DISABLED", false;
     /// The disk is full or offline.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", true;
-    /// No such log directory.
+    /// The log directory does not exist.
     LogDirNotFound = 57, "LOG_DIR_NOT_FOUND", false;
-    /// The login was refused.
+    /// SASL authentication failed.
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED", false;
-    /// Nothing is known of this producer.
+    /// The broker has no state for this producer ID.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", false;
-    /// The group has members.
+    /// The group still has members.
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", false;
-    /// No such group.
+    /// The group does not exist.
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", false;
-    /// The fetch session is gone.
+    /// The fetch session does not exist or was evicted.
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", true;
-    /// A fetch out of its session's order.
+    /// The fetch session epoch is not the expected one.
     InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", true;
-    /// Deletion is switched off.
+    /// Topic deletion is disabled.
     TopicDeletionDisabled = 73, "TOPIC_DELETION_DISABLED", false;
-    /// The client knows an older leader epoch.
+    /// The client's leader epoch is older than the broker's.
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", true;
-    /// The client knows a newer leader epoch.
+    /// The client's leader epoch is newer than the broker's.
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", true;
-    /// The client cannot read this compression.
+    /// The client does not support the batch's compression codec.
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", false;
-    /// The broker has registered again since.
+    /// The broker has since registered with a newer epoch.
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", false;
-    /// The new leader does not know it yet.
+    /// The new leader's high watermark has not caught up yet.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", true;
-    /// Join again with the id given.
+    /// The member must rejoin with the member ID in the response.
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", false;
-    /// The preferred leader is not up.
+    /// The preferred leader is not available.
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", true;
-    /// The group has as many members as it may have.
+    /// The group has reached its maximum size.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", false;
-    /// Another member came under the same static name.
+    /// Another static member has joined with the same `group.instance.id`.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", false;
-    /// No replica that is up may lead.
+    /// No available replica is eligible to lead.
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", true;
-    /// The leader is already the preferred one.
+    /// The preferred replica is already the leader.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", true;
-    /// Nothing is being moved that could be stopped.
+    /// There is no reassignment to cancel.
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", false;
-    /// The group still reads the topic.
+    /// The group is still subscribed to the topic.
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", false;
-    /// A batch whose parts contradict each other.
+    /// A batch or record failed validation.
     InvalidRecord = 87, "INVALID_RECORD", false;
-    /// An open transaction may still move the offset.
+    /// An open transaction may still change the committed offset.
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", true;
-    /// Slower, please.
+    /// The client has exceeded its quota.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", true;
-    /// No such resource.
+    /// The resource does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", false;
-    /// Named twice in one request.
+    /// The request names the same resource twice.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", false;
-    /// A credential that may not be kept.
+    /// The credential does not meet the broker's requirements.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", false;
-    /// A level that a feature cannot have.
+    /// The feature level is invalid.
     InvalidUpdateVersion = 95, "INVALID_UPDATE_VERSION", false;
-    /// The features could not be written down.
+    /// The feature update could not be persisted.
     FeatureUpdateFailed = 96, "FEATURE_UPDATE_FAILED", false;
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", true;
-    /// A broker of this number is running.
+    /// A broker with this ID is already registered and running.
     DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", false;
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", false;
-    /// The id is not this topic's.
+    /// The topic ID does not match the topic's current ID.
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", true;
     /// The request is for another cluster.
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", false;
-    /// No transaction goes by this id.
+    /// The transactional ID does not exist.
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", false;
-    /// Names and ids mixed in one fetch session.
+    /// A fetch session mixes topic names and topic IDs.
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", true;
-    /// A broker that cannot be in the in-sync set.
+    /// A replica is not eligible to be in the ISR.
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", false;
-    /// The member knows an older epoch of itself.
+    /// The member epoch is older than the coordinator's.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", false;
-    /// The request is for listeners of the other kind of endpoint.
+    /// The request was sent to the wrong type of endpoint.
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", false;
-    /// There is no such kind of endpoint.
+    /// The endpoint type is unknown.
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", false;
-    /// Abort the transaction and go on.
+    /// The producer can abort the transaction and continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", false;
-    /// The node votes already.
+    /// The node is already a voter.
     DuplicateVoter = 126, "DUPLICATE_VOTER", false;
-    /// The node does not vote.
+    /// The node is not a voter.
     VoterNotFound = 127, "VOTER_NOT_FOUND", false;
-    /// A pattern that cannot be read.
+    /// The regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", false;
 }
 
 impl ErrorCode {
-    /// Returns the number on the wire.
+    /// Returns the wire value.
     pub fn code(self) -> i16 {
-        // The enum's representation is the wire's int16.
+        // The enum is `repr(i16)`, so the cast is lossless.
         self as i16
     }
 }

@@ -1,11 +1,9 @@
-//! Identifiers: each a type of its own, none a bare integer.
+//! Identifiers and epochs. Each has its own type, so they cannot be mixed up.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A broker of the cluster.
-///
-/// *Source*: `broker_id` of the protocol, int32, never negative for a real node.
+/// The ID of a node (`broker_id` in the protocol). It is never negative for a real node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub i32);
 
@@ -15,12 +13,11 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// One core's share of a node: an index, counted from 0.
+/// The zero-based index of a shard, which is one core's share of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// Returns the shard as a zero-based index.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -32,24 +29,24 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// A topic's identity for ever: a topic deleted and created anew has another one.
+/// A topic's unique ID (KIP-516). A topic that is deleted and recreated gets a new ID.
 ///
-/// *Layout*: 16 bytes as on the wire (big-endian UUID). Shown as Kafka shows it: 22 characters of
+/// The bytes are a big-endian UUID, as on the wire. Like Kafka, we display it as 22 characters of
 /// URL-safe base64 without padding.
-/// *Source*: KIP-516.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub [u8; 16]);
 
 const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 impl TopicId {
-    /// The identifier that means "none" on the wire.
+    /// The value that means "no topic ID" on the wire.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// Makes a version 4 UUID of 16 random bytes, as Kafka does.
+    /// Builds a version 4 UUID from 16 random bytes, as Kafka does.
     ///
-    /// Returns `None` for the ones Kafka reserves: those whose text starts with a dash (an option
-    /// to a command line) are drawn again by the caller, as are zero and one.
+    /// Returns `None` if the ID's text would start with a dash and so look like a command-line
+    /// option. The caller then retries with new bytes. The version bits rule out Kafka's reserved
+    /// IDs 0 and 1.
     pub fn from_random(mut bytes: [u8; 16]) -> Option<Self> {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
@@ -57,7 +54,6 @@ impl TopicId {
         (!starts_with_dash).then_some(Self(bytes))
     }
 
-    /// Returns whether this is the identifier that means "none".
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }
@@ -67,7 +63,7 @@ impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = u128::from_be_bytes(self.0);
         for place in 0..22 {
-            // 22 x 6 = 132 bits: the last digit holds 2 bits of the number and 4 of padding.
+            // 22 digits hold 132 bits, so the last digit has 2 bits of the number and 4 of padding.
             let shift = 122 - 6 * place;
             let digit = if shift >= 0 {
                 number >> shift
@@ -120,7 +116,7 @@ impl FromStr for TopicId {
             };
         }
         let id = Self(number.to_be_bytes());
-        // The padding bits must be zero: one identifier has one text.
+        // Reject nonzero padding bits, so that each ID has exactly one text form.
         if id.to_string() == text {
             Ok(id)
         } else {
@@ -129,25 +125,22 @@ impl FromStr for TopicId {
     }
 }
 
-/// A partition's number within its topic: never negative.
+/// The index of a partition within its topic. It is never negative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionIndex(i32);
 
 impl PartitionIndex {
-    /// The first partition of every topic.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts an index from the wire; `None` if it is negative.
+    /// Returns `None` if `index` is negative.
     pub fn new(index: i32) -> Option<Self> {
         (index >= 0).then_some(Self(index))
     }
 
-    /// Returns the index as the wire has it.
     pub fn get(self) -> i32 {
         self.0
     }
 
-    /// Returns the index for addressing a list of partitions.
     pub fn index(self) -> usize {
         usize::try_from(self.0).expect("a partition index is not negative")
     }
@@ -171,9 +164,10 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// One life of one partition's log on this node; never used a second time.
+/// Identifies one instance of a partition's log on this node. Values are never reused.
 ///
-/// Journal frames name the log by it, so that bytes of a deleted log are never believed.
+/// Journal frames refer to a log by its incarnation, so frames of a deleted log are never replayed
+/// into its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
@@ -183,7 +177,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// An idempotent producer, as given out by InitProducerId; never negative.
+/// The ID of an idempotent producer, assigned by InitProducerId. It is never negative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
@@ -193,31 +187,28 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// A producer's generation: a higher one fences the lower.
+/// A producer's epoch. A higher epoch fences lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerEpoch(pub i16);
 
-/// A record's number within its producer, epoch and partition.
-///
-/// *Units*: 0 to 2^31-1, then 0 again.
+/// A record's sequence number for its producer, epoch and partition. It wraps from 2^31 - 1 to 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Sequence(i32);
 
 impl Sequence {
-    /// Where every producer epoch starts.
+    /// The first sequence number of every producer epoch.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts a sequence from the wire; `None` if it is negative.
+    /// Returns `None` if `sequence` is negative.
     pub fn new(sequence: i32) -> Option<Self> {
         (sequence >= 0).then_some(Self(sequence))
     }
 
-    /// Returns the number as the wire has it.
     pub fn get(self) -> i32 {
         self.0
     }
 
-    /// Returns the sequence `count` records later, wrapping from 2^31-1 to 0.
+    /// Returns the sequence number `count` records later, wrapping from 2^31 - 1 to 0.
     #[must_use]
     pub fn after(self, count: u32) -> Self {
         let wide = (i64::from(self.0) + i64::from(count)) % (i64::from(i32::MAX) + 1);
@@ -231,7 +222,7 @@ mod tests {
 
     #[test]
     fn topic_id_text_is_kafkas() {
-        // Printed by org.apache.kafka.common.Uuid for the same 16 bytes.
+        // `org.apache.kafka.common.Uuid` prints this text for the same 16 bytes.
         let id = TopicId(*b"\x00\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f");
         assert_eq!(id.to_string(), "AAECAwQFBgcICQoLDA0ODw");
         assert_eq!("AAECAwQFBgcICQoLDA0ODw".parse(), Ok(id));

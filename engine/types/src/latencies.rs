@@ -1,14 +1,14 @@
-//! A histogram of durations that many counters share.
+//! The latency histogram used by metrics throughout the broker.
 
 use std::time::Duration;
 
-/// How many buckets a [`Latencies`] has.
+/// The number of buckets in a [`Latencies`] histogram.
 pub const LATENCY_BUCKETS: usize = 26;
 
-/// How many times something took how long, in powers of two.
+/// A histogram of durations with power-of-two buckets.
 ///
-/// *Layout*: bucket `i` counts durations of less than 2^i microseconds that no lower bucket counts,
-/// the last one everything longer than 2^24 us (16.8 s) as well.
+/// A duration goes into the first bucket `i` for which it is less than 2^i microseconds. The last
+/// bucket is unbounded and counts everything from 2^24 us (16.8 s) up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latencies {
     counts: [u64; LATENCY_BUCKETS],
@@ -16,7 +16,6 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    /// Counts one duration.
     pub fn record(&mut self, duration: Duration) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let bits = usize::try_from(u64::BITS - micros.leading_zeros()).unwrap_or(LATENCY_BUCKETS);
@@ -26,13 +25,13 @@ impl Latencies {
         self.sum_us = self.sum_us.saturating_add(micros);
     }
 
-    /// Returns each bucket's count, not cumulated, shortest first.
+    /// Returns the count of each bucket, shortest durations first. The counts are not cumulative.
     pub fn counts(&self) -> &[u64; LATENCY_BUCKETS] {
         &self.counts
     }
 
-    /// Returns the first duration that bucket `index` no longer counts; `None` for the last bucket,
-    /// which has no end.
+    /// Returns the exclusive upper bound of bucket `index`, or `None` for the unbounded last
+    /// bucket.
     pub fn bucket_end(index: usize) -> Option<Duration> {
         let shift = u32::try_from(index)
             .ok()
@@ -40,17 +39,17 @@ impl Latencies {
         Some(Duration::from_micros(1 << shift))
     }
 
-    /// Returns how many durations were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// Returns the sum of all durations, rounded down to microseconds each.
+    /// Returns the sum of all durations, each rounded down to whole microseconds.
     pub fn sum(&self) -> Duration {
         Duration::from_micros(self.sum_us)
     }
 
-    /// Adds what another shard counted.
+    /// Adds the counts of `other`, typically from another shard.
     pub fn merge(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(&other.counts) {
             *count += more;

@@ -1,21 +1,8 @@
-//! The nouns of riverrun: identifiers, offsets, times, sizes, limits and error codes.
+//! Basic types shared by all of riverrun: identifiers, offsets, times, sizes, limits and error
+//! codes.
 //!
-//! No dependency, no `unsafe`, no clock, no I/O. Everything else stands on these types, so that two
-//! numbers of different meaning can never be exchanged by mistake.
-//!
-//! | module | nouns |
-//! |---|---|
-//! | [`ids`] | who and what: nodes, shards, topics, partitions, producers |
-//! | [`epochs`] | registrations of brokers, states of partitions |
-//! | [`latencies`] | how long things took, in powers of two |
-//! | [`offset`] | places in a log, leader epochs |
-//! | [`time`] | monotonic time for timers, wall-clock timestamps for records |
-//! | [`size`] | byte counts and block rounding |
-//! | [`limits`] | every bound of the system, related to each other by assertions |
-//! | [`error_code`] | the error codes of the Kafka protocol |
-//! | [`name`] | names from outside, parsed once and valid ever after |
-//! | [`quorum`] | the controller quorum: its members, and the content of their logs |
-//! | [`mod@mutants`] | rules that tests break on purpose |
+//! The crate has no dependencies, no `unsafe`, no clock and no I/O. Numbers with different meanings
+//! get different types, so the compiler catches mix-ups.
 
 pub mod epochs;
 pub mod error_code;

@@ -1,111 +1,116 @@
-//! Every fixed bound of the system, related to its neighbours by assertions.
+//! All fixed limits, with compile-time assertions of how they relate.
 //!
-//! A bound that a user may set lives in the configuration; its default or its ceiling lives here.
+//! A configurable limit is part of the configuration. Only its default or its ceiling is defined
+//! here.
 
 use crate::size::{BLOCK_SIZE, ByteCount};
 
-/// The largest request frame that is read, Kafka's `socket.request.max.bytes`.
+/// The maximum size of a request frame (Kafka's `socket.request.max.bytes`).
 pub const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(100);
 
-/// The largest batch a topic takes unless told otherwise, Kafka's `message.max.bytes`.
+/// The default maximum batch size of a topic (Kafka's `message.max.bytes`).
 pub const BATCH_SIZE_MAX_DEFAULT: ByteCount = ByteCount(1_048_588);
 
-/// The largest value `max.message.bytes` may be set to: no batch is larger than the frame it comes in.
+/// The ceiling for `max.message.bytes`. A batch cannot be larger than the frame that carries it.
 pub const BATCH_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
-/// The largest batch that the broker writes for itself.
+/// The maximum size of a batch that the broker writes to an internal log.
 pub const INTERNAL_BATCH_SIZE_MAX: ByteCount = ByteCount::mib(3);
 
-/// A batch that has, or decompresses to, more is looked through on a helper thread: its shard would stand
-/// still meanwhile, for a millisecond and longer.
+/// A batch whose raw or decompressed size exceeds this is scanned on a helper thread. Scanning it
+/// inline would stall the shard for a millisecond or more.
 pub const DECOMPRESSED_IN_PLACE_MAX: ByteCount = BATCH_SIZE_MAX_DEFAULT;
 
-/// The longest topic name, as in Kafka (a directory name with its suffix must fit 255 bytes).
+/// The maximum length of a topic name. As in Kafka, a directory name with its suffix must fit in
+/// 255 bytes.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
-/// How many partitions one topic may have.
+/// The maximum number of partitions in a topic.
 pub const TOPIC_PARTITIONS_MAX: i32 = 100_000;
 
-/// How many batches of one producer a partition remembers.
+/// The number of batches per producer that a partition retains to detect duplicates.
 ///
-/// *Source*: Kafka's `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`; clients keep at most five requests
-/// in flight when idempotence is on.
+/// This is Kafka's `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`. Idempotent clients keep at most five
+/// requests in flight.
 pub const PRODUCER_BATCHES_MAX: usize = 5;
 
-/// How many shards one node may have.
+/// The maximum number of shards on a node.
 pub const SHARDS_MAX: u16 = 256;
 
-/// How many data directories one node may have.
+/// The maximum number of data directories on a node.
 pub const DATA_DIRS_MAX: usize = 16;
 
-/// Requests of one connection that are being served at a time; the next is not read until one is
-/// answered.
+/// The maximum number of in-flight requests on a connection. At the limit, reading pauses until one
+/// completes.
 pub const CONNECTION_REQUESTS_MAX: usize = 64;
 
-/// How many topics a cluster may have.
+/// The maximum number of topics in a cluster.
 pub const CLUSTER_TOPICS_MAX: usize = 100_000;
 
-/// How many partitions a cluster may have, over all topics.
+/// The maximum number of partitions in a cluster, across all topics.
 pub const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 
-/// How many replicas a cluster may have, over all partitions: when a broker fails, one entry of the
-/// metadata log says who takes over.
+/// The maximum number of replicas in a cluster. All leader changes after a broker failure must fit
+/// in one metadata log entry.
 pub const CLUSTER_REPLICAS_MAX: usize = 2_000_000;
 
-/// How many partitions one request may create, so that its metadata record stays small.
+/// The maximum number of partitions that one request may create, which keeps its metadata record
+/// small.
 ///
-/// *Source*: Kafka's `ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`.
+/// This is Kafka's `ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`.
 pub const REQUEST_PARTITIONS_MAX: usize = 10_000;
 
-/// How many brokers may register, and so how many replicas a partition may have.
+/// The maximum number of registered brokers, and therefore of replicas per partition.
 pub const BROKERS_MAX: usize = 64;
 
-/// How many addresses one broker may register.
+/// The maximum number of endpoints that a broker may register.
 pub const BROKER_ENDPOINTS_MAX: usize = 16;
 
-/// The longest value of a topic or broker configuration, in bytes.
+/// The maximum length of a topic or broker config value, in bytes.
 pub const CONFIG_VALUE_LENGTH_MAX: usize = 1_024;
 
-/// How many users, client ids, their pairs and addresses may have quotas.
+/// The maximum number of quota entities: users, client IDs, pairs of the two, and IP addresses.
 pub const CLUSTER_QUOTA_ENTITIES_MAX: usize = 10_000;
 
-/// The longest name of a user or client id with a quota, in bytes.
+/// The maximum length of a user name or client ID in a quota entity, in bytes.
 pub const QUOTA_NAME_LENGTH_MAX: usize = 1_024;
 
-/// Of how many holders of quotas a shard remembers what they have used, times the kinds of quotas.
+/// The maximum number of usage buckets on a shard. There is one per quota entity and quota type.
 pub const QUOTA_BUCKETS_MAX: usize = 10_000;
 
-/// The largest record of the metadata log, envelope included.
+/// The maximum size of a metadata record, including its envelope.
 pub const METADATA_RECORD_SIZE_MAX: ByteCount = ByteCount::mib(4);
 
-/// The most records that one decision may write, in bytes: they are one entry of the metadata log.
+/// The maximum size of a metadata log entry, which holds all records of one controller decision.
 pub const METADATA_ENTRY_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
-/// How many voters and observers the controller quorum may have.
+/// The maximum number of voters and observers in the controller quorum.
 pub const QUORUM_MEMBERS_MAX: usize = 64;
 
-/// How many producer ids a broker takes at a time.
+/// The number of producer IDs that a broker reserves at a time.
 ///
-/// *Source*: Kafka's `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`.
+/// This is Kafka's `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`.
 pub const PRODUCER_ID_BLOCK_LENGTH: u32 = 1_000;
 
 const _: () = assert!(REQUEST_PARTITIONS_MAX <= CLUSTER_PARTITIONS_MAX);
 const _: () = assert!(CLUSTER_TOPICS_MAX <= CLUSTER_PARTITIONS_MAX);
-// A list of replicas takes 8 bytes and 4 for each; a fifth of the record is left for the rest.
+// A replica list takes 8 bytes plus 4 per replica. A fifth of the record is left for other fields.
 const _: () = assert!(
     (REQUEST_PARTITIONS_MAX * (8 + 4 * BROKERS_MAX)) as u64 * 5 / 4 <= METADATA_RECORD_SIZE_MAX.0
 );
-// A changed partition takes 48 bytes and 16 for each replica; a fifth of the entry is left for the rest.
+// A partition change takes 48 bytes plus 16 per replica. A fifth of the entry is left for other
+// data.
 const _: () = assert!(
     (CLUSTER_PARTITIONS_MAX * 48 + CLUSTER_REPLICAS_MAX * 16) as u64 * 5 / 4
         <= METADATA_ENTRY_SIZE_MAX.0
 );
 
-/// The most memory that the arrays of one decoded request may take. A hostile request asks for up
-/// to thirty times its own size; record bytes are never decoded and do not count.
+/// The maximum memory for the arrays of one decoded request. A hostile request can expand to thirty
+/// times its wire size. Record data is never decoded and does not count.
 pub const REQUEST_DECODED_SIZE_MAX: ByteCount = ByteCount::mib(16);
 
-/// The same for a response that our client decodes: a cluster's metadata may be large.
+/// The same limit for responses that our client decodes. It is higher because cluster metadata can
+/// be large.
 pub const RESPONSE_DECODED_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 
 const _: () = assert!(BATCH_SIZE_MAX_DEFAULT.0 <= BATCH_SIZE_MAX.0);

@@ -1,9 +1,11 @@
-//! Deliberate faults, each of which the tests must catch: a test that passes with one switched on
-//! is too weak to be believed without it.
+//! Mutants are deliberate bugs that the tests must catch. A test that still passes with a mutant
+//! enabled is too weak to be trusted.
 
-/// Makes the enum of a crate's mutants, `choose`, which switches one on for a thread, and `is_on`.
+/// Defines a crate's mutant enum, a function `choose` that enables one mutant on the current
+/// thread, and a function `is_on`.
 ///
-/// None can be chosen without the crate's feature `mutants`; `is_on` is then the constant `false`.
+/// Without the crate's `mutants` feature, `choose` does not exist and `is_on` is the constant
+/// `false`.
 #[macro_export]
 macro_rules! mutants {
     (
@@ -27,19 +29,19 @@ macro_rules! mutants {
             static CHOSEN: ::std::cell::Cell<Option<$name>> = const { ::std::cell::Cell::new(None) };
         }
 
-        /// Chooses the rule that this thread breaks from now on; `None`: none.
+        /// Enables `mutant` on this thread, or disables all mutants if it is `None`.
         #[cfg(feature = "mutants")]
         pub fn choose(mutant: Option<$name>) {
             CHOSEN.set(mutant);
         }
 
-        /// Returns whether a rule is to be broken.
+        /// Returns whether `mutant` is enabled on this thread.
         #[cfg(feature = "mutants")]
         pub(crate) fn is_on(mutant: $name) -> bool {
             CHOSEN.get() == Some(mutant)
         }
 
-        /// Returns that no rule is to be broken.
+        /// Always returns `false`, because mutants are compiled out.
         #[cfg(not(feature = "mutants"))]
         pub(crate) const fn is_on(_: $name) -> bool {
             false

@@ -1,4 +1,4 @@
-//! Names from outside: parsed once, valid for ever after.
+//! Client-supplied names, validated once when they are parsed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use crate::limits::TOPIC_NAME_LENGTH_MAX;
 
-/// A topic's name: 1 to 249 of `a-z A-Z 0-9 . _ -`, neither `.` nor `..`.
+/// A valid topic name: 1 to 249 characters from `a-z A-Z 0-9 . _ -`, and not `.` or `..`.
 ///
-/// Cheap to clone; shared between shards.
-/// *Source*: Kafka's `Topic.validate`.
+/// The rules are those of Kafka's `Topic.validate`. The name is cheap to clone and can be shared
+/// between shards.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -32,17 +31,16 @@ impl std::borrow::Borrow<str> for TopicName {
     }
 }
 
-/// Why a text is no topic name; shown to the client as the error message.
+/// The reason a topic name is invalid. Its `Display` text is sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidTopicName {
-    /// It has no characters.
     Empty,
     Dots,
-    /// It has more than 249 characters.
+    /// The name is longer than 249 bytes.
     TooLong {
         length: usize,
     },
-    /// It has a character outside `a-z A-Z 0-9 . _ -`.
+    /// The name has a character outside `a-z A-Z 0-9 . _ -`.
     Character {
         /// The first such character.
         found: char,
@@ -91,13 +89,13 @@ impl FromStr for TopicName {
     }
 }
 
-/// What a client calls itself, for logs and metrics: any text, cut to 64 characters, control
-/// characters replaced, so that it can be printed.
+/// A client ID that is safe for logs and metrics: at most 64 characters, with control characters
+/// replaced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(Arc<str>);
 
 impl ClientId {
-    /// Makes a printable identifier of whatever a client sent.
+    /// Truncates `text` and replaces its control characters with `?`.
     pub fn sanitised(text: &str) -> Self {
         let clean: String = text
             .chars()
@@ -107,7 +105,6 @@ impl ClientId {
         Self(Arc::from(clean))
     }
 
-    /// Returns the identifier as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,16 +1,15 @@
-//! Places in a log.
+//! Log offsets and leader epochs.
 
 use std::fmt;
 
-/// A record's place in its partition's log: never negative.
+/// The offset of a record in its partition. It is never negative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(i64);
 
 impl Offset {
-    /// Where every log starts.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts an offset from outside; `None` if it is negative.
+    /// Returns `None` if `offset` is negative.
     pub const fn new(offset: i64) -> Option<Self> {
         if offset >= 0 {
             Some(Self(offset))
@@ -19,14 +18,13 @@ impl Offset {
         }
     }
 
-    /// Returns the offset as the wire has it.
     pub const fn get(self) -> i64 {
         self.0
     }
 
-    /// Returns the offset `count` records further.
+    /// Returns the offset `count` records later.
     ///
-    /// *Panics*: past 2^63-1, which no log reaches.
+    /// Panics past 2^63 - 1, which no log reaches.
     #[must_use]
     pub fn advance(self, count: u32) -> Self {
         Self(
@@ -36,7 +34,7 @@ impl Offset {
         )
     }
 
-    /// Returns how many offsets lie in `[earlier, self)`; `None` if `earlier` is later.
+    /// Returns the number of offsets in `[earlier, self)`, or `None` if `earlier` is greater.
     pub fn since(self, earlier: Self) -> Option<u64> {
         u64::try_from(self.0 - earlier.0).ok()
     }
@@ -51,35 +49,27 @@ impl fmt::Display for Offset {
 /// A half-open range of offsets, `[start, end)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OffsetRange {
-    /// The first offset inside.
     pub start: Offset,
-    /// The first offset behind.
     pub end: Offset,
 }
 
-/// The reign of one leader over one partition; counts up from 0.
-///
-/// *Source*: KIP-101.
+/// A partition's leader epoch (KIP-101). It starts at 0 and increases with every leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(i32);
 
 impl LeaderEpoch {
-    /// The first leader's reign.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts an epoch from outside; `None` if it is negative (the wire's "not known").
+    /// Returns `None` if `epoch` is negative, which means "unknown" on the wire.
     pub const fn new(epoch: i32) -> Option<Self> {
         if epoch >= 0 { Some(Self(epoch)) } else { None }
     }
 
-    /// Returns the epoch as the wire has it.
     pub const fn get(self) -> i32 {
         self.0
     }
 
-    /// Returns the reign after this one.
-    ///
-    /// *Panics*: after 2^31-1 reigns.
+    /// Returns the next epoch. Panics after 2^31 - 1 epochs.
     #[must_use]
     pub fn next(self) -> Self {
         Self(

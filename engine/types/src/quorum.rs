@@ -1,6 +1,6 @@
-//! The controller quorum: who is a member, and what a member's log holds.
+//! The membership and log contents of the controller quorum.
 //!
-//! *Source*: Raft's terms (Ongaro, "Consensus: Bridging Theory and Practice", 2014).
+//! The terminology is Raft's (Ongaro, "Consensus: Bridging Theory and Practice", 2014).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,11 +9,13 @@ use std::num::NonZeroU64;
 use crate::ids::NodeId;
 use crate::limits::QUORUM_MEMBERS_MAX;
 
-/// A member of the controller quorum: one data directory of one node.
+/// Identifies a member of the controller quorum by its node and data directory.
 ///
-/// A node whose directory was lost comes back as another member: the lost one may have voted.
+/// A node that loses its directory rejoins as a different member, because it has forgotten its
+/// votes.
 ///
-/// *Layout*: the node's number above 32 bits of the directory's random identity, the lowest of them set.
+/// The upper 32 bits are the node ID. The lower 32 come from the directory's random ID, with the
+/// lowest bit set.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VoterId(NonZeroU64);
 
@@ -29,7 +31,7 @@ impl VoterId {
         NodeId(node.cast_signed())
     }
 
-    /// Reads what [`VoterId::get`] returned; `None` for zero, which is nobody.
+    /// The inverse of [`VoterId::get`]. Returns `None` for zero, which means "no member".
     pub fn from_number(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
@@ -51,21 +53,22 @@ impl fmt::Debug for VoterId {
     }
 }
 
-/// Names an entry: two members that have one of the same name have the same log up to it.
+/// The term and index of a log entry. If two logs contain the same ID, they are identical up to
+/// that entry.
 ///
-/// Of two logs the one whose last entry is greater is the more complete.
+/// Of two logs, the one whose last ID is greater is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {
     pub term: u64,
-    /// Counts from 1; 0 stands for the beginning of an empty log.
+    /// Starts at 1. Index 0 is the position before the first entry.
     pub index: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// What was proposed; without data in a leader's first entry.
+    /// Proposed data. The data is empty in the first entry of a leader's term.
     Data,
-    /// A change of the members.
+    /// A membership change.
     Membership,
 }
 
@@ -76,30 +79,31 @@ pub struct Entry {
     pub data: Vec<u8>,
 }
 
-/// What a member must not forget besides its entries.
+/// The Raft state that a member must persist in addition to its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     pub term: u64,
-    /// Whom it voted for in this term.
+    /// The candidate that this member voted for in `term`.
     pub vote: Option<VoterId>,
-    /// Up to which index it knows the entries to be committed.
+    /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// Who takes part; empty for a member that has not joined yet.
+/// The members of the quorum. Empty on a member that has not joined yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub voters: BTreeSet<VoterId>,
-    /// While the voters change: the former ones, of whom a majority is needed too.
+    /// The previous voters during joint consensus. A majority of them is also required.
     pub outgoing: BTreeSet<VoterId>,
-    /// They have the log and no vote.
+    /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<VoterId>,
-    /// Outgoing voters that become learners at the end of the change.
+    /// Outgoing voters that become learners when joint consensus ends.
     pub learners_next: BTreeSet<VoterId>,
 }
 
 impl Membership {
-    /// Returns whether this is a membership that can be: each member has one role, and somebody votes.
+    /// Returns whether there is at least one voter, the size is within the limit, and no member has
+    /// conflicting roles.
     pub fn is_valid(&self) -> bool {
         let members = self.voters.len() + self.outgoing.len() + self.learners.len();
         !self.voters.is_empty()
@@ -118,14 +122,14 @@ impl Membership {
         self.voters.contains(&member) || self.outgoing.contains(&member)
     }
 
-    /// Returns whether nobody but this member votes.
+    /// Returns whether `member` is the only voter.
     pub fn is_sole_voter(&self, member: VoterId) -> bool {
         let mut voters = self.voters.union(&self.outgoing);
         voters.next() == Some(&member) && voters.next().is_none()
     }
 
-    /// *Layout*: for each of the four sets in turn its length, then its members, rising; 8 bytes each,
-    /// little-endian.
+    /// Encodes each of the four sets as its length followed by its members in ascending order. All
+    /// numbers are little-endian `u64`s.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for members in [
@@ -141,7 +145,8 @@ impl Membership {
         bytes
     }
 
-    /// Reads what [`Membership::encode`] wrote; `None` for anything else, and for what cannot be.
+    /// The inverse of [`Membership::encode`]. Returns `None` if the bytes are malformed or the
+    /// membership is invalid.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (numbers, []) = bytes.as_chunks::<8>() else {
             return None;
@@ -170,33 +175,36 @@ impl Membership {
     }
 }
 
-/// Stands for all entries up to one.
+/// A snapshot that replaces all entries up to and including `last`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     pub last: EntryId,
     pub membership: Membership,
-    /// What the entries add up to; nothing if they have no data.
+    /// The state after applying those entries. Empty if none of them had data.
     pub state: Vec<u8>,
 }
 
-/// All that a member's log holds; the default is that of one that has not joined yet.
+/// The full contents of a member's log. The default value is the log of a member that has not
+/// joined yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogContent {
     pub hard_state: HardState,
     pub snapshot: Snapshot,
-    /// The entries behind the snapshot.
+    /// The entries after the snapshot.
     pub entries: Vec<Entry>,
 }
 
 impl LogContent {
-    /// The log that a quorum begins with.
+    /// Returns the initial log of a new quorum.
     ///
-    /// It begins behind an entry, so that whoever joins gets a snapshot: nothing else names the founder.
+    /// The log starts after index 1, so that every joining member receives a snapshot. Only the
+    /// snapshot records that the founder is a voter.
     pub fn founded_by(founder: VoterId) -> Self {
         Self::with_sole_voter(founder, EntryId { term: 1, index: 1 }, Vec::new())
     }
 
-    /// The log of the only voter that there is: a snapshot up to an entry that is committed.
+    /// Returns the log of a single-voter quorum, consisting of a snapshot up to the committed entry
+    /// `last`.
     pub fn with_sole_voter(voter: VoterId, last: EntryId, state: Vec<u8>) -> Self {
         Self {
             hard_state: HardState {
@@ -216,7 +224,7 @@ impl LogContent {
         }
     }
 
-    /// Returns the last entry's name.
+    /// Returns the ID of the last entry, which may be in the snapshot.
     pub fn last(&self) -> EntryId {
         let last = self.entries.last();
         last.map_or(self.snapshot.last, |entry| entry.id)
@@ -262,7 +270,8 @@ mod tests {
         let blank = Membership::default();
         assert_eq!(Membership::decode(&blank.encode()), Some(blank));
         for wrong in [
-            // A learner that votes, one that never did, nobody who votes.
+            // The cases are a learner that is also a voter, a future learner that is not an
+            // outgoing voter, and no voters.
             ([&[1][..], &[], &[1], &[]]),
             ([&[1], &[2], &[], &[3]]),
             ([&[], &[1], &[], &[]]),

@@ -1,10 +1,11 @@
-//! Byte counts and rounding to blocks.
+//! Byte counts and block alignment.
 
 use std::fmt;
 
-/// The unit of direct I/O: every position, length and buffer of it is a multiple of this.
+/// The alignment of every file position, length and buffer in direct I/O.
 ///
-/// 4,096 always, also where a device reports 512: a wrong report is an `EINVAL` later.
+/// This is 4,096 even if a device reports 512, because an incorrect report would cause `EINVAL`
+/// later.
 pub const BLOCK_SIZE: u64 = 4096;
 
 /// A number of bytes.
@@ -12,27 +13,22 @@ pub const BLOCK_SIZE: u64 = 4096;
 pub struct ByteCount(pub u64);
 
 impl ByteCount {
-    /// No bytes.
     pub const ZERO: Self = Self(0);
 
-    /// Makes a count of 1,024-byte units.
     pub const fn kib(count: u64) -> Self {
         Self(count * 1024)
     }
 
-    /// Makes a count of 1,048,576-byte units.
     pub const fn mib(count: u64) -> Self {
         Self(count * 1024 * 1024)
     }
 
-    /// Counts the bytes of a slice.
+    /// Returns the length of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self::from(bytes.len())
     }
 
-    /// Returns the count for addressing memory.
-    ///
-    /// *Panics*: never on the 64-bit machines this runs on.
+    /// Converts to `usize`, which cannot fail on the supported 64-bit targets.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).expect("memory is addressed with 64 bits")
     }
@@ -44,7 +40,7 @@ impl From<usize> for ByteCount {
     }
 }
 
-/// Shown in the largest binary unit that keeps the number whole: `64 KiB`, `1000 B`.
+/// Formats the count in the largest binary unit that divides it: `64 KiB`, `1000 B`.
 impl fmt::Display for ByteCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut count, mut unit) = (self.0, "B");
@@ -63,9 +59,9 @@ pub const fn block_floor(position: u64) -> u64 {
     position - position % BLOCK_SIZE
 }
 
-/// Rounds a file position up to the next block start.
+/// Rounds a file position up to a block boundary.
 ///
-/// *Panics*: within one block of 2^64.
+/// Overflows within one block of 2^64.
 pub const fn block_ceil(position: u64) -> u64 {
     position.div_ceil(BLOCK_SIZE) * BLOCK_SIZE
 }

@@ -1,46 +1,47 @@
-//! Two clocks that are never mixed: one for timers, one for records.
+//! Separate types for monotonic time, used by timers, and wall-clock time, used by records.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Time since an arbitrary start, never going back: for timers and latencies.
+/// A point on the monotonic clock, for timers and latencies. The origin is arbitrary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Monotonic(Duration);
 
 impl Monotonic {
-    /// The start of this clock.
+    /// The clock's origin.
     pub const ZERO: Self = Self(Duration::ZERO);
 
-    /// Makes a point in time from its distance to the clock's start.
+    /// Returns the time that is `since_start` after the origin.
     pub const fn from_start(since_start: Duration) -> Self {
         Self(since_start)
     }
 
-    /// Returns the distance to the clock's start.
+    /// Returns the time elapsed since the origin.
     pub const fn since_start(self) -> Duration {
         self.0
     }
 
-    /// Returns the time passed since `earlier`, zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Returns the point `duration` later, or the end of time.
+    /// Returns the time `duration` later, saturating on overflow.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))
     }
 }
 
-/// Wall-clock milliseconds since 1970: for records and retention, never for timers.
+/// Wall-clock milliseconds since the Unix epoch. Use this for records and retention, never for
+/// timers.
 ///
-/// Negative values occur on the wire; -1 means "no timestamp".
+/// Negative values occur on the wire, where -1 means "no timestamp".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimestampMs(pub i64);
 
 impl TimestampMs {
-    /// The wire's "no timestamp".
+    /// Kafka's value for "no timestamp".
     pub const NONE: Self = Self(-1);
 }
 

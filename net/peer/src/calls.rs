@@ -1,6 +1,6 @@
-//! Requests to another node over one connection; responses come in any order.
+//! Multiplexes RPCs to another node over one connection. Responses may arrive in any order.
 //!
-//! *Layout* of a frame: the number of the request, an int64, then the body.
+//! Each frame is an int64 request ID followed by the body.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,18 +14,18 @@ use types::limits::FRAME_SIZE_MAX;
 
 use crate::handshake::{Connected, Identity, queue_frame};
 
-/// Requests of one connection that are served at a time; the next is not read.
+/// The maximum number of concurrent requests per connection. At the limit, reading pauses.
 const CALLS_MAX: u64 = 256;
 
-/// Frames that wait to be sent.
+/// The maximum number of frames queued for sending.
 const QUEUED_MAX: usize = 1_024;
 
-/// The connection is gone; whether the request was served is not known.
+/// The connection was lost. The request may or may not have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the connection to the node was lost")]
 pub struct Lost;
 
-/// Calls a node. Dropping it closes the connection.
+/// The client side of an RPC connection. Dropping it closes the connection.
 pub struct Caller {
     peer: Identity,
     version: i16,
@@ -40,7 +40,7 @@ struct Calls {
 }
 
 impl Calls {
-    /// Tells everybody who waits that no response comes.
+    /// Fails all pending and future calls.
     fn end(&self) {
         self.outgoing.close();
         self.waiting.borrow_mut().clear();
@@ -75,12 +75,12 @@ impl Caller {
         &self.peer
     }
 
-    /// Returns the version of the protocol that both speak.
+    /// Returns the negotiated protocol version.
     pub fn version(&self) -> i16 {
         self.version
     }
 
-    /// Returns whether no call can succeed any more.
+    /// Returns whether the connection is gone, so that every call would fail.
     pub fn is_lost(&self) -> bool {
         self.shared.outgoing.is_closed()
     }
@@ -99,7 +99,7 @@ impl Caller {
     }
 }
 
-/// Whoever stops waiting leaves nothing behind.
+/// Removes a call from the pending map when its future is dropped.
 struct GivenUp<'a>(&'a Calls, u64);
 
 impl Drop for GivenUp<'_> {
@@ -112,7 +112,7 @@ async fn hear(calls: Rc<Calls>, mut reader: FrameReader) {
     while let Some((number, body)) = next_frame(&mut reader).await {
         let waiting = calls.waiting.borrow_mut().remove(&number);
         if let Some(waiting) = waiting {
-            // Whoever asked may be gone.
+            // The caller may have been cancelled.
             let _unwanted = waiting.send(body);
         }
     }
@@ -143,9 +143,9 @@ fn queue_call(writer: &mut ChunkWriter, number: u64, body: impl IntoIterator<Ite
     queue_frame(writer, std::iter::once(head).chain(body));
 }
 
-/// What answers the calls of other nodes.
+/// A handler for RPCs from other nodes.
 pub trait Service: 'static {
-    /// Serves one request; many run at a time.
+    /// Handles one request. Calls run concurrently.
     fn call(
         &self,
         from: &Identity,
@@ -154,7 +154,7 @@ pub trait Service: 'static {
     ) -> impl Future<Output = Vec<Chunk>>;
 }
 
-/// Answers the calls of one connection until it ends.
+/// Serves RPCs on one connection until it closes.
 pub async fn answer_calls<S: Service>(connected: Connected, service: Rc<S>) {
     let Connected {
         peer,
@@ -182,7 +182,7 @@ pub async fn answer_calls<S: Service>(connected: Connected, service: Rc<S>) {
         let (service, answers) = (Rc::clone(&service), Rc::clone(&answers));
         calls.spawn(Queue::Latency, async move {
             let answer = service.call(&peer, version, request).await;
-            // The connection may be gone.
+            // The connection may have closed in the meantime.
             let _unwanted = answers.push((number, answer)).await;
             drop(place);
         });

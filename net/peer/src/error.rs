@@ -1,15 +1,15 @@
-//! Why two nodes do not come together.
+//! Handshake errors.
 
 use std::io;
 
 use types::NodeId;
 
-/// A connection between nodes was not made. The text is for the log of either side.
+/// A failure to connect to another node. Both sides log its `Display` text.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("the connection failed")]
     Io(#[from] io::Error),
-    /// The other side does not speak this protocol, or ended the connection.
+    /// The peer does not speak this protocol, or it closed the connection.
     #[error("no riverrun node answers there")]
     NoNode,
     #[error("no answer came in time")]
@@ -22,7 +22,7 @@ pub enum Error {
     SameNode { node: NodeId },
     #[error("node {node} has no common version of the cluster protocol with this one")]
     NoVersion { node: NodeId },
-    /// As the other side says.
+    /// The peer rejected the connection for the given reason.
     #[error("the node refuses the connection: {reason}")]
     Refused { reason: String },
 }

@@ -1,4 +1,4 @@
-//! The handshake of two nodes, from either side.
+//! Both sides of the handshake that authenticates two nodes with the cluster's shared secret.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use wire::schema::Structure;
 use crate::error::Error;
 use crate::secret::{Secret, Side};
 
-/// How long a handshake may take.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A connection that is silent for longer is replaced. TCP doubles the time between retransmissions, so the old one could
-/// stay silent after a network fault for as long again as the fault lasted.
+/// A connection that is unresponsive for this long is dropped and replaced. TCP backs off
+/// exponentially between retransmissions, so after a network fault the old connection could
+/// otherwise stay silent for as long again as the fault lasted.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// The longest frame of a handshake.
+/// The maximum size of a handshake frame.
 const HANDSHAKE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
 const SPOKEN: VersionRange = VersionRange {
@@ -30,23 +30,23 @@ const SPOKEN: VersionRange = VersionRange {
     max: VERSION_MAX,
 };
 
-/// Who a node is.
+/// The identity that a node presents in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub node: NodeId,
-    /// `None`: it belongs to no cluster yet.
+    /// `None` if the node has not joined a cluster yet.
     pub cluster: Option<[u8; 16]>,
     pub shards: u16,
 }
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Messages of the controller quorum, one way.
+    /// One-way messages of the controller quorum.
     Quorum,
-    /// Requests of one node to another.
+    /// RPCs from one node to another.
     Calls,
-    /// The records of partitions, to their followers.
+    /// Partition data, from leaders to followers.
     Replication,
 }
 
@@ -64,21 +64,21 @@ impl Purpose {
     }
 }
 
-/// A connection to a node that proved who it is.
+/// An authenticated connection to another node.
 #[derive(Debug)]
 pub struct Connected {
     pub peer: Identity,
-    /// The version of the protocol that both speak.
+    /// The negotiated protocol version.
     pub version: i16,
     pub reader: FrameReader,
     pub writer: ChunkWriter,
 }
 
-/// A connection from a node that proved who it is, on its way to the shard that it is for: `Send`.
+/// An authenticated incoming connection. It is `Send`, so it can be handed to its target shard.
 #[derive(Debug)]
 pub struct Admitted {
     pub peer: Identity,
-    /// The version of the protocol that both speak.
+    /// The negotiated protocol version.
     pub version: i16,
     pub purpose: Purpose,
     pub shard: ShardId,
@@ -86,7 +86,7 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// Makes this shard the owner.
+    /// Registers the connection with the calling shard.
     pub fn into_connected(self) -> Result<Connected, Error> {
         let connection = self.accepted.into_connection(ConnectionLimits::default())?;
         let (reader, writer) = connection.split();
@@ -99,9 +99,9 @@ impl Admitted {
     }
 }
 
-/// Puts a frame and its length into what is to be sent.
+/// Queues `chunks` as one length-prefixed frame.
 ///
-/// *Panics*: above 2 GiB, beyond everything that bounds a frame.
+/// Panics if the frame is 2 GiB or larger, which is far above all frame size limits.
 pub fn queue_frame(writer: &mut ChunkWriter, chunks: impl IntoIterator<Item = Chunk>) {
     let chunks: Vec<Chunk> = chunks.into_iter().collect();
     let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
@@ -112,9 +112,7 @@ pub fn queue_frame(writer: &mut ChunkWriter, chunks: impl IntoIterator<Item = Ch
     }
 }
 
-/// Connects to a node and finds out who it is.
-///
-/// *Errors*: [`Error`].
+/// Connects to a node and performs the client side of the handshake.
 pub async fn dial(
     address: SocketAddr,
     own: &Identity,
@@ -144,16 +142,17 @@ pub async fn dial(
         let (theirs, _) = ends.receive::<Proof>().await?;
         let handshake = [said, heard];
         if !secret.accepts(Side::Listens, &handshake, &theirs.proof) {
-            // No proof is a wrong one: the other side then knows what is the matter, and nothing more.
+            // Send an empty proof. The peer learns that the secrets differ, but nothing about ours.
             ends.send(&Proof::default()).await?;
-            // Closed before that is read, the connection might lose what was sent.
+            // Wait for the verdict, because closing with unread data could reset the connection and
+            // lose the proof.
             let _refused = ends.receive::<Verdict>().await;
             return Err(Error::SecretDiffers);
         }
         let proof = secret.prove(Side::Dials, &handshake);
         ends.send(&Proof { proof }).await?;
         let verdict = ends.receive::<Verdict>().await;
-        // Not earlier: the other side is to know as well, and then closes the connection.
+        // Check only now, so that the peer also detects the mismatch and closes the connection.
         check(own, &peer)?;
         if !SPOKEN.contains(challenge.version) {
             return Err(Error::NoVersion { node: peer.node });
@@ -171,9 +170,8 @@ pub async fn dial(
     .await
 }
 
-/// Finds out which node has connected, and tells it what is wrong.
-///
-/// *Errors*: [`Error`]; the connection is closed.
+/// Performs the server side of the handshake. On failure, sends the reason if possible and closes
+/// the connection.
 pub async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
     in_time(async {
         let connection = accepted.into_connection(ConnectionLimits::default())?;
@@ -240,7 +238,7 @@ fn identity(node: i32, cluster: [u8; 16], shards: i32) -> Identity {
     }
 }
 
-/// Two nodes that both belong to a cluster must belong to the same one.
+/// Checks that the node IDs differ, and that the cluster IDs match if both nodes have one.
 fn check(own: &Identity, peer: &Identity) -> Result<(), Error> {
     let node = peer.node;
     if node == own.node {
@@ -265,7 +263,7 @@ impl Ends {
         Ok(Self { reader, writer })
     }
 
-    /// Returns what was sent: both sides prove that they mean the same.
+    /// Sends `message` and returns its encoded bytes, which both sides include in their proofs.
     async fn send<M: Structure>(&mut self, message: &M) -> Result<Bytes, Error> {
         let body = encode(message, VERSION_MIN).expect("the handshake fits its first version");
         let body = body.into_bytes();

@@ -1,22 +1,19 @@
-//! Connections between the nodes of a cluster: who is there, and calls to it.
+//! Authenticated connections and RPCs between the nodes of a cluster.
 //!
 //! ```text
-//! the node that connects                         the node that listens
+//! connecting node                                listening node
 //!   dial ── Hello: node, cluster, purpose ─────────► admit
 //!        ◄─ Challenge, proof of the secret ──────────
 //!        ── proof of the secret ────────────────────►
 //!        ◄─ Verdict ─────────────────────────────────
-//!   then frames, each with its length in front: what they hold depends on the purpose
+//!   then length-prefixed frames, whose content depends on the purpose
 //! ```
 //!
-//! A node proves that it knows the shared secret of the cluster by an HMAC over the handshake, which
-//! contains random bits of both sides. Nothing is encrypted.
+//! Each node proves that it knows the cluster's shared secret with an HMAC over the handshake,
+//! which includes a nonce from each side. The traffic is not encrypted.
 //!
-//! | file | noun |
-//! |---|---|
-//! | `handshake` | a connection that proved who it is |
-//! | `secret` | the shared secret |
-//! | `calls` | requests and their responses, in any order |
+//! Start at [`dial`] and [`admit`]. [`Caller`] and [`serve_calls`] run RPCs over the resulting
+//! connection.
 
 mod calls;
 mod error;

@@ -1,4 +1,4 @@
-//! The shared secret of a cluster: what a node must know to be one of it.
+//! The shared secret of a cluster.
 
 use std::fmt;
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 use hmac::{Hmac, Mac as _};
 use sha2::Sha256;
 
-/// A secret; it is never shown.
+/// The shared secret that a node must know to join the cluster. `Debug` does not print it.
 #[derive(Clone)]
 pub struct Secret(Vec<u8>);
 
-/// Who proves, so that no proof can be sent back to its author.
+/// The side that makes a proof. It is part of the HMAC input, which prevents reflection attacks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Side {
     Dials,
@@ -22,13 +22,13 @@ impl Secret {
         Self(text.as_bytes().to_vec())
     }
 
-    /// Proves the knowledge of the secret for one handshake.
+    /// Computes the proof of the secret for one handshake.
     pub(crate) fn prove(&self, side: Side, handshake: &[Bytes]) -> Bytes {
         let proof = self.mac(side, handshake).finalize().into_bytes();
         Bytes::copy_from_slice(&proof)
     }
 
-    /// Checks the proof of the other side, in constant time.
+    /// Verifies the peer's proof in constant time.
     pub(crate) fn accepts(&self, side: Side, handshake: &[Bytes], proof: &[u8]) -> bool {
         self.mac(side, handshake).verify_slice(proof).is_ok()
     }

@@ -1,4 +1,4 @@
-//! Two nodes that connect, on both arms of the runtime.
+//! Handshakes and RPCs between two nodes, on both runtime backends.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ fn node(node: i32, cluster: u8) -> Identity {
     }
 }
 
-/// Has one node connect to another; returns what either side makes of it.
+/// Connects one node to another and returns the result on each side.
 async fn meet(
     (dials, its_secret): (Identity, &str),
     (listens, secret): (Identity, &str),
@@ -103,7 +103,7 @@ runtime::both_arms!(whoever_speaks_something_else_is_sent_away, |_| async {
     }
 });
 
-/// Answers the shortest requests first.
+/// An echo service that responds to shorter requests sooner.
 struct Echo;
 
 impl Service for Echo {

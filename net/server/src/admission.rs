@@ -1,26 +1,27 @@
-//! Who may connect, and to which shard a connection goes. Pure counting, no I/O.
+//! Enforces connection limits and assigns each connection to a shard. This module does no I/O.
 //!
 //! Invariants:
-//! 1. The sum over all shards, and over all addresses, is the number of permits that are out.
-//! 2. It never exceeds the total bound, nor does any address exceed its own.
-//! 3. An address without connections is not remembered: memory is bounded by the total bound.
+//! 1. The per-shard counts and the per-address counts each add up to the number of outstanding
+//!    permits.
+//! 2. Neither the total limit nor the per-address limit is ever exceeded.
+//! 3. An address with no connections has no entry, so memory use is bounded by the total limit.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use types::ShardId;
 
-/// How many connections a node takes.
+/// Limits on the number of connections to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionBounds {
-    /// In total, on all shards together.
+    /// The limit across all shards.
     pub total_max: usize,
-    /// From one address; an IPv4 address counts the same whether it arrives mapped into IPv6.
+    /// The limit per client address. An IPv4-mapped IPv6 address counts as its IPv4 address.
     pub per_address_max: usize,
 }
 
-/// The right of one connection to be there. It goes with the connection to its shard and comes back
-/// to [`crate::Acceptor::closed`] when the connection is over.
+/// A permit for one open connection. It must be returned to [`crate::Acceptor::closed`] when the
+/// connection ends.
 #[derive(Debug)]
 #[must_use = "a permit that does not come back is a connection that counts for ever"]
 pub struct ConnectionPermit {
@@ -29,31 +30,32 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Returns the shard that shall own the connection.
+    /// Returns the shard that the connection was assigned to.
     pub fn shard(&self) -> ShardId {
         self.shard
     }
 }
 
-/// Why a connection was not taken.
+/// The limit that caused a connection to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
     TotalSpent,
     AddressSpent,
 }
 
-/// The count of permits that are out.
+/// Counts the outstanding permits.
 pub(crate) struct Admission {
     bounds: ConnectionBounds,
     per_shard: Vec<usize>,
     per_address: BTreeMap<IpAddr, usize>,
     total: usize,
-    /// Where the search for the emptiest shard starts, so that ties go round.
+    /// The shard at which the search for the least loaded shard starts. It rotates, so ties are
+    /// broken round-robin.
     turn: usize,
 }
 
 impl Admission {
-    /// *Panics*: without a shard.
+    /// Panics if `shards` is zero.
     pub(crate) fn new(bounds: ConnectionBounds, shards: u16) -> Self {
         assert!(shards >= 1, "a node has at least one shard");
         Self {
@@ -65,7 +67,7 @@ impl Admission {
         }
     }
 
-    /// Takes a connection from `address` on the shard with the fewest, or says which bound is spent.
+    /// Admits a connection from `address` and assigns it to the shard with the fewest connections.
     pub(crate) fn admit(&mut self, address: IpAddr) -> Result<ConnectionPermit, Refused> {
         let address = address.to_canonical();
         if self.total >= self.bounds.total_max {
@@ -91,9 +93,8 @@ impl Admission {
         })
     }
 
-    /// Takes a permit back.
     pub(crate) fn leave(&mut self, permit: &ConnectionPermit) {
-        self.per_shard[permit.shard.index()] -= 1; // invariant 1: underflow panics
+        self.per_shard[permit.shard.index()] -= 1; // Invariant 1 rules out underflow.
         self.total -= 1;
         let from_address = self
             .per_address
@@ -101,11 +102,11 @@ impl Admission {
             .expect("a permit's address is counted until it comes back");
         *from_address -= 1;
         if *from_address == 0 {
-            self.per_address.remove(&permit.address); // invariant 3
+            self.per_address.remove(&permit.address); // Invariant 3.
         }
     }
 
-    /// Returns how many permits are out.
+    /// Returns the number of outstanding permits.
     pub(crate) fn total(&self) -> usize {
         self.total
     }

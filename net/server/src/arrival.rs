@@ -1,4 +1,4 @@
-//! Connections on their way to a shard.
+//! Connections being handed to a shard.
 
 use std::net::SocketAddr;
 
@@ -8,16 +8,17 @@ use types::ShardId;
 use crate::error::Error;
 use crate::session::Session;
 
-/// A connection that comes to a shard: new, or from another one with all that is known of its client.
+/// A connection being handed to a shard. It is either new or moving from another shard with its
+/// session.
 #[derive(Debug)]
 pub struct Arrival {
     pub(crate) accepted: Accepted,
-    /// `None` for a new one.
+    /// `None` for a new connection.
     pub(crate) session: Option<Session>,
 }
 
 impl Arrival {
-    /// Makes one of a new connection. On the heap: it is small in the task that serves it.
+    /// Wraps a newly accepted connection. The result is boxed to keep the serving task small.
     pub fn new(accepted: Accepted) -> Box<Self> {
         Box::new(Self {
             accepted,
@@ -25,12 +26,11 @@ impl Arrival {
         })
     }
 
-    /// Returns the client's address.
     pub fn peer_addr(&self) -> SocketAddr {
         self.accepted.peer_addr()
     }
 
-    /// Takes a connection from its shard, everything that was read being answered.
+    /// Detaches a connection from its shard. Every request read so far must have been completed.
     pub(crate) async fn departing(
         session: &Session,
         reader: FrameReader,
@@ -48,15 +48,11 @@ const _: () = {
     sendable::<Arrival>();
 };
 
-/// What became of a connection.
+/// The reason a shard stopped serving a connection.
 #[derive(Debug)]
 pub enum Served {
-    /// It is over.
+    /// The connection was closed.
     Ended,
-    /// It goes on at another shard.
-    Moves {
-        to: ShardId,
-        /// The connection.
-        arrival: Box<Arrival>,
-    },
+    /// The connection must be handed to another shard.
+    Moves { to: ShardId, arrival: Box<Arrival> },
 }

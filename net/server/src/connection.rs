@@ -1,4 +1,4 @@
-//! What the two halves of a connection share, and what all connections of a shard share.
+//! State shared between the two halves of a connection, and between all connections of a shard.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use crate::service::Reply;
 use crate::session::Session;
 use crate::window::Window;
 
-/// What all connections of a shard share.
+/// State shared by all connections of a shard.
 pub(crate) struct Shared<S> {
     pub(crate) service: Rc<S>,
     pub(crate) options: ServerOptions,
@@ -25,7 +25,7 @@ pub(crate) struct Shared<S> {
     pub(crate) reports: Reports,
 }
 
-/// One connection, between its halves.
+/// State shared by the reading and writing halves of one connection.
 pub(crate) struct Connection<S> {
     pub(crate) shared: Rc<Shared<S>>,
     pub(crate) session: Rc<Session>,
@@ -34,18 +34,18 @@ pub(crate) struct Connection<S> {
     pub(crate) traffic: Traffic,
 }
 
-/// A request that was read, on its way to being answered.
+/// A request that has been read and is waiting for its response to be written.
 pub(crate) struct Pending {
     pub(crate) api: &'static Api,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
-    /// How many bytes of the frame stood before the body.
+    /// The size of the request header, in bytes.
     pub(crate) header_size: usize,
     pub(crate) received: Monotonic,
     pub(crate) reply: Reply,
-    /// For the frame; returned when the answer is there.
+    /// The memory of the request frame. It is released when the reply resolves.
     pub(crate) charge: Charge,
-    /// For an answer that is there already and is not small, so that a client that does not read
-    /// cannot pile up answers; returned when its turn has come.
+    /// The memory of a large response that is ready but still queued. Charging it stops a client
+    /// that does not read from piling up responses. It is released when the response is written.
     pub(crate) waiting: Option<Charge>,
 }

@@ -1,4 +1,4 @@
-//! Why a connection ended before its client ended it.
+//! Reasons for which a connection ends abnormally.
 
 use std::fmt;
 use std::io;
@@ -9,19 +9,20 @@ use wire::Malformed;
 use wire::api::ApiKey;
 use wire::header::HeaderError;
 
-/// Why a service wants a connection closed instead of answering.
+/// The reason a service closes a connection instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The request's body does not follow the protocol.
+    /// The request body is malformed.
     #[error(transparent)]
     Malformed(Malformed),
-    /// A request whose client wants no answer (`acks=0`) failed; closing is the only way to tell.
+    /// A request that has no response (`acks=0`) failed. Closing the connection is the only way to
+    /// signal the error.
     #[error("the request failed with {}, and the client expects no response", .0.name())]
     Unanswerable(ErrorCode),
 }
 
 impl Refusal {
-    /// Counts the places in a body from the start of its frame.
+    /// Converts an error position relative to the body into one relative to the frame.
     pub(crate) fn behind(self, header_size: usize) -> Self {
         match self {
             Self::Malformed(malformed) => Self::Malformed(Malformed {
@@ -33,21 +34,21 @@ impl Refusal {
     }
 }
 
-/// What every request begins with, as it came: its API need not be served.
+/// The first three fields of a request header, unvalidated. They identify a request in log
+/// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestName {
-    /// The number of the API.
+    /// The API key, which may be unknown.
     pub key: i16,
     pub version: i16,
-    /// What the client knows the answer by.
     pub correlation_id: i32,
 }
 
 impl RequestName {
-    /// How many bytes of a frame it takes.
+    /// The encoded size of the three fields.
     pub(crate) const SIZE: usize = 8;
 
-    /// Reads the first bytes of a frame; `None` if there are too few.
+    /// Parses the start of a frame, or returns `None` if the frame is too short.
     pub(crate) fn of(frame: &[u8]) -> Option<Self> {
         let (&key, rest) = frame.split_first_chunk()?;
         let (&version, rest) = rest.split_first_chunk()?;
@@ -70,57 +71,57 @@ impl fmt::Display for RequestName {
     }
 }
 
-/// Why a connection ended before its client ended it.
+/// The reason a connection ended other than by a clean close from the client.
 ///
-/// None of these needs an action of the caller: the connection is gone, counted and logged.
+/// The caller does not need to act on it. The connection has already been closed, counted and
+/// logged.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing was received and nothing was due to be sent for too long.
+    /// The connection had no requests and no pending responses for too long.
     #[error("idle for too long")]
     Idle,
-    /// A frame was begun and does not go on, or too slowly while others wait for its memory.
+    /// A partly received frame stalled, or arrived too slowly while other requests were waiting for
+    /// memory.
     #[error("a frame of {length} bytes was not completed in time")]
     SlowWriter {
-        /// The length the client announced.
+        /// The frame's declared length.
         length: u64,
     },
-    /// The client does not take its answers.
+    /// The client stopped reading its responses.
     #[error("the client does not read {queued} bytes of responses")]
     SlowReader {
-        /// What waited to be sent.
+        /// The number of bytes waiting to be sent.
         queued: u64,
     },
-    /// The client ended its side, and its last answers were not ready in time.
+    /// The client shut down its side, and the remaining responses were not ready in time.
     #[error("half closed for too long")]
     HalfClosed,
-    /// A frame's announced length is negative or beyond the bound.
+    /// A frame's declared length is negative or exceeds the limit.
     #[error(transparent)]
     FrameLength(InvalidLength),
-    /// A request header is malformed, or names an API or version that is not served.
+    /// A request header is malformed, or has an unsupported API key or version.
     #[error("{cause}")]
     Header {
-        /// The request; `None` if its frame is too short to say.
+        /// `None` if the frame is too short to identify the request.
         request: Option<RequestName>,
-        /// What is wrong.
         cause: HeaderError,
     },
     /// The service refused a request.
     #[error("{refusal}")]
     Refused {
         request: RequestName,
-        /// Why; a place in it counts from the start of the frame, behind the length.
+        /// Any byte position in it is relative to the start of the frame, after the length prefix.
         refusal: Refusal,
     },
-    /// The connection broke.
     #[error("the connection failed")]
     Io(#[from] io::Error),
-    /// The server stopped and this connection's answers were not out by its deadline.
+    /// The server shut down before this connection's responses had been sent.
     #[error("closed at the end of the shutdown")]
     Shutdown,
 }
 
 impl Error {
-    /// Returns a short, constant name of the reason, for metrics.
+    /// Returns the metric label for this error.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Idle => "idle",
@@ -139,7 +140,7 @@ impl Error {
         }
     }
 
-    /// Returns the request that ended the connection, if one did.
+    /// Returns the request that caused the error, if any.
     pub fn request(&self) -> Option<RequestName> {
         match self {
             Self::Header { request, .. } => *request,
@@ -148,8 +149,7 @@ impl Error {
         }
     }
 
-    /// Returns whether the connection was closed for what its client sent, or did not do: somebody has
-    /// to know.
+    /// Returns whether the client misbehaved, in which case the error is logged as a warning.
     pub(crate) fn is_clients_doing(&self) -> bool {
         match self {
             Self::SlowWriter { .. }

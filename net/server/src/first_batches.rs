@@ -1,7 +1,8 @@
-//! A producer's first batch to a partition must not be overtaken by those that are in flight behind it.
+//! Stops later in-flight batches from overtaking a producer's first batch to a partition.
 //!
-//! A log accepts any sequence number from a producer that it does not know, because it may have forgotten it. If it
-//! refused the first batch and stored the second, every retry of the first would be out of order (KAFKA-15591).
+//! A log accepts any sequence number from an unknown producer, because that producer's state may
+//! have expired. If it rejected the first batch and stored the second, every retry of the first
+//! would be out of order (KAFKA-15591).
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -10,15 +11,18 @@ use std::time::Duration;
 use types::{ErrorCode, Monotonic};
 use wire::messages::topic::TopicRef;
 
-/// Bounds the memory of a connection.
+/// Bounds the memory used per connection.
 const PARTITIONS_MAX: usize = 4_096;
 
-/// After so long, nothing that was sent behind a batch is still on its way. Another broker may have stored it.
+/// After this long, no batch sent after the first one is still in flight, and another broker may
+/// have stored the first one.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
-/// The partitions to which one connection has sent a batch with sequence number 0 that may have to be sent again.
+/// The partitions for which a connection has sent a batch with sequence number 0 that may still be
+/// retried.
 ///
-/// The key is a hash of what the request names: the topic may not exist yet, and its name may be long.
+/// The key is a hash of the topic and partition as given in the request, because the topic may not
+/// exist yet and its name may be long.
 #[derive(Clone, Debug, Default)]
 pub struct FirstBatches(BTreeMap<u64, Monotonic>);
 
@@ -27,7 +31,7 @@ impl FirstBatches {
         self.0.is_empty()
     }
 
-    /// Notes a batch with sequence number 0, when its request is read.
+    /// Records a batch with sequence number 0. Call this when its request is read.
     pub fn note(&mut self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) {
         self.0.insert(key(topic, partition), received);
         if self.0.len() > PARTITIONS_MAX {
@@ -35,13 +39,15 @@ impl FirstBatches {
         }
     }
 
-    /// Returns whether a batch that was received at a time follows a first one whose fate is open.
+    /// Returns whether a batch received at `received` follows a first batch that may still be
+    /// retried.
     pub fn is_open(&self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) -> bool {
         let is_recent = |&first: &Monotonic| received.since(first) < IN_FLIGHT_MAX;
         !self.is_empty() && self.0.get(&key(topic, partition)).is_some_and(is_recent)
     }
 
-    /// Notes the result of a partition's next batch.
+    /// Records the result of the partition's next batch, and forgets the partition unless the
+    /// client will retry.
     pub fn answered(&mut self, topic: &TopicRef<'_>, partition: i32, code: ErrorCode) {
         let is_sent_again = matches!(
             code,

@@ -1,46 +1,45 @@
-//! The life of a connection: accepted, read, answered in order, ended.
+//! The Kafka connection server: it accepts connections, reads requests, and writes responses in
+//! order.
 //!
-//! No knowledge of topics: what a request means is the business of the [`Service`], which the
-//! broker implements.
+//! The crate knows nothing about topics. The broker implements [`Service`] to handle the requests.
 //!
 //! ```text
-//!  shard 0      Acceptor ── bounds in total and per address, refuses by closing
+//!  shard 0      Acceptor ── enforces the total and per-address limits by closing
 //!                  │ Accepted + ConnectionPermit, to the shard with the fewest connections
 //!  every shard  Server::serve
 //!                  │
 //!                reading half ── one task                     writing half ── one task
-//!                  a place in the window      window.rs         the oldest reply, awaited
-//!                  the frame's length                           head and small pieces copied together
-//!                  memory for it              memory.rs         large pieces and file ranges as they are
-//!                  the frame, its header                        nothing more ready? flush once
+//!                  wait for a window slot     window.rs         await the oldest reply
+//!                  read the frame's length                      coalesce headers and small chunks
+//!                  reserve memory             memory.rs         pass large chunks and file ranges on
+//!                  read the frame and header                    flush when nothing more is ready
 //!                  Service::call              service.rs
 //!                  └─ Reply ──► [ window ] ───────────────────► the client
 //! ```
 //!
-//! The reading half serves every frame that has arrived before it waits again, and only then does
-//! the writing half run: answers to requests that came together leave together. No task, no timer
-//! and no allocation of the server's own is spent on a single request.
+//! The reading half handles every frame that has already arrived before the writing half runs, so
+//! requests that arrive together get their responses in one write. The server itself needs no task,
+//! timer or allocation per request.
 //!
-//! A service may have a connection move ([`Session::move_to`]) to the shard that does its work: reading
-//! stops, what was read is answered, and the connection with its session and the bytes that are read
-//! already becomes an [`Arrival`] there.
+//! A service can move a connection to the shard that does its work ([`Session::move_to`]). The
+//! server stops reading and completes the requests it has read. It then hands over the socket, the
+//! session and any buffered bytes as an [`IncomingConnection`].
 //!
-//! A service may mute a connection ([`Session::mute`]): its next request is then not read before
-//! the mute ends. For how long, [`quota`] may tell.
+//! A service can also mute a connection ([`Session::mute`]), which delays reading its next request.
+//! The [`quota`] module computes the throttle time.
 //!
-//! Invariants, each kept by the module that is named:
-//! 1. Answers leave in the order of their requests (`window.rs`).
-//! 2. A connection has at most `requests_max` requests that are read and unanswered, and at most
-//!    one answer in the making (`window.rs`, `writing.rs`).
-//! 3. A frame is charged to the shard's memory before it is received, and its decoded form and its
-//!    response before they are built (`memory.rs`, `room.rs`).
-//! 4. A connection that neither moves nor waits for us is cut (`liveness.rs`), and the log says so
-//!    (`report.rs`).
-//! 5. One connection takes the shard for at most its window of requests, or one piece of an answer,
-//!    or the time after which the runtime yields, before others have their turn (`reading.rs`,
-//!    `writing.rs`).
-//! 6. Every future of this crate may be dropped at any time; the connection is then gone, the
-//!    counts and the memory returned.
+//! Invariants, with the module that enforces each:
+//! 1. Responses are sent in request order (`window.rs`).
+//! 2. A connection has at most `requests_max` requests in flight and builds at most one response at
+//!    a time (`window.rs`, `writing.rs`).
+//! 3. A frame is charged to the shard's memory budget before it is received. The decoded request
+//!    and the response are charged before they are built (`memory.rs`, `reservation.rs`).
+//! 4. A connection that makes no progress and is not waiting for the server is closed
+//!    (`liveness.rs`) and logged (`report.rs`).
+//! 5. A connection yields to others after at most one window of requests, one piece of a response,
+//!    or the runtime's time slice (`reading.rs`, `writing.rs`).
+//! 6. Every future in this crate can be dropped at any time. That closes the connection and
+//!    releases its memory and its counts.
 
 mod admission;
 mod arrival;

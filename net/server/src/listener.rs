@@ -1,4 +1,4 @@
-//! Taking connections, within bounds, and choosing a shard for each.
+//! Accepts connections within the configured limits and assigns each to a shard.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -8,18 +8,18 @@ use runtime::{Accepted, Listener, Seldom};
 
 use crate::admission::{Admission, ConnectionBounds, ConnectionPermit, Refused};
 
-/// What an acceptor counted.
+/// The counters of an [`Acceptor`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AcceptorMetrics {
-    /// Connections whose permits are out.
+    /// The number of open connections.
     pub open: u64,
-    /// Connections closed at once because the total bound was spent.
+    /// Connections refused because of the total limit.
     pub refused_total: u64,
-    /// Connections closed at once because their address's bound was spent.
+    /// Connections refused because of the per-address limit.
     pub refused_address: u64,
 }
 
-/// The one place of a node where connections come in; lives on its first shard.
+/// Accepts all client connections of a node. It runs on the first shard.
 pub struct Acceptor {
     listeners: Vec<Listener>,
     admission: RefCell<Admission>,
@@ -27,7 +27,7 @@ pub struct Acceptor {
     refused_address: Refusals,
 }
 
-/// Connections that were closed at once for one reason.
+/// Counts and logs the connections refused for one reason.
 #[derive(Debug, Default)]
 struct Refusals {
     count: Cell<u64>,
@@ -44,9 +44,10 @@ impl Refusals {
 }
 
 impl Acceptor {
-    /// Takes connections from `listeners` for `shards` shards, within bounds for all of them together.
+    /// Creates an acceptor that spreads connections over `shards` shards. The limits apply to all
+    /// listeners together.
     ///
-    /// *Panics*: without a shard.
+    /// Panics if `shards` is zero.
     pub fn new(listeners: Vec<Listener>, bounds: ConnectionBounds, shards: u16) -> Self {
         Self {
             listeners,
@@ -56,17 +57,17 @@ impl Acceptor {
         }
     }
 
-    /// Returns the addresses listened on, in the order of the listeners.
+    /// Returns the bound addresses, in the order of the listeners.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         self.listeners.iter().map(Listener::local_addr).collect()
     }
 
-    /// Waits for the next connection of one listener within the bounds; those beyond are closed and counted.
+    /// Waits for the next connection on one listener. Connections over a limit are closed and
+    /// counted.
     ///
-    /// The permit names the shard that shall own the connection, and must come back to
-    /// [`Self::closed`] when it is over.
-    /// *Errors*: whatever ended the listener; it is of no more use.
-    /// *Panics*: if there is no listener of this index.
+    /// The permit names the connection's shard, and must be returned to [`Self::closed`] when the
+    /// connection ends. After an error, the listener is unusable. Panics if `listener` is out of
+    /// range.
     pub async fn accept(&self, listener: usize) -> io::Result<(Accepted, ConnectionPermit)> {
         loop {
             let accepted = self.listeners[listener].accept().await?;
@@ -88,18 +89,17 @@ impl Acceptor {
                 reason,
             );
             drop(accepted);
-            // A storm of refused connections must not take the shard's whole turn.
+            // Yield, so that a flood of refused connections cannot monopolize the shard.
             runtime::yield_if_due().await;
         }
     }
 
-    /// Takes back the permit of a connection that is over.
+    /// Releases the permit of a closed connection.
     #[expect(clippy::needless_pass_by_value, reason = "a permit comes back once")]
     pub fn closed(&self, permit: ConnectionPermit) {
         self.admission.borrow_mut().leave(&permit);
     }
 
-    /// Returns what was counted.
     pub fn metrics(&self) -> AcceptorMetrics {
         let open = self.admission.borrow().total();
         AcceptorMetrics {

@@ -1,28 +1,29 @@
-//! Whether a connection may live on: what it waits for, since when, and who has ended it.
+//! Connection timeouts and the shutdown state of a connection.
 //!
-//! A connection's two halves note what they wait for; they set no timers. Once in a while the
-//! server looks at all connections of the shard and cuts the overdue ones, so that a request costs
-//! the server no timer.
+//! The two halves of a connection record what they are waiting for, but set no timers. The server
+//! periodically sweeps all connections of the shard and aborts those that have timed out, so
+//! requests need no timers.
 //!
-//! | the connection | is cut after | as |
+//! | state | timeout | error |
 //! |---|---|---|
-//! | waits for a frame, owes no answer and is not muted | `idle_timeout` | [`Error::Idle`] |
-//! | receives a frame of which nothing more comes | `frame_timeout` | [`Error::SlowWriter`] |
-//! | sends an answer of which nothing more is taken | `write_timeout` | [`Error::SlowReader`] |
-//! | has seen the client's end and still owes answers | `write_timeout` | [`Error::HalfClosed`] |
+//! | no request in flight, and not muted | `idle_timeout` | [`Error::Idle`] |
+//! | receiving a frame, with no progress | `frame_timeout` | [`Error::SlowWriter`] |
+//! | sending a response, with no progress | `write_timeout` | [`Error::SlowReader`] |
+//! | half-closed, with responses outstanding | `write_timeout` | [`Error::HalfClosed`] |
 //!
-//! Who moves stays, however slowly: what counts is what the kernel has received and seen acknowledged,
-//! not what a half of the connection has noticed, since a socket tells of room only when there is much.
+//! Any progress resets the timeout, however slow it is. Progress is measured by the kernel's counts
+//! of received and acknowledged bytes, because a socket only reports itself writable once much of
+//! its buffer is free.
 //!
-//! While frames wait for memory that other frames hold, `frame_timeout` shrinks to
-//! `pressed_timeout`, and a frame must keep to `frame_rate_min`; while they wait for memory that answers
-//! hold, `write_timeout` shrinks: whoever holds memory without moving makes room first. A connection that
-//! waits for memory, for the service or for the end of a mute is never overdue: that is not the client's
-//! doing.
+//! Under memory pressure, stalled connections that hold memory are closed sooner. While frames wait
+//! for memory held by other frames, `frame_timeout` drops to `pressure_timeout`, and a frame must
+//! arrive at [`FRAME_RATE_MIN`] or faster. While they wait for memory held by responses,
+//! `write_timeout` drops instead. A connection that is waiting for memory, for the service or for a
+//! mute to end never times out, because the client is not at fault.
 //!
 //! Invariants:
-//! 1. A stage never goes back: open, draining, cut.
-//! 2. The first cause of a cut is kept.
+//! 1. The stage only advances: open, draining, aborted.
+//! 2. The first cause of an abort is kept.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -37,59 +38,48 @@ use crate::memory::Pressure;
 use crate::options::ServerOptions;
 use crate::window::{remember, wake};
 
-/// What the reading half waits for.
+/// The state of the reading half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// The first bytes of the next frame.
-    Quiet {
-        /// Since when.
-        since: Monotonic,
-    },
-    /// The rest of a frame.
+    /// Waiting for the start of the next frame.
+    Quiet { since: Monotonic },
+    /// Waiting for the rest of a frame.
     Frame {
-        /// Since when.
         since: Monotonic,
-        /// The frame's announced length.
+        /// The frame's declared length.
         length: ByteCount,
     },
-    /// A place in the window, the end of a mute, memory, or the service.
+    /// Waiting for the server: a window slot, the end of a mute, memory, or the service.
     Serving,
-    /// Nothing: the client has ended its side, or reading has stopped.
-    Ended {
-        /// Since when.
-        since: Monotonic,
-    },
+    /// The client shut down its side, or the server stopped reading.
+    Ended { since: Monotonic },
 }
 
-/// What the writing half waits for.
+/// The state of the writing half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writing {
-    /// An answer.
-    Resting {
-        /// Since when.
-        since: Monotonic,
-    },
-    /// The client to take what was sent.
+    /// Waiting for a response to send.
+    Resting { since: Monotonic },
+    /// Waiting for the client to read.
     Sending {
-        /// Since when.
         since: Monotonic,
-        /// How much is to be taken.
+        /// The number of bytes being flushed.
         queued: ByteCount,
     },
 }
 
-/// How a connection stands with us, besides what its halves wait for.
+/// The other inputs to a timeout check, besides the states of the two halves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// Its requests that were read and not answered.
+    /// The number of requests that were read but have no response yet.
     pub(crate) unanswered: usize,
-    /// When its last mute ends.
+    /// The end of the latest mute.
     pub(crate) muted_until: Monotonic,
-    /// What the shard's frames wait for.
+    /// The shard's memory pressure.
     pub(crate) pressure: Pressure,
 }
 
-/// What the client had sent and taken when that was looked at last, and since when it is no more.
+/// The socket's byte counts at the last sweep, and the time at which each last changed.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     counts: Transferred,
@@ -104,7 +94,7 @@ enum Stage {
     Cut,
 }
 
-/// The life of one connection.
+/// The timeout and shutdown state of one connection.
 pub(crate) struct Liveness {
     pub(crate) reading: Cell<Reading>,
     pub(crate) writing: Cell<Writing>,
@@ -116,7 +106,6 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// Begins with a connection opened at `now`.
     pub(crate) fn new(now: Monotonic) -> Self {
         Self {
             reading: Cell::new(Reading::Quiet { since: now }),
@@ -133,40 +122,40 @@ impl Liveness {
         }
     }
 
-    /// Stops reading; what was read is still answered.
+    /// Stops reading. Requests that were already read still get their responses.
     pub(crate) fn drain(&self) {
         self.advance(Stage::Draining);
     }
 
-    /// Ends the connection at once.
+    /// Closes the connection immediately.
     pub(crate) fn cut(&self, cause: Error) {
-        self.cause.borrow_mut().get_or_insert(cause); // invariant 2
+        self.cause.borrow_mut().get_or_insert(cause); // Invariant 2.
         self.advance(Stage::Cut);
     }
 
-    /// Takes the cause of the cut, if there was one.
+    /// Takes the cause of the abort, if there was one.
     pub(crate) fn take_cause(&self) -> Option<Error> {
         self.cause.borrow_mut().take()
     }
 
-    /// Resolves when the reading half shall take nothing more on.
+    /// Resolves when the reading half must stop accepting requests.
     pub(crate) async fn draining(&self) {
         poll_fn(|context| self.poll_stage(Stage::Draining, &self.reading_waker, context)).await;
     }
 
-    /// Resolves when the reading half shall stop whatever it does.
+    /// Resolves when the reading half must stop immediately.
     pub(crate) async fn reading_cut(&self) {
         poll_fn(|context| self.poll_stage(Stage::Cut, &self.reading_waker, context)).await;
     }
 
-    /// Resolves when the writing half shall stop whatever it does.
+    /// Resolves when the writing half must stop immediately.
     pub(crate) async fn writing_cut(&self) {
         poll_fn(|context| self.poll_stage(Stage::Cut, &self.writing_waker, context)).await;
     }
 
-    /// Looks whether the client has moved, if it is its turn to.
+    /// Samples the socket's byte counts if the connection is waiting for the client.
     ///
-    /// *Cost*: a system call while a frame or an answer is under way, else nothing.
+    /// This costs a system call only while a frame or a response is being transferred.
     pub(crate) fn look(&self, now: Monotonic, traffic: &Traffic) {
         let sends = matches!(self.writing.get(), Writing::Sending { .. });
         let receives = matches!(self.reading.get(), Reading::Frame { .. });
@@ -187,7 +176,7 @@ impl Liveness {
         self.seen.set(seen);
     }
 
-    /// Returns why the connection is overdue at `now`; `None` while it is not.
+    /// Returns the timeout that has expired at `now`, if any.
     pub(crate) fn overdue(
         &self,
         now: Monotonic,
@@ -214,7 +203,8 @@ impl Liveness {
         };
         match self.reading.get() {
             Reading::Quiet { since } if unanswered == 0 => {
-                // A client that was told to keep still does.
+                // A throttled client is expected to be silent, so the mute does not count as idle
+                // time.
                 let quiet_since = since.max(rested).max(muted_until);
                 (now.since(quiet_since) > options.idle_timeout).then_some(Error::Idle)
             }
@@ -247,7 +237,7 @@ impl Liveness {
 
     fn advance(&self, stage: Stage) {
         if self.stage.get() < stage {
-            self.stage.set(stage); // invariant 1
+            self.stage.set(stage); // Invariant 1.
             wake(self.reading_waker.borrow_mut().take());
             wake(self.writing_waker.borrow_mut().take());
         }
@@ -324,7 +314,7 @@ mod tests {
         assert_eq!(overdue.map(|error| error.label()), Some("idle"));
     }
 
-    /// Lets the client have sent, and taken, as many bytes.
+    /// Sets the total bytes that the client has sent and acknowledged.
     fn see(liveness: &Liveness, at: u64, received: u64, taken: u64) {
         liveness.see(second(at), Transferred { received, taken });
     }
@@ -374,7 +364,7 @@ mod tests {
             since: second(0),
             length: ByteCount::mib(10),
         });
-        // 640 seconds at 16 KiB a second, and 5.
+        // 10 MiB take 640 seconds at 16 KiB/s, and the timeout adds 5.
         for at in 1..=645 {
             see(&liveness, at, at, 0);
             assert_eq!(label(&liveness, at, 0, Pressure::Frames), None);

@@ -1,30 +1,31 @@
-//! The memory that one shard may hold for its connections. A request waits when its part of it is spent.
+//! The memory budget for one shard's connections. A request waits while its account is exhausted.
 //!
-//! Each use has an account with its own queue, so that one use cannot starve another:
+//! Each kind of use has its own account and wait queue, so that one cannot starve another:
 //!
-//! | account | holds | at most |
+//! | account | holds | share of the budget |
 //! |---|---|---|
 //! | small frames | requests up to [`SMALL_FRAME_MAX`] | 1/2 |
-//! | large frames | longer requests | 1/4 |
-//! | fetch and lookup frames | small Fetch and ListOffsets requests of many partitions | 1/16 each |
-//! | light and heavy work | the decoded form of requests | 1/32 and 1/8 |
-//! | produce work | the same for Produce requests | 1/16 |
-//! | responses | responses that are being built or written | 1/2 |
-//! | queued responses | responses that wait behind others of their connection | |
+//! | large frames | larger requests | 1/4 |
+//! | fetch and lookup frames | small Fetch and ListOffsets requests for many partitions | 1/16 each |
+//! | light and heavy work | decoded requests | 1/32 and 1/8 |
+//! | produce work | decoded Produce requests | 1/16 |
+//! | responses | responses being built or written | 1/2 |
+//! | queued responses | responses queued behind others on their connection | |
 //!
-//! The limits add up to more than the budget, so an account grows only while the total has room too. Once responses
-//! hold more than a quarter and the total is spent, no frame is begun.
+//! The shares add up to more than the budget, so an account can only grow while the total also has
+//! space. Once the total is exhausted and responses hold more than a quarter of it, no new frame is
+//! read.
 //!
-//! A request takes memory in the order frame, work, response, and waits only for a later kind while it holds an
-//! earlier one. A response needs no more memory: it is written out or its connection is cut. So requests cannot
-//! block each other in a circle. Queued responses may wait for a request that needs memory, which is why they hold
-//! up only new frames.
+//! This cannot deadlock. A request acquires memory in the order frame, work, response, and never
+//! waits for an earlier kind while it holds a later one. A response needs no further memory: it is
+//! either written or its connection is aborted. Queued responses may be waiting for a request that
+//! needs memory, so they only block new frames.
 //!
 //! Invariants:
-//! 1. An account of frames or work exceeds its limit only while it holds a single charge.
-//! 2. Within an account, charges are granted in the order in which they were requested.
-//! 3. Every charge is returned exactly once, by dropping it; a future dropped while it waits
-//!    leaves the line.
+//! 1. A frame or work account exceeds its limit only while it holds a single charge.
+//! 2. Within an account, charges are granted in FIFO order.
+//! 3. Every charge is released exactly once, when it is dropped. Dropping a waiting future removes
+//!    it from the queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -38,36 +39,36 @@ use wire::api::ApiKey;
 
 use crate::window::remember;
 
-/// The longest frame that counts as small: a produce request with one full batch does.
+/// The size limit for small frames. It is large enough for a Produce request with one full batch.
 pub(crate) const SMALL_FRAME_MAX: ByteCount = ByteCount::mib(2);
 
-/// A Fetch or ListOffsets request up to this size does not queue with those of many partitions.
+/// Fetch and ListOffsets requests up to this size do not queue behind those for many partitions.
 const FEW_PARTITIONS_FRAME_MAX: ByteCount = ByteCount::kib(2);
 
 const _: () = assert!(BATCH_SIZE_MAX_DEFAULT.0 < SMALL_FRAME_MAX.0);
 
-/// The budget of one shard.
+/// The memory budget of one shard.
 pub(crate) struct Budget {
     ledgers: [Ledger; Account::ALL.len()],
     total_max: u64,
-    /// How many charges wait, over all accounts.
+    /// The number of waiters across all accounts.
     waiting: Cell<usize>,
-    /// Whether one of them is for a frame or for work.
+    /// Whether any waiter needs frame or work memory.
     is_contended: Rc<Cell<bool>>,
 }
 
-/// What requests wait for.
+/// The kind of memory that blocked requests are waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pressure {
-    /// Nothing.
+    /// No request is blocked.
     None,
-    /// Other frames to be received and answered.
+    /// Memory held by other frames, which is released when those requests complete.
     Frames,
-    /// Answers to be taken by their clients.
+    /// Memory held by responses, which is released when clients read them.
     Answers,
 }
 
-/// The state of one account; whoever was let in has left the line.
+/// The state of one account. A waiter is removed from `queue` when its charge is granted.
 struct Ledger {
     held: Cell<u64>,
     held_max: u64,
@@ -94,7 +95,7 @@ pub(crate) enum Account {
 }
 
 impl Account {
-    /// In the order of their declaration.
+    /// All accounts in declaration order, which `Budget::ledger` relies on.
     const ALL: [Self; 9] = [
         Self::SmallFrames,
         Self::LargeFrames,
@@ -107,7 +108,8 @@ impl Account {
         Self::QueuedResponses,
     ];
 
-    /// Chooses the account of a frame, whose API key is known if its first bytes have arrived.
+    /// Chooses the account for a frame. `key` is `None` if the API key is unknown or has not
+    /// arrived yet.
     fn of_frame(length: ByteCount, key: Option<ApiKey>) -> Self {
         match key {
             _ if length > SMALL_FRAME_MAX => Self::LargeFrames,
@@ -141,7 +143,6 @@ impl Account {
 }
 
 impl Budget {
-    /// Makes a budget of `total` bytes, none of them held.
     pub(crate) fn new(total: ByteCount) -> Rc<Self> {
         Rc::new(Self {
             ledgers: Account::ALL.map(|account| Ledger {
@@ -155,7 +156,7 @@ impl Budget {
         })
     }
 
-    /// Charges a frame of `length`, waiting in line until it fits.
+    /// Charges a frame of `length` bytes, waiting until it fits.
     pub(crate) async fn charge_frame(
         self: &Rc<Self>,
         length: ByteCount,
@@ -164,9 +165,7 @@ impl Budget {
         self.charge(Account::of_frame(length, key), length).await
     }
 
-    /// Waits in the line of an account until `size` fits.
-    ///
-    /// *Cost*: no allocation unless it waits.
+    /// Charges `size` to `account`, waiting until it fits. Allocates only if it has to wait.
     pub(crate) async fn charge(self: &Rc<Self>, account: Account, size: ByteCount) -> Charge {
         let ledger = self.ledger(account);
         if ledger.line.borrow().is_empty() && self.lets_in(account, size.0) {
@@ -181,7 +180,7 @@ impl Budget {
         }
     }
 
-    /// Opens a charge of an account of responses, with nothing charged yet.
+    /// Creates an empty charge on a response account.
     pub(crate) fn open(self: &Rc<Self>, account: Account) -> Charge {
         Charge {
             budget: Rc::clone(self),
@@ -195,10 +194,11 @@ impl Budget {
         ByteCount(self.ledgers.iter().map(|it| it.held.get()).sum())
     }
 
-    /// Returns how much a response may take beyond what it cannot do without.
+    /// Returns how much memory a response may use beyond its required minimum.
     ///
-    /// Clients may take responses slowly. So that a few of them leave enough for the others, each gets a third of
-    /// what is left, and the last quarter of the account is kept for what responses cannot do without.
+    /// Clients may read responses slowly. To keep a few of them from starving the rest, each
+    /// response gets a third of what is left, and the last quarter of the account is reserved for
+    /// the required minimums.
     pub(crate) fn response_share(&self) -> ByteCount {
         let shared = self.ledger(Account::Responses).held_max / 4 * 3;
         let left = shared.saturating_sub(self.responses_held());
@@ -210,12 +210,11 @@ impl Budget {
         self.responses_held() > self.total_max / 4
     }
 
-    /// Returns the flag that is set while a request waits for memory that other requests hold.
+    /// Returns the flag that is set while a request is waiting for frame or work memory.
     pub(crate) fn contention(&self) -> &Rc<Cell<bool>> {
         &self.is_contended
     }
 
-    /// Returns what requests wait for now.
     pub(crate) fn pressure(&self) -> Pressure {
         let mut pressure = Pressure::None;
         for account in Account::ALL {
@@ -242,7 +241,8 @@ impl Budget {
             + self.ledger(Account::QueuedResponses).held.get()
     }
 
-    /// Returns what counts against the total. A request that is larger than its account does not hold up the others.
+    /// Returns the bytes that count against the total. Frame and work accounts count only up to
+    /// their limit, so one oversized request does not block all others.
     fn counted(&self) -> u64 {
         let counted = |(account, ledger): (&Account, &Ledger)| {
             let held = ledger.held.get();
@@ -260,7 +260,8 @@ impl Budget {
         let held = ledger.held.get();
         let fits_total = self.counted() + bytes.min(ledger.held_max) <= self.total_max;
         if account.is_of_responses() {
-            // Slow clients may never leave the account empty, so a large batch does not wait for that.
+            // With slow clients the account may never be empty, so an oversized batch only waits
+            // until it is half empty.
             return held <= ledger.held_max / 2 || (fits_total && ledger.fits(bytes));
         }
         let may_exceed = held == 0 && !(account.is_of_frames() && self.has_many_responses());
@@ -269,13 +270,13 @@ impl Budget {
 
     fn release(&self, account: Account, bytes: u64) {
         let held = &self.ledger(account).held;
-        held.update(|held| held - bytes); // underflow panics: invariant 3
+        held.update(|held| held - bytes); // Invariant 3 rules out underflow.
         if self.waiting.get() > 0 {
             self.let_in();
         }
     }
 
-    /// Lets in the heads of all lines as far as they fit (invariant 2).
+    /// Grants waiting charges in FIFO order for as long as they fit (invariant 2).
     fn let_in(&self) {
         for account in Account::ALL {
             let ledger = self.ledger(account);
@@ -304,14 +305,14 @@ impl Budget {
 }
 
 impl Ledger {
-    /// Returns whether a charge is within the limit of the account (invariant 1).
+    /// Returns whether a charge fits within the account's limit (invariant 1).
     fn fits(&self, bytes: u64) -> bool {
         self.held.get() == 0 || self.held.get() + bytes <= self.held_max
     }
 }
 
-/// A place in a line. Dropping it ungranted leaves the line; dropping it granted and not taken
-/// returns what was granted.
+/// A position in an account's wait queue. Dropping it leaves the queue, and releases a charge that
+/// was granted but not yet taken.
 struct Place<'a> {
     budget: &'a Budget,
     ledger: &'a Ledger,
@@ -361,12 +362,12 @@ impl Drop for Place<'_> {
             let mut line = self.ledger.line.borrow_mut();
             line.retain(|waiting| !Rc::ptr_eq(waiting, &self.waiting));
         }
-        // Whoever stands behind may fit now.
+        // The next waiter may fit now.
         self.budget.let_in();
     }
 }
 
-/// Bytes held of the budget; dropping it returns them.
+/// Memory charged to the budget. It is released on drop.
 pub(crate) struct Charge {
     budget: Rc<Budget>,
     account: Account,
@@ -378,9 +379,10 @@ impl Charge {
         ByteCount(self.bytes)
     }
 
-    /// Charges more for responses at once, even beyond the limit: they exist already.
+    /// Adds to a response charge without waiting, even past the limit, because the memory is
+    /// already in use.
     pub(crate) fn add(&mut self, more: ByteCount) {
-        debug_assert!(self.account.is_of_responses()); // invariant 1
+        debug_assert!(self.account.is_of_responses()); // Invariant 1.
         self.bytes += more.0;
         self.budget
             .ledger(self.account)
@@ -388,7 +390,7 @@ impl Charge {
             .update(|held| held + more.0);
     }
 
-    /// Returns everything.
+    /// Releases the whole charge.
     pub(crate) fn clear(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
         self.budget.release(self.account, bytes);
@@ -410,7 +412,8 @@ mod tests {
 
     const KIB: u64 = 1024;
 
-    /// 8 KiB of small frames, 4 KiB of large ones, 4 KiB of answers.
+    /// Returns a budget with 8 KiB for small frames, 4 KiB for large frames, and 4 KiB guaranteed
+    /// to responses.
     fn budget() -> Rc<Budget> {
         Budget::new(ByteCount::kib(16))
     }
@@ -461,7 +464,7 @@ mod tests {
         let huge = charge(&budget, 100 * 1024 * KIB);
         let mut next = pin!(budget.charge_frame(ByteCount::mib(3), None));
         assert!(poll(next.as_mut()).is_pending());
-        drop(charge(&budget, KIB)); // small frames go on meanwhile
+        drop(charge(&budget, KIB)); // Small frames are not blocked.
         drop(huge);
         assert!(poll(next.as_mut()).is_ready());
     }
@@ -471,7 +474,7 @@ mod tests {
         let budget = budget();
         let mut answers = budget.open(Account::Responses);
         answers.add(ByteCount::kib(10));
-        // More than their share, and frames have left it to them.
+        // Responses exceed their share, but the total still has space for a frame.
         drop(charge(&budget, KIB));
         answers.add(ByteCount::kib(6));
         let mut small = pin!(budget.charge_frame(ByteCount(1), None));

@@ -1,4 +1,4 @@
-//! What one shard counts about its connections: a plain struct, gathered and summed by the broker.
+//! Per-shard connection metrics. The broker collects and sums them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use wire::api::{self, ApiKey};
 
 use crate::service::Outcome;
 
-/// What was counted of one API.
+/// The metrics of one API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiMetrics {
     /// Requests read.
     pub requests: u64,
-    /// Requests answered with an error, or refused by closing the connection.
+    /// Requests that failed with an error code or were refused by closing the connection.
     pub errors: u64,
-    /// Requests answered with an error, by its first code.
+    /// Failed requests, by the first error code in the response.
     pub error_codes: BTreeMap<i16, u64>,
-    /// Bytes of request frames, with their headers, without their length fields.
+    /// Request bytes, including headers but not length prefixes.
     pub bytes_in: u64,
-    /// Bytes of answer frames, with their headers and length fields.
+    /// Response bytes, including headers and length prefixes.
     pub bytes_out: u64,
-    /// From the last byte of a request to its answer being handed to the connection.
+    /// The time from receiving the last byte of a request until its response is queued for writing.
     pub latencies: Latencies,
 }
 
@@ -38,22 +38,22 @@ impl ApiMetrics {
     }
 }
 
-/// What one shard counted since it started; sums over shards by [`Metrics::merge`].
+/// The metrics of one shard since startup. [`Metrics::merge`] sums them across shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metrics {
-    /// Per API, every API that is served.
+    /// Has an entry for every supported API.
     pub apis: BTreeMap<ApiKey, ApiMetrics>,
-    /// Connections that are open now.
+    /// Currently open connections.
     pub connections: u64,
-    /// Connections that were opened.
+    /// Connections opened since startup.
     pub opened: u64,
-    /// Connections that the client ended, or the shutdown without loss.
+    /// Connections closed cleanly, by the client or by a shutdown.
     pub ended: u64,
-    /// Connections that moved to another shard; there they are not opened again.
+    /// Connections that moved to another shard. They do not count as opened there.
     pub moved: u64,
-    /// Connections that ended otherwise, by [`crate::Error::label`].
+    /// Connections that ended with an error, by [`crate::Error::label`].
     pub broken: BTreeMap<&'static str, u64>,
-    /// Memory that request frames and answers hold now.
+    /// Memory currently held by requests and responses.
     pub memory_held: ByteCount,
 }
 
@@ -75,7 +75,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Adds what another shard counted.
+    /// Adds the metrics of another shard.
     pub fn merge(&mut self, other: &Self) {
         for (&key, metrics) in &other.apis {
             self.apis.entry(key).or_default().merge(metrics);
@@ -97,7 +97,7 @@ impl Metrics {
         api.bytes_in += frame.0;
     }
 
-    /// Counts what became of a request.
+    /// Counts a completed request.
     pub(crate) fn answered(
         &mut self,
         key: ApiKey,

@@ -1,33 +1,33 @@
-//! What may be set about the connections of one shard.
+//! Options for the connections of one shard.
 
 use std::time::Duration;
 
 use types::ByteCount;
 use types::limits::{CONNECTION_REQUESTS_MAX, FRAME_SIZE_MAX};
 
-/// Answers are handed to the kernel in pieces of at most this much: others have their turn in between.
+/// Responses are written in pieces of at most this size, so that other connections can run in
+/// between.
 pub(crate) const FLUSH_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// Bounds of the connections of one shard.
+/// Limits and timeouts for the connections of one shard.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// The longest request frame; a longer one ends its connection.
+    /// The maximum size of a request frame. A larger frame closes its connection.
     pub frame_max: ByteCount,
-    /// Requests of one connection that are read and not yet answered; the next is not read.
+    /// The maximum number of in-flight requests per connection. At the limit, reading pauses.
     pub requests_max: usize,
-    /// Memory that request frames and queued answers of this shard may hold together; see
-    /// `memory.rs` for its division. One frame of `frame_max` is always let in.
+    /// The shard's memory budget for requests and responses, divided as described in `memory.rs`. A
+    /// single frame of `frame_max` is always admitted.
     pub memory_max: ByteCount,
-    /// A connection without requests for this long is closed.
+    /// A connection with no requests for this long is closed.
     pub idle_timeout: Duration,
-    /// A frame that was begun must go on within this time.
+    /// The longest that a partly received frame may stall.
     pub frame_timeout: Duration,
-    /// How many bytes of a frame must arrive a second while others wait for memory.
     pub frame_rate_min: ByteCount,
-    /// A client must take something of its answers within this time. Also what a client that ended its
-    /// side waits for its last answers.
+    /// The longest that a client may go without reading a pending response. It also limits the time
+    /// to finish the responses of a half-closed connection.
     pub write_timeout: Duration,
-    /// What becomes of `frame_timeout` and `write_timeout` while others wait for memory.
+    /// Replaces `frame_timeout` and `write_timeout` while other requests are waiting for memory.
     pub pressed_timeout: Duration,
 }
 

@@ -1,40 +1,40 @@
-//! What clients have used of their quotas, and how long they must wait: buckets with a hole.
+//! Leaky buckets that track quota usage and compute throttle times.
 //!
-//! A bucket fills with what is used and runs dry at the quota's rate. It holds [`WINDOW`] of the rate:
-//! whoever fills it further waits until that has run out.
+//! A bucket fills with usage and drains at the quota's rate. Its capacity is [`WINDOW`] times the
+//! rate. A client that overfills it is throttled until the excess has drained.
 //!
 //! ```text
-//!   used ──► │      │ ─┐
-//!            │      │  ├ beyond the rim: the time that it takes to run out is the time to wait
+//!  usage ──► │      │ ─┐
+//!            │      │  ├ excess: the time it takes to drain is the throttle time
 //!            ├──────┤ ─┘
-//!            │//////│    at most WINDOW x rate: a burst after a rest
+//!            │//////│    capacity, WINDOW x rate: the burst allowed after a pause
 //!            └──┐┌──┘
 //!               └┘ rate
 //! ```
 //!
-//! Over any time `t` a client so uses at most `rate x (WINDOW + t)`, and one request more. Kafka
-//! measures over the same window and names the same time to wait.
+//! Over any period `t`, a client can therefore use at most `rate x (WINDOW + t)` plus one request.
+//! Kafka measures over the same window and computes the same throttle time.
 //!
-//! No clock and no connection in here. Invariants:
-//! 1. There are at most `count_max` buckets. A dry one is as good as none and goes first; if all
-//!    are wet, those that would be dry soonest go.
-//! 2. A level is a number, and not below zero.
+//! This module has no clock and knows nothing about connections. Invariants:
+//! 1. There are at most `count_max` buckets. An empty bucket is equivalent to no bucket and is
+//!    evicted first. If none is empty, those that would drain soonest are evicted.
+//! 2. A level is never negative or NaN.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use types::Monotonic;
 
-/// How long a quota may be used in advance.
+/// The period over which usage is averaged, which determines the allowed burst.
 ///
-/// *Source*: Kafka's defaults of `quota.window.num`, 11 of which the last is being filled, and
-/// `quota.window.size.seconds`.
+/// This matches Kafka's defaults: `quota.window.num` is 11, of which the last is still being
+/// filled, and `quota.window.size.seconds` is 1.
 pub const WINDOW: Duration = Duration::from_secs(10);
 
-/// When buckets must go and none is dry, this part of them does.
+/// If no bucket is empty, one in this many is evicted.
 const CLEARED_SHARE: usize = 10;
 
-/// Buckets by whatever tells who fills them.
+/// A bounded set of buckets, keyed by quota entity.
 #[derive(Debug)]
 pub struct Buckets<K> {
     buckets: BTreeMap<K, Bucket>,
@@ -44,16 +44,14 @@ pub struct Buckets<K> {
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     level: f64,
-    /// Units a second.
+    /// The drain rate, in units per second.
     rate: f64,
-    /// When `level` was right.
+    /// The time at which `level` was last updated.
     at: Monotonic,
 }
 
 impl<K: Ord + Clone> Buckets<K> {
-    /// Makes room for `count_max` buckets, without any.
-    ///
-    /// *Panics*: if there is room for none.
+    /// Creates an empty set of at most `count_max` buckets. Panics if `count_max` is zero.
     pub fn new(count_max: usize) -> Self {
         assert!(count_max > 0, "there is room for one bucket at least");
         Self {
@@ -62,10 +60,10 @@ impl<K: Ord + Clone> Buckets<K> {
         }
     }
 
-    /// Adds what `key` has used and returns how long it must wait before it uses more.
+    /// Adds `amount` to the usage of `key` and returns its throttle time.
     ///
-    /// *Units*: `amount` in whatever `rate` counts a second; neither is negative, `rate` is above
-    /// zero. A rate that differs from the last one counts from now on.
+    /// `rate` is in units of `amount` per second and must be positive. `amount` must not be
+    /// negative. A changed rate applies from `now` on.
     pub fn charge(&mut self, now: Monotonic, key: K, rate: f64, amount: f64) -> Duration {
         if self.buckets.len() >= self.count_max && !self.buckets.contains_key(&key) {
             self.make_room(now);
@@ -82,7 +80,6 @@ impl<K: Ord + Clone> Buckets<K> {
         bucket.wait()
     }
 
-    /// Returns how many buckets there are.
     pub fn count(&self) -> usize {
         self.buckets.len()
     }
@@ -99,7 +96,7 @@ impl<K: Ord + Clone> Buckets<K> {
         let mut soonest: Vec<(f64, K)> = self.buckets.iter().map(dry_in).collect();
         soonest.sort_by(|(left, _), (right, _)| left.total_cmp(right));
         for (_, key) in soonest.drain(..self.count_max.div_ceil(CLEARED_SHARE)) {
-            self.buckets.remove(&key); // invariant 1
+            self.buckets.remove(&key); // Invariant 1.
         }
     }
 }
@@ -107,7 +104,7 @@ impl<K: Ord + Clone> Buckets<K> {
 impl Bucket {
     fn level_at(&self, now: Monotonic) -> f64 {
         let run_out = self.rate * now.since(self.at).as_secs_f64();
-        // The larger of "not a number" and zero is zero: invariant 2 for a rate without end.
+        // An infinite rate can produce NaN here, which `max` turns into zero (invariant 2).
         (self.level - run_out).max(0.0)
     }
 

@@ -1,8 +1,8 @@
-//! The reading half: frames in, calls of the service in their order.
+//! The reading half of a connection: reads frames and calls the service in request order.
 //!
-//! One round: a place in the window, the frame's length, the end of a mute, memory, the frame, the call. Everything
-//! up to the frame may be dropped when the server drains, unless the whole frame has been read; a call is finished unless the connection
-//! is cut.
+//! For each request it waits for a window slot, the frame's length, the end of any mute, memory and
+//! the frame, and then calls the service. When the server drains, an incomplete frame is abandoned.
+//! A call runs to completion unless the connection is aborted.
 
 use std::io;
 use std::pin::pin;
@@ -26,31 +26,32 @@ use crate::room::Room;
 use crate::service::{Outcome, Reply, Request, Response, Service};
 use crate::session::Session;
 
-/// Answers up to this size wait in the window without being charged.
+/// Responses up to this size are not charged while they are queued in the window.
 const UNCHARGED_MAX: ByteCount = ByteCount::kib(1);
 
-/// A mute may last for ever, a timer may not.
+/// The longest single sleep. A mute can be unbounded, but a timer cannot.
 const NAP_MAX: Duration = Duration::from_hours(1);
 
-/// Whether more requests are read after one.
+/// Whether to keep reading after a request.
 #[derive(PartialEq, Eq)]
 enum Next {
     Read,
     Stop,
 }
 
-/// Why reading ended, if not by an error.
+/// The reason reading ended without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadEnd {
-    /// The client ended its side between two frames.
+    /// The client shut down its side between two frames.
     ByClient,
-    /// The server drains, or the service refused a request; the client may still be sending.
+    /// The server is draining, or the service refused a request. The client may still be sending.
     Stopped,
-    /// The connection is to move; the client may still be sending.
+    /// The connection is moving to another shard. The client may still be sending.
     Moves(ShardId),
 }
 
-/// Reads and calls until the client ends its side, the server drains, or something is wrong.
+/// Reads and dispatches requests until the client closes, the server drains, the connection moves,
+/// or an error occurs.
 pub(crate) async fn read_requests<S: Service>(
     connection: &Rc<Connection<S>>,
     reader: &mut FrameReader,
@@ -62,7 +63,7 @@ pub(crate) async fn read_requests<S: Service>(
         };
         let frame = match next {
             Either::Right(frame) => frame,
-            // It has been read from the socket already, so it gets a response.
+            // The frame has already been read from the socket, so it gets a response.
             Either::Left(()) if reader.has_frame() => {
                 Box::pin(next_frame(connection, reader)).await
             }
@@ -78,12 +79,12 @@ pub(crate) async fn read_requests<S: Service>(
         if let Some(shard) = connection.session.moves_to() {
             return Ok(ReadEnd::Moves(shard));
         }
-        // A connection that always has a frame ready must not keep the others waiting.
+        // Yield, so that a connection that always has a frame ready cannot starve the others.
         runtime::yield_if_due().await;
     }
 }
 
-/// Waits for the next frame and everything it needs; `None` at the client's end.
+/// Waits for a window slot, memory and the next frame. Returns `None` at end of stream.
 async fn next_frame<S>(
     connection: &Connection<S>,
     reader: &mut FrameReader,
@@ -100,7 +101,8 @@ async fn next_frame<S>(
         return Ok(None);
     };
     liveness.reading.set(Reading::Serving);
-    // Here and not earlier: an answer may have muted the connection while this waited for the length.
+    // Check the mute only now, because a response may have muted the connection during the wait for
+    // the length.
     runtime::race(unmuted(&connection.session), liveness.draining()).await;
     let key = reader
         .peek()
@@ -118,9 +120,7 @@ async fn next_frame<S>(
     Ok(frame.map(|frame| (frame, charge)))
 }
 
-/// Waits until the connection is not muted.
-///
-/// *Cost*: one comparison if it never was.
+/// Waits until the connection is not muted. This is one comparison if it has never been muted.
 async fn unmuted(session: &Session) {
     while session.muted_until() > Monotonic::ZERO {
         let now = runtime::now();
@@ -132,7 +132,7 @@ async fn unmuted(session: &Session) {
     }
 }
 
-/// Calls the service for one frame and gives the reply its place.
+/// Calls the service for one frame and queues the reply in the window.
 async fn take_on<S: Service>(
     connection: &Rc<Connection<S>>,
     frame: Bytes,
@@ -164,7 +164,7 @@ async fn take_on<S: Service>(
     let frame_size = ByteCount::of(&frame);
     shared.metrics.borrow_mut().read(api.key, frame_size);
     let header_size = frame.len() - body.len();
-    drop(frame); // the body keeps what is needed of it
+    drop(frame); // `body` keeps the buffer alive.
     let request = Request {
         key: api.key,
         version: header.version,
@@ -208,16 +208,18 @@ async fn take_on<S: Service>(
     Ok(next)
 }
 
-/// Waits until every response of the connection is on its way: the client that causes them waits before all others
-/// have to.
+/// Waits until the connection has no responses queued. This applies backpressure to the client that
+/// causes the memory pressure before it affects the others.
 async fn drain<S>(connection: &Connection<S>) {
     connection.liveness.reading.set(Reading::Serving);
     connection.window.below(1).await;
 }
 
-/// Answers an ApiVersions of a version that is not served, so that the client can ask again.
+/// Responds to an ApiVersions request of an unsupported version, so that the client can retry with
+/// a lower one.
 ///
-/// *Source*: KIP-511: version 0, error 35, and the one row that tells which versions are served.
+/// As specified in KIP-511, the response is version 0 with error 35, and lists only the supported
+/// versions of ApiVersions.
 fn enter_unsupported_version<S>(
     connection: &Connection<S>,
     correlation_id: i32,
@@ -241,7 +243,8 @@ fn enter_unsupported_version<S>(
     });
 }
 
-/// Reads what a client calls itself from a frame whose header is refused, where it stands in all of them.
+/// Extracts the client ID from a frame whose header was rejected. It is at the same position in
+/// every header version.
 fn client_id(frame: &Bytes) -> Option<Text> {
     let mut reader = Reader::new(frame, ByteCount::ZERO);
     reader.bytes(RequestName::SIZE).ok()?;

@@ -1,24 +1,27 @@
-//! Batches that follow a refused one get its error, because the gap before them is the broker's doing.
+//! Gives batches that follow a rejected batch the same error, because the broker caused their
+//! sequence gap.
 //!
-//! librdkafka takes `OUT_OF_ORDER_SEQUENCE_NUMBER` as a reason to begin a new epoch in all partitions. What it then sends
-//! again has new sequence numbers, so a batch that was stored but not acknowledged is stored twice.
+//! On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka bumps its epoch for all partitions and resends
+//! with new sequence numbers. A batch that was stored but not yet acknowledged would then be stored
+//! twice.
 
 use std::collections::BTreeMap;
 
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ErrorCode, TopicPartition};
 
-/// Bounds the memory of a connection.
+/// Bounds the memory used per connection.
 const PARTITIONS_MAX: usize = 4_096;
 
-/// The partitions whose latest batch on one connection is to be sent again.
+/// The partitions whose latest batch on one connection was rejected with a retriable error.
 #[derive(Clone, Debug, Default)]
 pub struct RefusedBatches(BTreeMap<TopicPartition, Refused>);
 
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     code: ErrorCode,
-    /// How many more batches can have been in flight behind it. A gap that outlasts them is real.
+    /// The number of further batches that may have been in flight behind it. A gap after that many
+    /// is real.
     behind: usize,
 }
 
@@ -27,7 +30,8 @@ impl RefusedBatches {
         self.0.is_empty()
     }
 
-    /// Notes the result of a partition's next batch, and returns the code to answer with.
+    /// Records the result of the partition's next batch, and returns the error code for the
+    /// response.
     pub fn answer(&mut self, partition: TopicPartition, code: ErrorCode) -> ErrorCode {
         let refused = match (code, self.0.remove(&partition)) {
             (

@@ -1,7 +1,7 @@
-//! What the log says of connections that ended before their clients ended them.
+//! Logs connections that ended with an error.
 //!
-//! One that was closed for what its client did is a warning. A port scanner must not fill the log with
-//! them: there are few of each cause in a minute, and the next one tells how many were left out.
+//! Errors caused by the client are logged as warnings. They are rate-limited per cause, so that a
+//! port scanner cannot flood the log. The next warning reports how many were suppressed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,29 +14,29 @@ use types::Monotonic;
 use crate::error::Error;
 use crate::session::Session;
 
-/// So many warnings of one cause are logged ...
+/// The maximum number of warnings per cause in each [`WINDOW`].
 const WARNINGS_MAX: u32 = 10;
-/// ... in this time.
 const WINDOW: Duration = Duration::from_mins(1);
 
-/// The warnings of one shard.
+/// The connection warnings of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    /// By [`Error::label`], of which there are few.
+    /// Keyed by [`Error::label`], which has only a few values.
     causes: RefCell<BTreeMap<&'static str, Warnings>>,
 }
 
-/// The warnings of one cause.
+/// The rate limiter for one cause.
 #[derive(Clone, Copy, Debug, Default)]
 struct Warnings {
-    /// When the window began; `None` before the first.
+    /// The start of the current window, or `None` before the first warning.
     since: Option<Monotonic>,
     logged: u32,
     left_out: u64,
 }
 
 impl Warnings {
-    /// Returns how many were left out before this one; `None` if this one is, too.
+    /// Returns the number of warnings suppressed since the last logged one, or `None` if this one
+    /// must be suppressed too.
     fn admit(&mut self, now: Monotonic) -> Option<u64> {
         if self.since.is_none_or(|since| now.since(since) >= WINDOW) {
             self.since = Some(now);
@@ -52,7 +52,7 @@ impl Warnings {
 }
 
 impl Reports {
-    /// Logs how a connection ended.
+    /// Logs the error that ended a connection.
     pub(crate) fn note(&self, session: &Session, error: &Error) {
         let client = session.peer();
         if !error.is_clients_doing() {
@@ -81,7 +81,7 @@ impl Reports {
     }
 }
 
-/// An error, and what it may come from.
+/// Formats an error with a hint at its likely cause.
 struct Reason<'a>(&'a Error);
 
 impl fmt::Display for Reason<'_> {
@@ -94,10 +94,10 @@ impl fmt::Display for Reason<'_> {
     }
 }
 
-/// Says which other protocol begins with the bytes of a length.
+/// Recognizes other protocols whose first bytes were parsed as a frame length.
 fn hint(length: i32) -> &'static str {
     match &length.to_be_bytes() {
-        // A record of the handshake, and the version's first byte.
+        // A TLS handshake record, followed by the major version.
         [0x16, 0x03, ..] => ": the client uses TLS, which is not supported",
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" => ": the client uses HTTP",
         _ => "",

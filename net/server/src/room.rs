@@ -1,4 +1,4 @@
-//! How a service reserves memory for a request beyond its frame.
+//! Lets a service reserve memory for a request in addition to its frame.
 
 use std::fmt;
 use std::rc::Rc;
@@ -7,33 +7,35 @@ use types::ByteCount;
 
 use crate::memory::{Account, Budget, Charge};
 
-/// A connection decodes one request and builds one response at a time. This much for each is part of the cost of the
-/// connection, so that a small request never waits.
+/// Work and responses up to this size never wait for memory. A connection decodes one request and
+/// builds one response at a time, so this counts as a fixed cost per connection.
 const UNRESERVED_MAX: ByteCount = ByteCount::kib(16);
 
-/// Work up to this size does not queue with larger work.
+/// Work up to this size does not queue behind larger work.
 const LIGHT_WORK_MAX: ByteCount = ByteCount::kib(256);
 
-/// The request memory of a shard.
+/// A request's handle to the shard's memory budget, for its decoded form and its response.
 ///
-/// A request reserves its work once, and before its response; see `memory.rs` for why that cannot deadlock.
+/// A request must reserve its work memory once, before it reserves response memory. `memory.rs`
+/// explains why that order cannot deadlock.
 #[derive(Clone)]
 pub struct Room(pub(crate) Rc<Budget>);
 
-/// Memory that is reserved until this is dropped.
+/// Reserved memory. It is released on drop.
 #[must_use = "dropping a reservation returns the memory"]
 pub struct Reservation(Option<Charge>);
 
 impl Room {
-    /// Makes the room of a request that came over no client's connection.
+    /// Creates a separate budget for a request that did not arrive on a client connection.
     pub fn of(total: ByteCount) -> Self {
         Self(Budget::new(total))
     }
 
-    /// Waits for the memory of a decoded request and of what is derived from it.
+    /// Reserves memory for a decoded request and the data derived from it.
     ///
-    /// Hold it either within [`crate::Service::call`] or within a [`crate::Reply::Later`], and not from one to the
-    /// other: an earlier request of the connection may need it first.
+    /// Hold the reservation either within [`crate::Service::call`] or within a
+    /// [`crate::Reply::Later`], but do not carry it from one to the other. An earlier request on
+    /// the connection may need the memory first.
     pub async fn for_work(&self, size: ByteCount) -> Reservation {
         if size <= UNRESERVED_MAX {
             return Reservation(None);
@@ -46,12 +48,14 @@ impl Room {
         Reservation(Some(self.0.charge(account, size).await))
     }
 
-    /// The same for a Produce request, which holds it from the call until its response is built.
+    /// Reserves work memory for a Produce request, which holds it from the call until its response
+    /// is built.
     pub async fn for_produce(&self, size: ByteCount) -> Reservation {
         Reservation(Some(self.0.charge(Account::ProduceWork, size).await))
     }
 
-    /// Waits for the memory that a response cannot do without, and adds as much of `optional` as it may have.
+    /// Waits for `needed` bytes of response memory, and adds as much of `optional` as the budget
+    /// allows.
     pub async fn for_response(&self, needed: ByteCount, optional: ByteCount) -> Reservation {
         let mut charge = if needed <= UNRESERVED_MAX {
             let mut charge = self.0.open(Account::Responses);
@@ -64,12 +68,12 @@ impl Room {
         Reservation(Some(charge))
     }
 
-    /// Returns how much a response that is built now may take, besides what it cannot do without.
+    /// Returns how much memory a response built now may use beyond its required minimum.
     pub fn share(&self) -> ByteCount {
         self.0.response_share().max(UNRESERVED_MAX)
     }
 
-    /// Returns whether other requests wait for memory that requests hold.
+    /// Returns whether other requests are waiting for frame or work memory.
     pub fn is_contended(&self) -> bool {
         self.0.contention().get()
     }

@@ -1,4 +1,4 @@
-//! All connections of one shard: served, watched, and stopped.
+//! Serves the connections of one shard, enforces their timeouts, and shuts them down.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,23 +23,23 @@ use crate::session::Session;
 use crate::window::Window;
 use crate::writing::write_answers;
 
-/// How often overdue connections are looked for, at most and at least.
+/// Bounds on the interval between sweeps for timed-out connections.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// How long a client may take to see that its connection is over.
+/// The maximum time to wait for a client to notice that its connection has been closed.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// The connections of one shard.
+/// Serves the connections of one shard.
 pub struct Server<S: Service> {
     shared: Rc<Shared<S>>,
     connections: Rc<Connections<S>>,
     stopping: Cell<bool>,
-    /// Cuts overdue connections; ends with the server.
+    /// Aborts timed-out connections. The task is cancelled when the server is dropped.
     _sweeper: Task<()>,
 }
 
-/// Every open connection by its number.
+/// The open connections, keyed by a serial number.
 struct Connections<S> {
     open: RefCell<BTreeMap<u64, Rc<Connection<S>>>>,
     count: Watch<usize>,
@@ -47,7 +47,7 @@ struct Connections<S> {
 }
 
 impl<S: Service> Server<S> {
-    /// Makes a server without connections on the calling shard.
+    /// Creates a server on the calling shard.
     pub fn new(service: Rc<S>, options: ServerOptions) -> Self {
         let shared = Rc::new(Shared {
             service,
@@ -71,11 +71,12 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Serves one connection to its end, or until it moves to another shard.
+    /// Serves a connection until it ends or moves to another shard.
     ///
-    /// Run it as a task of its own; dropping it cuts the connection.
-    /// *Errors*: why the connection ended, unless its client ended it between two requests or the
-    /// server stopped; counted and logged already, nothing is left to be done.
+    /// Run this in its own task. Dropping the future aborts the connection.
+    ///
+    /// Fails unless the client closed the connection between two requests or the server drained it.
+    /// The error has already been counted and logged, so the caller can ignore it.
     pub async fn serve(&self, arrival: Box<Arrival>) -> Result<Served, Error> {
         if self.stopping.get() {
             if arrival.session.is_some() {
@@ -103,7 +104,7 @@ impl<S: Service> Server<S> {
         served
     }
 
-    /// Makes this shard the owner.
+    /// Registers the connection with this shard.
     fn take_in(
         &self,
         arrival: Arrival,
@@ -127,7 +128,7 @@ impl<S: Service> Server<S> {
         Ok((connection, reader, writer))
     }
 
-    /// Returns what was counted so far.
+    /// Returns a snapshot of the metrics.
     pub fn metrics(&self) -> Metrics {
         let mut metrics = self.shared.metrics.borrow().clone();
         metrics.connections = u64::try_from(self.connections.count.get()).unwrap_or(u64::MAX);
@@ -135,9 +136,10 @@ impl<S: Service> Server<S> {
         metrics
     }
 
-    /// Stops: nothing more is read, what was read is answered, then the connections are closed.
-    /// Those that are not done after `patience` are cut; a client that was answered and goes on
-    /// sending is borne for one more second.
+    /// Stops reading, responds to the requests already read, and closes all connections.
+    ///
+    /// Connections that are not done after `grace_period` are aborted. A client that keeps sending
+    /// after its last response gets up to one more second.
     pub async fn shutdown(&self, patience: Duration) {
         self.stopping.set(true);
         self.connections
@@ -165,7 +167,8 @@ async fn serve_connection<S: Service>(
     );
 
     let read = {
-        // Pinned here, so that the race holds a reference: an idle connection stays small.
+        // Pin the future here so that the race holds only a reference, which keeps an idle
+        // connection small.
         let reading = pin!(read_requests(&connection, &mut reader));
         match runtime::race(connection.liveness.reading_cut(), reading).await {
             Either::Left(()) => Ok(ReadEnd::Stopped),
@@ -178,7 +181,8 @@ async fn serve_connection<S: Service>(
         });
     }
     connection.window.end();
-    // After a clean end, or one that is the client's mistake, what was read before is answered.
+    // Abort only on an I/O error. After end of stream or a protocol error, earlier requests still
+    // get their responses.
     if let Err(Error::Io(error)) = &read
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
@@ -210,14 +214,14 @@ async fn serve_connection<S: Service>(
 }
 
 impl<S> Connections<S> {
-    /// Visits a copy of the list: the visitor may end connections.
+    /// Iterates over a copy of the list, because `visit` may close connections.
     fn each(&self, visit: impl FnMut(Rc<Connection<S>>)) {
         let connections: Vec<_> = self.open.borrow().values().map(Rc::clone).collect();
         connections.into_iter().for_each(visit);
     }
 }
 
-/// A connection's place in the list, for as long as it is served.
+/// A guard that keeps a connection in [`Connections`] while it is being served.
 struct Registered<S> {
     connections: Rc<Connections<S>>,
     number: u64,
@@ -242,7 +246,8 @@ impl<S> Registered<S> {
 impl<S> Drop for Registered<S> {
     fn drop(&mut self) {
         let connection = self.connections.open.borrow_mut().remove(&self.number);
-        // The writing half may outlive this future if it was dropped: it has nothing to wait for.
+        // If the serving future was dropped, the writing half may still be running and must be
+        // stopped.
         if let Some(connection) = connection {
             connection.liveness.cut(Error::Shutdown);
         }
@@ -250,7 +255,8 @@ impl<S> Drop for Registered<S> {
     }
 }
 
-/// Closes a connection that has moved here in vain, so that the answers it was given arrive.
+/// Gracefully closes a connection that moved here during shutdown, so that its earlier responses
+/// are still delivered.
 async fn dismiss(accepted: Accepted) -> Result<(), Error> {
     let connection = accepted.into_connection(ConnectionLimits::default())?;
     let (mut reader, writer) = connection.split();
@@ -259,15 +265,16 @@ async fn dismiss(accepted: Accepted) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads and forgets what a client still sends after its last answer was written, until it has
-/// seen the end or [`LINGER_MAX`] has passed: closing a socket with bytes unread resets it, and a
-/// reset may overtake the answers.
+/// Discards incoming data until the client closes or [`LINGER_MAX`] has passed.
+///
+/// Closing a socket with unread data sends a reset, which could make the client lose its last
+/// responses.
 async fn linger(reader: &mut FrameReader) {
     let forget = async { while let Ok(Some(_)) = reader.bytes().await {} };
     let _patience_ended = runtime::timeout(LINGER_MAX, forget).await;
 }
 
-/// Cuts overdue connections, for ever.
+/// Periodically aborts connections that have timed out.
 async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>>) {
     let options = &shared.options;
     let shortest = [
@@ -279,7 +286,7 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
     let shortest = shortest.into_iter().min().unwrap_or(SWEEP_INTERVAL_MAX);
     let interval = (shortest / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
     loop {
-        // Without connections there is nothing to wake up for.
+        // Do not wake up while there are no connections.
         connections.count.wait_until(|&count| count > 0).await;
         runtime::sleep(interval).await;
         let now = runtime::now();

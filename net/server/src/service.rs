@@ -1,24 +1,25 @@
-//! The contract between the server and the broker's handlers.
+//! The interface between the server and the broker's handlers.
 //!
 //! ```text
-//!  frame ─► Service::call(session, request).await ─► Reply ─► its place in the order ─► the client
-//!           "its place in every log is fixed"        Now | Later(future) | None | Close
+//!  frame ─► Service::call(session, request).await ─► Reply ─► queued in request order ─► the client
+//!           (fixes the order of appends)             Now | Later(future) | None | Close
 //! ```
 //!
-//! Stage one is `call`: while it runs, the next request of the *same* connection is not read, so
-//! whatever fixes an order (an append put into a partition's queue) is done before it returns.
-//! Stage two is the [`Reply`]: a [`Reply::Later`] resolves when the answer may be sent, and the
-//! connection goes on reading meanwhile.
+//! A request is handled in two stages. While `call` runs, the next request on the *same* connection
+//! is not read, so any step that must happen in order (such as queueing an append) is done before
+//! it returns. The second stage is the [`Reply`]. A [`Reply::Later`] resolves when the response is
+//! ready, and the connection keeps reading in the meantime.
 //!
-//! What a service may rely on, and what it must bear:
-//! 1. Answers leave in the order of their requests, whatever the order in which they resolve.
-//! 2. A `Later` is polled only when every answer before it has left. So it must be a *wait* for
-//!    work that goes on elsewhere, or work that may begin late; its deadlines count from
-//!    [`Request::received`]. In turn at most one answer per connection is built at a time.
-//! 3. Both futures are dropped when the connection is cut, at any `.await`: work that must be
-//!    finished belongs to a task of its own.
-//! 4. The memory charged for a request is returned when its answer has resolved: whatever keeps
-//!    a slice of [`Request::body`] longer must count it itself.
+//! The contract for a service:
+//! 1. Responses are sent in request order, regardless of the order in which they become ready.
+//! 2. A `Later` is only polled after all earlier responses have been queued for writing. It must
+//!    therefore either *wait* for work that runs elsewhere, or do work that may start late. Its
+//!    deadlines count from [`Request::received`]. In return, a connection builds at most one
+//!    response at a time.
+//! 3. Both futures can be dropped at any `.await` if the connection is aborted. Work that must
+//!    complete belongs in its own task.
+//! 4. A request's memory is released when its reply resolves. Code that keeps a slice of
+//!    [`Request::body`] for longer must account for it separately.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -34,63 +35,61 @@ use crate::error::Refusal;
 use crate::room::Room;
 use crate::session::Session;
 
-/// What answers requests: implemented once, by the broker.
+/// A request handler. The broker has the only implementation.
 pub trait Service: 'static {
-    /// Serves one request. Called in the order of arrival, one at a time per connection, many at a
-    /// time per shard.
+    /// Handles one request. Calls on one connection are sequential and in arrival order. Calls on
+    /// different connections run concurrently.
     ///
-    /// *Cost*: the future is part of its connection's task, idle connections included: box what is
-    /// large and not on the hot path.
+    /// The future is embedded in the task of every connection, even an idle one, so box any large
+    /// state that is not on the hot path.
     fn call(&self, session: &Rc<Session>, request: Request) -> impl Future<Output = Reply>;
 }
 
-/// One request, its header checked: the API is served in this version.
+/// A request whose header has been parsed, and whose API key and version are supported.
 #[derive(Debug)]
 pub struct Request {
     pub key: ApiKey,
     pub version: i16,
-    /// What the client calls itself.
     pub client_id: ClientId,
-    /// What follows the header, unchecked; a slice of the frame.
+    /// The unparsed bytes after the header. This is a slice of the frame.
     pub body: Bytes,
-    /// When the frame was complete.
+    /// The time at which the frame was fully received.
     pub received: Monotonic,
-    /// Whether every request before it is answered.
+    /// Whether all earlier requests on the connection have completed.
     pub alone: bool,
-    /// The memory for its decoded form and its response.
+    /// The budget for the decoded request and its response.
     pub room: Room,
 }
 
-/// What becomes of a request.
+/// The result of [`Service::call`].
 pub enum Reply {
-    /// The answer is there.
+    /// The response is ready.
     Now(Response),
-    /// The answer comes when this resolves.
+    /// The response is ready when the future resolves.
     Later(Pin<Box<dyn Future<Output = Answer>>>),
-    /// The client wants no answer (`acks=0`).
+    /// The request has no response (`acks=0`).
     None,
-    /// The connection is closed once the answers before this one have left.
+    /// Close the connection after sending the earlier responses.
     Close(Refusal),
 }
 
 impl Reply {
-    /// Wraps a future as a reply that comes later.
+    /// Boxes a future as a [`Reply::Later`].
     pub fn later(answer: impl Future<Output = Answer> + 'static) -> Self {
         Self::Later(Box::pin(answer))
     }
 }
 
-/// What a [`Reply::Later`] resolves to.
+/// The output of a [`Reply::Later`].
 pub enum Answer {
-    /// The answer.
     Response(Response),
-    /// The client wants no answer after all.
+    /// The request has no response (`acks=0`).
     None,
-    /// The connection is closed once the answers before this one have left.
+    /// Close the connection after sending the earlier responses.
     Close(Refusal),
 }
 
-/// An answer's body: what follows the response header.
+/// The body of a response, without the response header.
 #[derive(Debug)]
 pub struct Response {
     body: Body,
@@ -98,18 +97,18 @@ pub struct Response {
     begins_with_throttle: bool,
 }
 
-/// Whether an answer carries an error code, for metrics.
+/// The result of a request, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Everything that was asked for was done.
+    /// The request succeeded completely.
     Served,
-    /// At least a part failed: the first error code.
+    /// At least part of the request failed. Holds the first error code.
     Failed(i16),
-    /// There was no answer: the connection is closed.
+    /// The connection was closed without a response.
     Refused,
 }
 
-/// Most answers are one piece, and then need no list.
+/// Most responses are a single chunk, which needs no `Vec`.
 #[derive(Debug)]
 enum Body {
     One(Chunk),
@@ -117,7 +116,7 @@ enum Body {
 }
 
 impl Response {
-    /// Makes an answer of pieces that follow each other.
+    /// Creates a response from consecutive chunks.
     pub fn new(chunks: Vec<Chunk>) -> Self {
         Self {
             body: Body::Many(chunks),
@@ -126,25 +125,23 @@ impl Response {
         }
     }
 
-    /// Marks whether the answer carries an error.
+    /// Sets the outcome that is reported in metrics.
     #[must_use]
     pub fn with_outcome(mut self, outcome: Outcome) -> Self {
         self.outcome = outcome;
         self
     }
 
-    /// Says that the body begins with an int32: the milliseconds for which the client is asked to
-    /// keep still.
+    /// Declares that the body starts with the int32 field `throttle_time_ms`.
     #[must_use]
     pub fn beginning_with_throttle(mut self) -> Self {
         self.begins_with_throttle = true;
         self
     }
 
-    /// Tells the client for how many milliseconds to keep still, if the body has a place for it at
-    /// its beginning.
+    /// Sets `throttle_time_ms` if the body starts with that field.
     ///
-    /// *Cost*: one small allocation; the body is not copied.
+    /// This makes one small allocation and does not copy the body.
     pub fn tell_throttle(&mut self, throttle_ms: i32) {
         const FIELD_SIZE: usize = size_of::<i32>();
         if !self.begins_with_throttle {
@@ -160,24 +157,22 @@ impl Response {
         }
     }
 
-    /// Returns whether the answer carries an error.
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }
 
-    /// Returns the number of bytes of the body.
+    /// Returns the size of the body.
     pub fn size(&self) -> ByteCount {
         ByteCount(self.chunks().iter().map(|chunk| chunk.size().0).sum())
     }
 
-    /// Returns the bytes of the body that are in memory.
+    /// Returns the size of the in-memory chunks, which excludes file ranges.
     pub(crate) fn memory(&self) -> ByteCount {
         let in_memory = |chunk: &&Chunk| matches!(chunk, Chunk::Memory(_));
         let chunks = self.chunks().iter().filter(in_memory);
         ByteCount(chunks.map(|chunk| chunk.size().0).sum())
     }
 
-    /// Returns the pieces in order.
     pub fn chunks(&self) -> &[Chunk] {
         match &self.body {
             Body::One(chunk) => std::slice::from_ref(chunk),
@@ -185,7 +180,6 @@ impl Response {
         }
     }
 
-    /// Takes the pieces in order.
     pub(crate) fn into_chunks(self) -> impl Iterator<Item = Chunk> {
         let (one, many) = match self.body {
             Body::One(chunk) => (Some(chunk), Vec::new()),
@@ -205,14 +199,14 @@ impl From<Bytes> for Response {
     }
 }
 
-/// What a message's `encode` gives: record bytes in it stay pieces of their own.
+/// Converts the output of a message's `encode`. Record data stays in separate chunks.
 impl From<Writer> for Response {
     fn from(body: Writer) -> Self {
         Self::new(body.into_parts().into_iter().map(Chunk::Memory).collect())
     }
 }
 
-/// What a writer of large answers gives: memory and file ranges in their places.
+/// Converts the output of a streaming writer, which interleaves memory and file ranges.
 impl From<Vec<Part<Chunk>>> for Response {
     fn from(parts: Vec<Part<Chunk>>) -> Self {
         let chunks = parts.into_iter().map(|part| match part {

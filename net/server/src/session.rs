@@ -1,4 +1,4 @@
-//! What is known of the client at the other end of a connection.
+//! Per-connection client state.
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::SocketAddr;
@@ -8,19 +8,17 @@ use types::{ClientId, Monotonic, ShardId};
 use crate::first_batches::FirstBatches;
 use crate::refusals::RefusedBatches;
 
-/// What a client says it is made of.
-///
-/// *Source*: KIP-511, ApiVersions version 3 and up.
+/// The client's software name and version, from ApiVersions v3 and later (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSoftware {
-    /// For instance `apache-kafka-java`.
+    /// For example, `apache-kafka-java`.
     pub name: String,
-    /// For instance `4.3.0`.
+    /// For example, `4.3.0`.
     pub version: String,
 }
 
-/// One connection's client, as far as it is known: shared by all requests of the connection, and
-/// taken along when that moves to another shard.
+/// The client state of one connection. All of the connection's requests share it, and it moves with
+/// the connection to another shard.
 #[derive(Clone, Debug)]
 pub struct Session {
     peer: SocketAddr,
@@ -39,7 +37,7 @@ pub struct Session {
     first_batches: RefCell<FirstBatches>,
 }
 
-/// A run of requests that one other shard did the work of.
+/// Consecutive requests that were served entirely by the same remote shard.
 #[derive(Clone, Copy, Debug)]
 struct Drawn {
     to: ShardId,
@@ -47,7 +45,7 @@ struct Drawn {
 }
 
 impl Session {
-    /// Makes the session of a connection that was just opened.
+    /// Creates the session for a new connection.
     pub fn new(peer: SocketAddr, local: SocketAddr, opened: Monotonic) -> Self {
         Self {
             peer,
@@ -72,44 +70,45 @@ impl Session {
         self.peer
     }
 
-    /// Returns the address the client dialled.
+    /// Returns the address that the client connected to.
     pub fn local(&self) -> SocketAddr {
         self.local
     }
 
-    /// Returns when the connection was opened.
+    /// Returns the time at which the connection was opened.
     pub fn opened(&self) -> Monotonic {
         self.opened
     }
 
-    /// Returns how many requests were read, the current one included.
+    /// Returns the number of requests read, including the current one.
     pub fn requests(&self) -> u64 {
         self.requests.get()
     }
 
-    /// Returns what the client called itself in its latest request; empty if it never did.
+    /// Returns the sanitised client ID of the latest request, which is empty if there was none.
     pub fn client_id(&self) -> ClientId {
         self.client_id.borrow().clone()
     }
 
-    /// Returns what the client called itself in its latest request, letter by letter.
+    /// Returns the client ID of the latest request exactly as it was sent.
     ///
-    /// Do not hold it across an `await`, and keep no more than a bounded part of it.
+    /// Do not hold the borrow across an `await`. The client controls the length, so store only a
+    /// bounded part of it.
     pub fn client_id_raw(&self) -> Ref<'_, str> {
         Ref::map(self.client_id_raw.borrow(), String::as_str)
     }
 
-    /// Returns what the client said it is made of.
+    /// Returns the software name and version, if the client has sent them.
     pub fn software(&self) -> Option<ClientSoftware> {
         self.software.borrow().clone()
     }
 
-    /// Keeps what the client says it is made of; the caller has checked it.
+    /// Stores the software name and version. The caller must have validated them.
     pub fn set_software(&self, software: ClientSoftware) {
         *self.software.borrow_mut() = Some(software);
     }
 
-    /// Do not hold it across an `await`.
+    /// Do not hold the borrow across an `await`.
     pub fn refused_batches(&self) -> RefMut<'_, RefusedBatches> {
         self.refused_batches.borrow_mut()
     }
@@ -118,17 +117,17 @@ impl Session {
         self.first_batches.borrow_mut()
     }
 
-    /// Reads nothing more from the client before `until`; never shortens an earlier mute.
+    /// Stops reading requests until `until`. This never shortens an existing mute.
     ///
-    /// What was read before is answered all the same. A request whose first bytes have arrived
-    /// already is left where it is, so that a muted connection holds no memory for requests.
-    /// *Source*: KIP-219: the answer that says how long goes out at once.
+    /// Requests that were already read still get their responses, so the response with the throttle
+    /// time is sent immediately (KIP-219). A partly received request is not read any further, so a
+    /// muted connection holds no request memory.
     pub fn mute(&self, until: Monotonic) {
         self.muted_until.update(|earlier| earlier.max(until));
     }
 
-    /// Notes that another shard does all the work of this request; returns how many requests in a row
-    /// that makes.
+    /// Records that shard `to` serves this request entirely. Returns the number of consecutive
+    /// requests that it has served.
     pub fn drawn(&self, to: ShardId) -> u32 {
         let before = self.drawn.get().filter(|drawn| drawn.to == to);
         let requests = before.map_or(0, |drawn| drawn.requests).saturating_add(1);
@@ -136,33 +135,34 @@ impl Session {
         requests
     }
 
-    /// Notes that the connection's own shard has a part in this request.
+    /// Records that this request does not favour a move, because it involves the connection's own
+    /// shard or several shards.
     pub fn settled(&self) {
         self.drawn.set(None);
         self.settled.set(true);
     }
 
-    /// Returns whether the connection's own shard had a part in any request, or the connection has moved.
+    /// Returns whether [`Self::note_local_request`] was ever called, or the connection has moved.
     pub fn has_settled(&self) -> bool {
         self.settled.get()
     }
 
-    /// Returns how often the connection has moved.
+    /// Returns the number of times that the connection has moved.
     pub fn moves(&self) -> u32 {
         self.moves.get()
     }
 
-    /// Has the connection move to another shard, once what was read from it is answered.
+    /// Moves the connection to another shard after the requests already read have completed.
     pub fn move_to(&self, shard: ShardId) {
         self.moves_to.set(Some(shard));
     }
 
-    /// Returns where the connection is to move.
+    /// Returns the target of a requested move.
     pub(crate) fn moves_to(&self) -> Option<ShardId> {
         self.moves_to.get()
     }
 
-    /// Returns the session as it goes on after a move.
+    /// Returns the session to use on the target shard of a move.
     #[must_use]
     pub fn moved(&self) -> Self {
         let moved = self.clone();
@@ -172,14 +172,12 @@ impl Session {
         moved
     }
 
-    /// Returns when the last mute ends or ended; [`Monotonic::ZERO`] before the first.
+    /// Returns the end of the latest mute, or [`Monotonic::ZERO`] if there has been none.
     pub(crate) fn muted_until(&self) -> Monotonic {
         self.muted_until.get()
     }
 
-    /// Notes one more request and what its client calls itself.
-    ///
-    /// *Cost*: no allocation while the name stays the same.
+    /// Counts a request and records its client ID. Allocates only if the ID has changed.
     pub(crate) fn note_request(&self, client_id: Option<&str>) {
         self.requests.update(|requests| requests + 1);
         let client_id = client_id.unwrap_or_default();

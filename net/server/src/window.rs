@@ -1,30 +1,30 @@
-//! The window of one connection: answers leave in the order in which their requests came.
+//! The window of in-flight requests on one connection, which keeps responses in request order.
 //!
-//! One side enters (the reading half), one side takes (the writing half); both live on one shard.
-//! An entry is whatever stands for an answer, ready or not: what it is does not matter here.
+//! The reading half pushes entries and the writing half takes them. Both run on the same shard. An
+//! entry stands for a response, which may or may not be ready.
 //!
 //! ```text
-//!  reading half: vacancy().await ─ enter(x) ──► [x3 x2 x1] ──► next().await = x1 ─ answered() :writing half
-//!                      ▲                                                               │
-//!                      └────────────── wakes when the window has a place ◄─────────────┘
+//!  reader: wait_for_slot().await ─ push(x) ──► [x3 x2 x1] ──► next().await = x1 ─ complete() :writer
+//!                ▲                                                                    │
+//!                └────────────────────── woken when a slot is free ◄──────────────────┘
 //! ```
 //!
 //! Invariants:
-//! 1. Entries plus the one in the writing half's hand never exceed the window.
-//! 2. What is entered first is taken first; an entry is taken once.
-//! 3. After `end` nothing is entered; what was entered before can still be taken.
+//! 1. The queued entries plus the one being written never exceed the window size.
+//! 2. Entries are taken in FIFO order, each exactly once.
+//! 3. Nothing is pushed after `end`, but earlier entries can still be taken.
 //!
-//! The futures of this file hold nothing: dropping one loses no entry and no place.
+//! The futures in this module are cancel-safe: dropping one loses no entry and no slot.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-/// Entries kept allocated while a connection is idle; a busy one grows to its window.
+/// The queue capacity that an idle connection keeps. A busy one grows it up to the window size.
 const IDLE_CAPACITY: usize = 4;
 
-/// The window between the two halves of a connection.
+/// The bounded queue between the two halves of a connection.
 pub(crate) struct Window<T> {
     state: RefCell<State<T>>,
     places_max: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Window<T> {
 
 struct State<T> {
     entries: VecDeque<T>,
-    /// Entries taken and not yet answered: 0 or 1.
+    /// The number of entries taken but not yet completed: 0 or 1.
     in_hand: usize,
     ended: bool,
     reading: Option<Waker>,
@@ -40,7 +40,7 @@ struct State<T> {
 }
 
 impl<T> Window<T> {
-    /// Makes an empty window with `places_max` places, at least one.
+    /// Creates an empty window. Panics if `slots_max` is zero.
     pub(crate) fn new(places_max: usize) -> Self {
         assert!(places_max >= 1, "a window has at least one place");
         let state = State {
@@ -56,12 +56,12 @@ impl<T> Window<T> {
         }
     }
 
-    /// Waits until a request may be taken on: its answer will find a place.
+    /// Waits until there is a free slot for another request.
     pub(crate) async fn vacancy(&self) {
         self.below(self.places_max).await;
     }
 
-    /// Waits until fewer than `count` requests have no response yet.
+    /// Waits until fewer than `count` requests are in flight.
     pub(crate) async fn below(&self, count: usize) {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();
@@ -74,24 +74,24 @@ impl<T> Window<T> {
         .await;
     }
 
-    /// Enters the next answer in order.
+    /// Queues the entry for the next request.
     ///
-    /// *Panics*: without a vacancy (invariant 1) or after [`Self::end`] (invariant 3).
+    /// Panics if there is no free slot (invariant 1) or after [`Self::end`] (invariant 3).
     pub(crate) fn enter(&self, entry: T) {
         let waker = {
             let mut state = self.state.borrow_mut();
             assert!(
                 state.unanswered() < self.places_max,
                 "a vacancy was awaited"
-            ); // invariant 1
-            assert!(!state.ended, "nothing is entered after the end"); // invariant 3
+            ); // Invariant 1.
+            assert!(!state.ended, "nothing is entered after the end"); // Invariant 3.
             state.entries.push_back(entry);
             state.writing.take()
         };
         wake(waker);
     }
 
-    /// Says that nothing more will be entered.
+    /// Signals that no more entries will be pushed.
     pub(crate) fn end(&self) {
         let waker = {
             let mut state = self.state.borrow_mut();
@@ -101,9 +101,10 @@ impl<T> Window<T> {
         wake(waker);
     }
 
-    /// Takes the oldest entry, waiting for one; `None` after the end.
+    /// Waits for the oldest entry and takes it. Returns `None` once the window has ended and is
+    /// empty.
     ///
-    /// *Panics*: if the entry taken before was not [`Self::answered`] (invariant 1).
+    /// Panics if [`Self::complete`] was not called for the previous entry (invariant 1).
     pub(crate) async fn next(&self) -> Option<T> {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();
@@ -120,19 +121,19 @@ impl<T> Window<T> {
         .await
     }
 
-    /// Takes the oldest entry if there is one.
+    /// Takes the oldest entry, if there is one.
     ///
-    /// *Panics*: as [`Self::next`].
+    /// Panics in the same case as [`Self::next`].
     pub(crate) fn try_next(&self) -> Option<T> {
         self.state.borrow_mut().take()
     }
 
-    /// Returns how many requests are taken on and not yet answered.
+    /// Returns the number of requests that were pushed but not yet completed.
     pub(crate) fn unanswered(&self) -> usize {
         self.state.borrow().unanswered()
     }
 
-    /// Gives the place of the entry taken last to a new request.
+    /// Frees the slot of the entry that was taken last.
     pub(crate) fn answered(&self) {
         let waker = {
             let mut state = self.state.borrow_mut();
@@ -150,14 +151,14 @@ impl<T> State<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        assert_eq!(self.in_hand, 0, "one entry is in hand at a time"); // invariant 1
+        assert_eq!(self.in_hand, 0, "one entry is in hand at a time"); // Invariant 1.
         let entry = self.entries.pop_front()?;
         self.in_hand = 1;
         Some(entry)
     }
 }
 
-/// Keeps the waker of whoever waits, without a clone when it is the same as before.
+/// Stores the current task's waker, skipping the clone if it is unchanged.
 pub(crate) fn remember(place: &mut Option<Waker>, context: &Context<'_>) {
     match place {
         Some(waker) if waker.will_wake(context.waker()) => {}
@@ -165,7 +166,7 @@ pub(crate) fn remember(place: &mut Option<Waker>, context: &Context<'_>) {
     }
 }
 
-/// Wakes outside of any borrow: a waker may run code of its own.
+/// Wakes a task. Call this with no `RefCell` borrowed, because a waker can run arbitrary code.
 pub(crate) fn wake(waker: Option<Waker>) {
     if let Some(waker) = waker {
         waker.wake();
@@ -181,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts how often it was woken.
+    /// A waker that counts its wake-ups.
     #[derive(Default)]
     struct Bell(AtomicUsize);
 

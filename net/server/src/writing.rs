@@ -1,9 +1,10 @@
-//! The writing half: answers out, in order, as many as are ready in one flush.
+//! The writing half of a connection: writes responses in order, with one flush for all that are
+//! ready.
 //!
-//! Heads and small pieces are copied next to each other into one buffer, so that a burst of small
-//! answers is one piece of memory and one system call; large pieces and file ranges go as they are.
-//! The client takes an answer in pieces of at most [`FLUSH_SIZE_MAX`]: each must be taken in time,
-//! whatever the size of the whole, and between two of them other connections have their turn.
+//! Headers and small chunks are copied into one buffer, so a burst of small responses takes one
+//! system call. Large chunks and file ranges are passed through without copying. A response is
+//! flushed in pieces of at most [`FLUSH_SIZE_MAX`]. The write timeout applies to each piece,
+//! whatever the total size, and other connections can run between pieces.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -23,14 +24,14 @@ use crate::memory::{Account, Charge};
 use crate::options::FLUSH_SIZE_MAX;
 use crate::service::{Answer, Outcome, Reply, Response};
 
-/// A piece of at most this size is copied: cheaper than one more entry of a vectored write.
+/// Chunks up to this size are copied, which is cheaper than another entry in a vectored write.
 const COPIED_SIZE_MAX: usize = 1024;
 
-/// What an idle connection keeps of its buffer.
+/// The buffer capacity that an idle connection may keep.
 const IDLE_BUFFER_MAX: usize = 512;
 
-/// Writes answers until there are no more, and returns the writer, or until the connection is cut; an
-/// error cuts it.
+/// Writes responses until the window ends, then returns the writer. Returns `None` if the
+/// connection is aborted, which any error here causes.
 pub(crate) async fn write_answers<S>(
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
@@ -56,7 +57,7 @@ pub(crate) async fn write_answers<S>(
 struct Half<S> {
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
-    /// What is not yet given to `writer`.
+    /// Coalesced bytes that have not been passed to `writer` yet.
     small: BytesMut,
     answers: Charge,
 }
@@ -87,7 +88,7 @@ impl<S> Half<S> {
             if let Answer::Response(response) = &answer {
                 self.answers.add(response.memory());
             }
-            drop(waiting); // charged anew just now
+            drop(waiting); // The response was just charged to `responses` instead.
             match answer {
                 Answer::Response(response) => self.send(&head, response).await?,
                 Answer::None => {}
@@ -104,7 +105,7 @@ impl<S> Half<S> {
         Ok(self.writer)
     }
 
-    /// Takes the oldest request; flushes what is queued before waiting for one.
+    /// Takes the oldest request. If there is none, flushes before waiting.
     async fn next(&mut self) -> Result<Option<Pending>, Error> {
         if let Some(pending) = self.connection.window.try_next() {
             return Ok(Some(pending));
@@ -116,8 +117,8 @@ impl<S> Half<S> {
         Ok(self.connection.window.next().await)
     }
 
-    /// Waits for an answer; flushes what is queued before waiting. The memory charged for the
-    /// request is returned then.
+    /// Waits for a reply to resolve, flushing in the meantime, and then releases the request's
+    /// memory.
     async fn resolve(&mut self, pending: Pending) -> Result<(Head, Answer), Error> {
         let head = Head {
             correlation_id: pending.correlation_id,
@@ -138,7 +139,8 @@ impl<S> Half<S> {
         Ok((head, answer))
     }
 
-    /// Flushes, and polls a reply meanwhile: it may hold memory that others wait for, and the client may be slow.
+    /// Flushes while also polling a reply. The client may be slow, and the reply may hold memory
+    /// that other requests are waiting for.
     async fn flush_during(
         &mut self,
         mut later: Pin<Box<dyn Future<Output = Answer>>>,
@@ -161,7 +163,7 @@ impl<S> Half<S> {
         }
     }
 
-    /// Queues one answer, flushing whenever there is a whole piece.
+    /// Queues one response, flushing whenever [`FLUSH_SIZE_MAX`] is reached.
     async fn send(&mut self, head: &Head, response: Response) -> Result<(), Error> {
         head.put(&response, &mut self.small);
         for chunk in response.into_chunks() {
@@ -197,7 +199,7 @@ impl<S> Half<S> {
         Ok(())
     }
 
-    /// Sends everything that is queued and returns the memory charged for it.
+    /// Sends everything that is queued and releases its memory charge.
     async fn flush(&mut self) -> Result<(), Error> {
         self.seal();
         if self.queued() > 0 {
@@ -207,7 +209,7 @@ impl<S> Half<S> {
         Ok(())
     }
 
-    /// Sends what is queued; the answer it belongs to may go on.
+    /// Sends what is queued, which may be only part of a response.
     async fn flush_piece(&mut self) -> Result<(), Error> {
         let liveness = &self.connection.liveness;
         let queued = self.writer.queued();
@@ -223,7 +225,7 @@ impl<S> Half<S> {
         Ok(())
     }
 
-    /// Hands what was copied together to the writer.
+    /// Passes the coalesced bytes to the writer.
     fn seal(&mut self) {
         if !self.small.is_empty() {
             self.writer
@@ -236,27 +238,27 @@ impl<S> Half<S> {
     }
 }
 
-/// What stands before an answer's body.
+/// The fields of a response header.
 struct Head {
     correlation_id: i32,
     flexible: bool,
 }
 
 impl Head {
-    /// Returns the size of the whole frame with its length field.
+    /// Returns the size of the whole frame, including its length prefix.
     fn frame_size(&self, response: &Response) -> ByteCount {
         ByteCount(ByteCount::from(LENGTH_SIZE).0 + self.length(response))
     }
 
-    /// Writes the frame's length and the response header.
+    /// Writes the length prefix and the response header.
     ///
-    /// *Panics*: for a body of 2 GiB, beyond everything that bounds an answer.
+    /// Panics if the frame is 2 GiB or larger, which is far above all response size limits.
     fn put(&self, response: &Response, buffer: &mut BytesMut) {
         let length = i32::try_from(self.length(response)).expect("an answer is below 2 GiB");
         buffer.put_i32(length);
         buffer.put_i32(self.correlation_id);
         if self.flexible {
-            buffer.put_u8(0); // no tagged fields
+            buffer.put_u8(0); // No tagged fields.
         }
     }
 
@@ -265,7 +267,7 @@ impl Head {
     }
 }
 
-/// Takes at most `size` bytes off the front of a chunk.
+/// Splits at most `size` bytes off the front of a chunk.
 fn take_front(rest: &mut Chunk, size: u64) -> Chunk {
     let size = size.min(rest.size().0);
     match rest {

@@ -1,4 +1,4 @@
-//! Decoders with bounds.
+//! Decompression with a limit on the output size.
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -14,43 +14,40 @@ use crate::compression::lz4;
 use crate::compression::snappy::BlockReader;
 use crate::view::Batch;
 
-/// The most bytes that a batch's body may decompress to when it is checked.
+/// The maximum decompressed size of a batch's body during validation.
 ///
-/// Consumers hold a body whole, and librdkafka refuses to make one larger than a message it would
-/// receive, 100 MB by default: a larger one could be stored, but not read.
+/// Consumers decompress a body in one piece, and librdkafka rejects one that exceeds its maximum
+/// message size (100 MB by default). A larger batch could be stored but not consumed.
 pub const DECOMPRESSED_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
-/// The largest window a zstd frame may ask its decoder for, in bytes.
+/// The largest window, in bytes, that a zstd frame may require.
 ///
-/// 128 MiB: what zstd's levels up to 22 and `--long` ask for, and the most that zstd-jni, and so Kafka
-/// and its consumers, gives. Memory is taken as the window fills: no more than comes out.
+/// 128 MiB covers levels up to 22 and `--long`. It is also the limit of zstd-jni, and therefore of
+/// Kafka and its consumers. The window's memory is only touched as it fills, so usage never exceeds
+/// the output size.
 pub const ZSTD_WINDOW_SIZE_MAX: usize = 1 << ZSTD_WINDOW_LOG_MAX;
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-/// Output is taken in pieces of this size, so that memory follows what really comes out.
+/// Output is read in steps of this size, so memory use tracks the actual output.
 const READ_STEP: usize = 64 << 10;
 
-/// A body cannot be decompressed.
+/// An error from decompressing a batch's body.
 #[derive(Debug, Error)]
 pub enum DecompressError {
-    /// The codec bits have no meaning.
     #[error(transparent)]
     UnknownCodec(#[from] UnknownCodec),
-    /// More comes out than the caller takes.
+    /// The output exceeds the caller's limit.
     #[error("body decompresses to more than {max}")]
-    TooLarge {
-        /// What the caller takes.
-        max: ByteCount,
-    },
-    /// The codec refuses the bytes.
+    TooLarge { max: ByteCount },
+    /// The codec rejected the input.
     #[error("body cannot be decompressed")]
     Corrupt(#[source] io::Error),
 }
 
-/// Returns the records of a batch, decompressed if they are not plain.
+/// Returns the body of a batch, decompressing it if necessary.
 ///
-/// *Errors*: [`DecompressError`]; `TooLarge` beyond `max` bytes, also for a plain body.
-/// *Cost*: a plain body is borrowed; else one allocation that grows with the output.
+/// An uncompressed body is borrowed. Fails with [`DecompressError::TooLarge`] if the result exceeds
+/// `max` bytes, whether or not it was compressed.
 pub fn decompress<'a>(batch: &Batch<'a>, max: ByteCount) -> Result<Cow<'a, [u8]>, DecompressError> {
     let body = batch.body();
     match Decoder::new(batch.header().attributes().compression()?, body, max)? {
@@ -81,7 +78,7 @@ fn read_bounded(mut decoder: Decoder<'_>, max: ByteCount) -> Result<Vec<u8>, Dec
     }
 }
 
-/// A stream of a compressed body's decompressed bytes.
+/// A streaming decoder for a compressed body.
 pub(crate) enum Decoder<'a> {
     Gzip(Box<MemberReader<'a>>),
     Snappy(BlockReader<'a>),
@@ -90,10 +87,11 @@ pub(crate) enum Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Opens a body; `None` if it is not compressed.
+    /// Creates a decoder, or returns `None` if the body is not compressed.
     ///
-    /// Whoever reads stops at `max` bytes. Where the codec tells before how many there are, more of them
-    /// are an error here, or `FileTooLarge` of a read: nothing is decompressed in vain.
+    /// The caller must stop reading after `max` bytes. If the codec declares a larger size up
+    /// front, this function fails, or a read fails with `FileTooLarge`, before that data is
+    /// decompressed.
     pub(crate) fn new(
         compression: Compression,
         body: &'a [u8],

@@ -1,4 +1,4 @@
-//! Encoders, each in the form that every client reads.
+//! Compression, in the formats that all Kafka clients can read.
 
 use std::io::{self, Write};
 
@@ -8,12 +8,12 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use crate::codec::Compression;
 use crate::compression::snappy;
 
-/// The zstd level, Kafka's default.
+/// Kafka's default zstd level.
 const ZSTD_LEVEL: i32 = 3;
 
-/// Appends `body` to `target`, compressed at the codec's default level.
+/// Compresses `body` at the codec's default level and appends it to `target`.
 ///
-/// *Errors*: the codec's; memory is all that can fail here.
+/// Fails only if the codec runs out of memory.
 pub(crate) fn compress(
     compression: Compression,
     body: &[u8],
@@ -28,7 +28,7 @@ pub(crate) fn compress(
         }
         Compression::Snappy => snappy::compress(body, target)?,
         Compression::Lz4 => {
-            // What Java's reader takes: independent blocks, without checksums as its writer has it.
+            // Match the Java client, which only reads independent blocks and writes no checksums.
             let frame = FrameInfo::new()
                 .block_size(BlockSize::Max64KB)
                 .block_mode(BlockMode::Independent);

@@ -1,15 +1,15 @@
-//! Gzip members, one behind the other.
+//! Reads concatenated gzip members.
 
 use std::io::{self, Read};
 
 use flate2::bufread::GzDecoder;
 
-/// How a member begins: its magic, and deflate.
+/// The first bytes of a gzip member: the magic number and the deflate method.
 const MEMBER_START: [u8; 3] = [0x1f, 0x8b, 8];
 
-/// Reads the decoded bytes of a body.
+/// Decodes concatenated gzip members.
 ///
-/// Bytes behind a member that begin no further one are not looked at, as in Java's `GZIPInputStream`.
+/// As in Java's `GZIPInputStream`, trailing bytes that do not start another member are ignored.
 #[derive(Debug)]
 pub(crate) struct MemberReader<'a> {
     member: GzDecoder<&'a [u8]>,

@@ -1,7 +1,4 @@
-//! The one LZ4 frame of a body, of the kind that Kafka's Java clients can read back: format version 1,
-//! independent blocks, no dictionary.
-//!
-//! *Source*: lz4_Frame_format.md of the lz4 project.
+//! Finds the LZ4 frame in a body.
 
 use std::io;
 
@@ -9,7 +6,7 @@ use crate::compression::snappy::invalid_data;
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 
-/// Version, independence of blocks, and whether there is a dictionary.
+/// The LZ4 flag bits for format version, block independence and dictionary ID.
 const KIND_MASK: u8 = 0b1110_0001;
 const KIND: u8 = 0b0110_0000;
 
@@ -17,21 +14,24 @@ const BLOCK_CHECKSUM: u8 = 0b0001_0000;
 const CONTENT_SIZE: u8 = 0b0000_1000;
 const CONTENT_CHECKSUM: u8 = 0b0000_0100;
 
-/// The highest bit of a block's size says that it is not compressed.
+/// Masks out the highest bit of an LZ4 block size, which marks an uncompressed block.
 const BLOCK_SIZE_MASK: u32 = !(1 << 31);
 
-/// Returns the frame that a body begins with, from its magic to its end; what follows is not looked at, as
-/// in Kafka. A decoder would take an end that is missing for one, and start over on what follows.
+/// Returns the LZ4 frame at the start of `body`, from its magic number to its end mark or checksum.
 ///
-/// *Errors*: `InvalidData` for another kind of frame, none, or one that is cut off.
-/// *Cost*: a few nanoseconds a block.
+/// Trailing bytes are ignored, as in Kafka. The frame is delimited here because the decoder would
+/// accept a missing end mark and would treat trailing bytes as another frame.
+///
+/// Fails with `InvalidData` unless the frame is complete and Kafka's Java clients can read it:
+/// format version 1, independent blocks, no dictionary. See `lz4_Frame_format.md` in the lz4
+/// project.
 pub(crate) fn frame(body: &[u8]) -> io::Result<&[u8]> {
     let flags = match body.split_first_chunk() {
         Some((&MAGIC, [flags, ..])) if flags & KIND_MASK == KIND => *flags,
         _ => return Err(invalid_data("not an lz4 frame of independent blocks")),
     };
     let size_if = |flag, size| if flags & flag == 0 { 0 } else { size };
-    // Flags, block size, checksum of the header.
+    // The three bytes are the flags, the block size descriptor and the header checksum.
     let mut end = MAGIC.len() + 3 + size_if(CONTENT_SIZE, 8);
     loop {
         let block = body.get(end..).and_then(<[u8]>::first_chunk);

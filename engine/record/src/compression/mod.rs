@@ -1,16 +1,16 @@
-//! The codecs of a batch's body.
+//! Compression of batch bodies.
 //!
-//! | codec | bits | form of the body |
+//! | codec | bits | body format |
 //! |---|---|---|
 //! | none | 0 | records |
 //! | gzip | 1 | gzip members (RFC 1952) |
-//! | snappy | 2 | blocks framed as snappy-java does it, or one bare block |
+//! | snappy | 2 | blocks in snappy-java framing, or one raw block |
 //! | lz4 | 3 | an LZ4 frame of independent blocks |
 //! | zstd | 4 | zstd frames (RFC 8878) |
 //!
-//! A compressed body is a promise about memory that its sender makes, so decoders are bounded:
-//! they give at most [`DECOMPRESSED_SIZE_MAX`] bytes and hold no more than a window or a block of them,
-//! unless the caller wants them whole ([`decompress`]).
+//! The sender controls how far a body expands, so decoders are bounded. They yield at most
+//! [`DECOMPRESSED_SIZE_MAX`] bytes and buffer only one window or block, unless the caller needs the
+//! whole body and uses [`decompress`].
 
 mod decode;
 mod encode;

@@ -1,12 +1,13 @@
-//! Snappy blocks, framed as snappy-java frames them, or one bare block.
+//! Snappy, either in snappy-java framing or as one raw block.
 //!
-//! *Layout*: 8 bytes of magic, version and compatible version as int32 (big-endian, 1 and 1), then
-//! blocks: length int32, that many bytes of bare snappy. Java clients send this; librdkafka and the
-//! Go clients send one bare block without any framing, told apart by the missing magic. As in
-//! snappy-java, a further framed stream may follow, and a rest too short for a block is not looked at.
+//! The framing is 8 magic bytes, then the version and the compatible version (big-endian int32,
+//! both 1), then blocks. Each block is an int32 length followed by raw snappy data. Java clients
+//! send this format. librdkafka and the Go clients send one raw block, which is recognized by the
+//! missing magic. As in snappy-java, framed streams may be concatenated, and trailing bytes too
+//! short for a length are ignored.
 //!
-//! A block can only be decoded as a whole, so its declared size is checked before memory is taken for
-//! it: against what the caller takes, and against what its input can expand to.
+//! A block can only be decoded whole. Before allocating for it, the reader checks its declared size
+//! against the caller's limit and against the most that its input could expand to.
 
 use std::io::{self, Read};
 
@@ -14,20 +15,20 @@ const FRAMING_MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const FRAMING_HEADER_SIZE: usize = 16;
 const FRAMING_VERSION: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 
-/// The size of the blocks that are written, snappy-java's default.
+/// The uncompressed size of written blocks, which is snappy-java's default.
 const WRITE_BLOCK_SIZE: usize = 32 << 10;
 
-/// No snappy element makes more bytes of one byte of input (a copy of 64 takes three, rounded up).
+/// Snappy's maximum expansion ratio, rounded up: a 3-byte copy element yields 64 bytes.
 const EXPANSION_MAX: usize = 22;
 
-/// Reads the decoded bytes of a body.
+/// Decodes a snappy body one block at a time.
 #[derive(Debug)]
 pub(crate) struct BlockReader<'a> {
     input: Input<'a>,
     block: Vec<u8>,
-    /// How far `block` has been read.
+    /// The read position in `block`.
     position: usize,
-    /// How many bytes a block may have.
+    /// The maximum decompressed size of a block.
     size_max: usize,
 }
 
@@ -38,7 +39,6 @@ enum Input<'a> {
 }
 
 impl<'a> BlockReader<'a> {
-    /// Opens a body whose reader takes `size_max` bytes.
     pub(crate) fn new(body: &'a [u8], size_max: usize) -> Self {
         let input = match behind_framing(body) {
             Some(blocks) => Input::Framed(blocks),
@@ -52,7 +52,7 @@ impl<'a> BlockReader<'a> {
         }
     }
 
-    /// Takes the next block's bytes off the input; `None` at the end.
+    /// Takes the next compressed block from the input, or returns `None` at the end.
     fn next_compressed(&mut self) -> io::Result<Option<&'a [u8]>> {
         match &mut self.input {
             Input::Bare(block) => Ok(block.take()),
@@ -74,7 +74,7 @@ impl<'a> BlockReader<'a> {
         }
     }
 
-    /// Decodes the next block; returns whether there was one.
+    /// Decodes the next block. Returns `false` at the end of the input.
     fn fill(&mut self) -> io::Result<bool> {
         let Some(compressed) = self.next_compressed()? else {
             return Ok(false);
@@ -100,7 +100,7 @@ impl<'a> BlockReader<'a> {
 
 impl Read for BlockReader<'_> {
     fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
-        // A block may be empty without being the last.
+        // An empty block does not mean the end of the input.
         while self.position == self.block.len() {
             if !self.fill()? {
                 return Ok(0);
@@ -113,7 +113,7 @@ impl Read for BlockReader<'_> {
     }
 }
 
-/// Appends `body` to `target` as framed blocks.
+/// Compresses `body` in snappy-java framing and appends it to `target`.
 pub(crate) fn compress(body: &[u8], target: &mut Vec<u8>) -> io::Result<()> {
     target.extend_from_slice(&FRAMING_MAGIC);
     target.extend_from_slice(&FRAMING_VERSION);
@@ -127,13 +127,12 @@ pub(crate) fn compress(body: &[u8], target: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns what follows a framed stream's header; `None` if none stands here.
+/// Strips the framing header, or returns `None` if `bytes` does not start with one.
 fn behind_framing(bytes: &[u8]) -> Option<&[u8]> {
     let (header, behind) = bytes.split_at_checked(FRAMING_HEADER_SIZE)?;
     header.starts_with(&FRAMING_MAGIC).then_some(behind)
 }
 
-/// Says that bytes do not follow their codec.
 pub(crate) fn invalid_data(
     cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> io::Error {
@@ -182,9 +181,9 @@ mod tests {
 
     #[test]
     fn declared_size_beyond_what_the_input_can_hold_takes_no_memory() {
-        // Declares 2^32 - 1 bytes, holds none.
+        // Declares 2^32 - 1 bytes but contains none.
         assert!(read_all(&[0xff, 0xff, 0xff, 0xff, 0x0f]).is_err());
-        // Declares 1 MiB, holds three bytes.
+        // Declares 1 MiB but contains three bytes.
         assert!(read_all(&[0x80, 0x80, 0x40, 0x00, 0x61, 0x00]).is_err());
     }
 }

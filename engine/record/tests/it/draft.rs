@@ -1,4 +1,4 @@
-//! Batches for tests: taken from the golden files, or written byte by byte.
+//! Test batches, loaded from golden files or assembled byte by byte.
 
 use record::{
     BATCH_HEADER_SIZE, Batch, BatchBuilder, Compression, Keys, NewRecord, Rules, TimestampType,
@@ -6,7 +6,7 @@ use record::{
 };
 use types::{ByteCount, TimestampMs};
 
-/// Rules that take everything that is well-formed.
+/// Rules that accept any well-formed batch.
 pub(crate) const OPEN: Rules = Rules {
     batch_size_max: ByteCount::mib(1),
     timestamp_type: TimestampType::CreateTime,
@@ -14,7 +14,7 @@ pub(crate) const OPEN: Rules = Rules {
     keys: Keys::Optional,
 };
 
-/// Where header fields stand.
+/// Byte positions of the header fields.
 pub(crate) mod position {
     pub(crate) const BASE_OFFSET: usize = 0;
     pub(crate) const LENGTH: usize = 8;
@@ -30,18 +30,17 @@ pub(crate) mod position {
     pub(crate) const RECORD_COUNT: usize = 57;
 }
 
-/// Reads a golden file.
 pub(crate) fn golden(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/golden/{name}.bin", env!("CARGO_MANIFEST_DIR"));
     std::fs::read(path).expect("golden files are in the repository")
 }
 
-/// A batch to be spoilt.
+/// A batch that a test can corrupt before sealing it.
 #[derive(Clone)]
 pub(crate) struct Draft(Vec<u8>);
 
 impl Draft {
-    /// One plain record, `key` and `value`, at time 1000.
+    /// Returns an uncompressed batch with one record: key `key`, value `value`, timestamp 1000.
     pub(crate) fn one_record() -> Self {
         let mut builder = BatchBuilder::new(Compression::None);
         let record = NewRecord {
@@ -54,7 +53,7 @@ impl Draft {
         Self(builder.build().expect("it is not empty").to_vec())
     }
 
-    /// As many records as announced, with these bytes as the whole body.
+    /// Returns a batch that declares `record_count` records and has the given body.
     pub(crate) fn with_body(record_count: i32, body: &[u8]) -> Self {
         let mut draft = Self::one_record();
         draft.0.truncate(BATCH_HEADER_SIZE);
@@ -67,13 +66,13 @@ impl Draft {
             )
     }
 
-    /// Writes a field.
+    /// Overwrites the header field at `position`.
     pub(crate) fn set(mut self, position: usize, field: &[u8]) -> Self {
         self.0[position..position + field.len()].copy_from_slice(field);
         self
     }
 
-    /// Makes length and checksum right and returns the bytes.
+    /// Fixes up the length and CRC, and returns the bytes.
     pub(crate) fn seal(mut self) -> Vec<u8> {
         let length = i32::try_from(self.0.len() - 12).expect("small");
         self.0[position::LENGTH..position::LENGTH + 4].copy_from_slice(&length.to_be_bytes());
@@ -82,7 +81,7 @@ impl Draft {
         self.0
     }
 
-    /// Seals, then puts the body under another codec without looking at the records.
+    /// Seals the batch and compresses its body without validating the records.
     pub(crate) fn seal_as(self, compression: Compression) -> Vec<u8> {
         let plain = self.seal();
         let batch = Batch::parse(&plain).expect("the frame is sound");
@@ -94,7 +93,7 @@ impl Draft {
     }
 }
 
-/// Puts the length, at most 63, in front of a record's fields.
+/// Prefixes a record's fields with their length, which must be at most 63.
 pub(crate) fn record(fields: &[u8]) -> Vec<u8> {
     let length = u8::try_from(fields.len()).expect("short");
     assert!(length < 64);

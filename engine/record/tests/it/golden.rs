@@ -1,4 +1,5 @@
-//! The files that Kafka's own client wrote: read right, and no damage to them goes unseen.
+//! Batches written by Kafka's Java client are parsed correctly, and any corruption of them is
+//! detected.
 
 use record::{
     Batch, BatchHeader, Batches, Compression, DECOMPRESSED_SIZE_MAX, Invalid, Malformed,
@@ -18,7 +19,7 @@ const SMALL: [&str; 7] = [
     "transactional",
 ];
 
-/// One record with everything owned: offset, timestamp, key, value, headers.
+/// An owned record: offset, timestamp, key, value and headers.
 type Owned = (
     i64,
     i64,

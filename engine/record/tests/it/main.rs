@@ -1,4 +1,4 @@
-//! Tests of the crate through its public names.
+//! Tests of the crate's public API.
 
 mod draft;
 mod golden;

@@ -1,4 +1,4 @@
-//! What must hold for every batch, and for every string of bytes.
+//! Property tests over arbitrary batches and arbitrary bytes.
 
 use std::ops::ControlFlow;
 
@@ -85,7 +85,7 @@ fn read(batch: &Batch<'_>) -> Vec<Owned> {
         .collect()
 }
 
-/// Runs every reader over bytes that may be anything; what they say does not matter.
+/// Runs every parser on arbitrary bytes to check for panics. The results are ignored.
 fn read_everything(bytes: &[u8]) {
     _ = validate_produced(bytes, &OPEN).is_ok();
     for batch in Batches::new(bytes).flatten() {
@@ -198,7 +198,7 @@ proptest! {
         let iterated = Records::new(batch.header(), batch.body()).all(|record| record.is_ok());
         match validate_produced(&bytes, &OPEN) {
             Ok(_) => prop_assert!(iterated),
-            // The iterator takes any offset inside the batch: compaction leaves gaps.
+            // The iterator accepts any offset within the batch, because compaction leaves gaps.
             Err(record::Invalid::OffsetDelta { .. }) => {}
             Err(_) => prop_assert!(!iterated),
         }

@@ -1,4 +1,4 @@
-//! What compaction leaves of a batch: the records that stay are as they were, whatever the codec.
+//! Compaction of a batch leaves the retained records unchanged, with every codec.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ use types::{ByteCount, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 const HORIZON: TimestampMs = TimestampMs(1_700_000_000_000);
 const ANY_SIZE: ByteCount = ByteCount::mib(100);
 
-/// A record with a key, and a value unless it is a tombstone.
+/// A timestamp, a one-byte key, and a value (`None` for a tombstone).
 type Simple = (i64, u8, Option<Vec<u8>>);
 
 fn build(records: &[Simple], compression: Compression) -> Vec<u8> {
@@ -37,7 +37,7 @@ fn checked(bytes: &[u8]) -> CheckedBatch<'_> {
     check_stored(Batch::parse(bytes).unwrap()).unwrap()
 }
 
-/// Offsets, timestamps, keys and values.
+/// Returns each record of the batch with its offset.
 fn read(bytes: &[u8]) -> Vec<(i64, Simple)> {
     let batch = checked(bytes).batch();
     let body = decompress(&batch, ANY_SIZE).unwrap();
@@ -106,7 +106,7 @@ fn tombstones_are_given_a_time_once() {
     let later = TimestampMs(HORIZON.0 + 1);
     let again = retain(&checked(&first), later, ANY_SIZE, |_| true).unwrap();
     assert_eq!(again, Retained::Unchanged);
-    // What is dropped from it later leaves the time alone.
+    // Removing more records later does not change the delete horizon.
     let second = retain(&checked(&first), later, ANY_SIZE, |record| {
         record.value.is_none()
     });
@@ -177,7 +177,7 @@ fn a_batch_gets_no_delete_horizon_that_would_make_it_too_large_to_decompress() {
     records.push((0, 50, Some(vec![0; limit.as_usize() - 500])));
     let bytes = build(&records, Compression::Zstd);
     assert_eq!(keep(&bytes, |_| true), Retained::Unchanged);
-    // Records are removed all the same.
+    // Records can still be removed.
     let smaller = changed(keep(&bytes, |offset| offset > 0));
     let batch = checked(&smaller);
     assert_eq!(batch.header().record_count(), 50);

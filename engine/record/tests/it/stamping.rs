@@ -1,4 +1,4 @@
-//! What a leader writes into a batch, and that nothing else moves.
+//! Stamping sets the fields that the leader owns and changes nothing else.
 
 use record::{
     BATCH_HEADER_SIZE, Batch, BatchBuilder, CheckedBatch, Compression, DECOMPRESSED_SIZE_MAX,
@@ -75,7 +75,8 @@ fn kafka_stamps_log_append_time_with_the_same_bytes() {
     let mut bytes = golden("none");
     stamp_log_append_time(&mut bytes, TimestampMs(1_700_000_009_999));
     let kafka = golden("log_append_time");
-    // Kafka's builder takes the time of appending as the base of the deltas, too.
+    // Kafka's builder also uses the append time as the base timestamp, so compare only the
+    // attributes and the max timestamp.
     assert_eq!(
         bytes[position::ATTRIBUTES..23],
         kafka[position::ATTRIBUTES..23]

@@ -1,4 +1,4 @@
-//! One test per rule for produced batches, and the order in which rules answer.
+//! Tests each validation rule for produced batches, and the order of the rules.
 
 use std::io::Write;
 
@@ -17,14 +17,14 @@ fn refusal(bytes: &[u8]) -> Invalid {
     validate_produced(bytes, &OPEN).expect_err("refused")
 }
 
-/// Returns how a body is refused, making sure that no codec hides it.
+/// Returns the error for a malformed body, and asserts that it is the same with every codec.
 fn fault_of(record_count: i32, body: &[u8]) -> (u32, RecordFault) {
     let draft = Draft::with_body(record_count, body);
     let mut faults = Vec::new();
     for compression in Compression::ALL {
         match refusal(&draft.clone().seal_as(compression)) {
             Invalid::Record { batch_index, fault } => faults.push((batch_index, fault)),
-            // A stream of nothing is no gzip, lz4 or snappy at all.
+            // An empty stream is not valid gzip, lz4 or snappy.
             Invalid::Decompression(_) if body.is_empty() => {}
             other => unreachable!("{compression}: {other:?}"),
         }
@@ -33,7 +33,7 @@ fn fault_of(record_count: i32, body: &[u8]) -> (u32, RecordFault) {
     faults[0]
 }
 
-/// attributes, timestamp delta, offset delta, null key, null value, no headers
+/// A minimal record: attributes, timestamp delta, offset delta, null key, null value, no headers.
 const NULLS: [u8; 6] = [0, 0, 0, 1, 1, 0];
 
 #[test]
@@ -129,7 +129,7 @@ fn fault_names_the_record_it_stands_in() {
 
 #[test]
 fn timestamp_delta_that_overflows_is_refused() {
-    // 2^63 - 1, the largest varlong, on a base of 1000.
+    // The largest varlong, 2^63 - 1, is added to a base timestamp of 1000.
     let largest = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
     let fields = [&[0], &largest[..], &[0, 1, 1, 0]].concat();
     let fault = RecordFault::TimestampOverflow { delta: i64::MAX };
@@ -173,7 +173,7 @@ fn frame_that_is_not_one_batch_is_refused() {
         Invalid::Malformed(Malformed::HeaderTruncated { available: 0 })
     ));
     for magic in [0, 1, 3, 255] {
-        // An old message is shorter than today's header, and is still named for what it is.
+        // A v0 or v1 message can be shorter than a v2 header, but is still reported by its magic.
         let old = Draft::one_record().set(position::MAGIC, &[magic]).seal();
         assert!(matches!(
             refusal(&old[..30]),
@@ -233,7 +233,7 @@ fn log_append_time_of_a_client_is_refused_where_it_would_count() {
     let refused = validate_produced(&flagged.clone().seal(), &leaders_time).map(|_| ());
     assert!(matches!(refused, Err(Invalid::TimestampType)));
     assert!(validate_produced(&flagged.clone().seal(), &OPEN).is_ok());
-    // Without a time of its own the batch has only that of a leader.
+    // If the batch has no timestamp of its own, the flag would take effect.
     let timeless = flagged.set(position::MAX_TIMESTAMP, &[0xff; 8]).seal();
     assert!(matches!(refusal(&timeless), Invalid::TimestampType));
 }
@@ -253,7 +253,8 @@ fn attributes_without_a_meaning_for_producers_are_taken() {
 
 #[test]
 fn plain_records_that_are_numbered_otherwise_are_numbered_anew() {
-    // Two equal offsets; a gap; backwards from below zero, with a time and a header.
+    // The cases are duplicate offsets, a gap, and descending offsets that go negative (with
+    // timestamps and a header).
     let bodies: [&[&[u8]]; 3] = [
         &[&NULLS, &NULLS],
         &[&NULLS, &[7, 0, 6, 1, 1, 0]],
@@ -271,7 +272,7 @@ fn plain_records_that_are_numbered_otherwise_are_numbered_anew() {
         let numbers: Vec<_> = numbers.map(|it| it.expect("sound").offset.get()).collect();
         assert_eq!(numbers, [0, 1]);
         for (index, fields) in (0..).zip(fields) {
-            // No other byte of a record has changed.
+            // Only the offset delta has changed.
             let mut wanted = fields.to_vec();
             wanted[2] = 2 * index;
             let stands = checked.body().windows(wanted.len()).any(|it| it == wanted);
@@ -343,7 +344,7 @@ fn first_rule_that_fails_is_the_answer() {
     let validate = |bytes: &[u8], rules: &Rules| {
         validate_produced(bytes, rules).expect_err("everything is wrong with it")
     };
-    // Base offset, size, checksum, counts: all wrong, then put right one by one.
+    // Start with base offset, size, CRC and counts all wrong, then fix them one at a time.
     let wrong_count = Draft::one_record().set(position::RECORD_COUNT, &[0; 4]);
     let mut bytes = wrong_count.seal();
     bytes[position::CRC] ^= 1;
@@ -395,7 +396,7 @@ fn records_outside_the_timestamp_window_are_listed() {
         timestamp_window: window,
         ..OPEN
     };
-    // Both ends are inside, and "no timestamp" always is.
+    // Both bounds are inclusive, and -1 (no timestamp) is always accepted.
     let inside = batch_of(&[(900, None), (1010, None), (-1, None)]);
     assert!(validate_produced(&inside, &rules).is_ok());
 
@@ -442,7 +443,7 @@ fn compacted_topic_lists_the_records_without_key() {
     assert_eq!(errors.errors[0].batch_index, 1);
     assert_eq!(errors.errors[0].rejection, Rejection::KeyMissing);
 
-    // A timestamp among the reasons decides the code.
+    // If any timestamp is invalid, the timestamp error takes precedence.
     let both = batch_of(&[(1000, None), (5000, Some(b"key"))]);
     let refused = validate_produced(&both, &rules);
     assert!(matches!(refused, Err(Invalid::Timestamps(errors)) if errors.count == 2));
@@ -478,7 +479,7 @@ fn timestamps_among_many_missing_keys_decide_the_code_wherever_they_stand() {
     assert!(matches!(refused, Err(Invalid::Timestamps(_))));
 }
 
-/// Puts bytes that are compressed already into a batch of as many records.
+/// Wraps an already compressed body in a batch that declares `record_count` records.
 fn packed(compression: Compression, record_count: i32, body: &[u8]) -> Vec<u8> {
     let codec = match compression {
         Compression::None => 0,
@@ -557,7 +558,7 @@ fn lz4_frame_without_its_end_is_refused() {
 
 #[test]
 fn what_zstd_writes_at_any_level_is_taken() {
-    // The same bytes again, further apart than the window of level 19.
+    // Repeat some bytes at a distance greater than the 8 MiB window of level 19.
     let mut random = 7_u32;
     let mut value: Vec<u8> = std::iter::repeat_with(|| {
         random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -593,7 +594,8 @@ fn what_zstd_writes_at_any_level_is_taken() {
             );
             written
         } else {
-            // The header asks for the whole window however little follows; to fill it takes long.
+            // The frame header declares the full window even for a tiny input, and compressing
+            // enough data to fill it would be slow.
             encoder.write_all(&record(&NULLS)).expect("memory suffices");
             encoder.finish().expect("memory suffices")
         };

@@ -1,4 +1,5 @@
-//! What is appended is read back: from the tail, from the segments, after a restart, after a kill.
+//! Appended batches can be read back from the tail and from segments, also after a restart or a
+//! kill.
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ both_arms!(reads_obey_their_limits, |dir| async move {
         async move { log.read(offset(from), limits).await }
     };
     let end = |result: &storage::ReadResult| result.end.map(Offset::get);
-    // An offset inside a batch is answered with the whole batch.
+    // Reading from an offset inside a batch returns the whole batch.
     let result = read(3, 5000, 20, FirstBatch::Whole).await.unwrap();
     let first = stored(&bytes_of(result.chunks).await)[0].clone();
     assert_eq!(first.first, offset(2));

@@ -1,4 +1,4 @@
-//! What is written behind the batches, so that a load reads little: the index and the snapshots.
+//! Indexes and snapshots are written in the background, so that loading a log reads little data.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,14 +10,14 @@ use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
 use crate::support::*;
 
-/// The one log's directory.
+/// Returns the directory of the only log.
 async fn log_directory(dir: &Path) -> PathBuf {
     let logs = dir.join("data").join("logs");
     let listed = runtime::list_dir(&logs).await.expect("the log is there");
     logs.join(&listed.first().expect("there is one log").name)
 }
 
-/// Waits until a file has at least so many bytes.
+/// Waits until the file has at least `size_min` bytes.
 async fn grown(path: &Path, size_min: usize) {
     let has_grown = async {
         loop {
@@ -39,7 +39,7 @@ both_arms!(
             .await
             .unwrap();
         let log = node.log(0);
-        // 20 MiB in as many batches: no block of entries.
+        // Twenty batches of 1 MiB, which is too few to fill a block of index entries.
         for number in 0..20 {
             let producer = Producer {
                 id: ProducerId(77),
@@ -49,7 +49,7 @@ both_arms!(
             append_durably(&log, &batch_of(&[NOW.0], 1024 * 1024, 1, Some(producer))).await;
         }
         let directory = log_directory(&dir).await;
-        // A header and eight entries of 32 bytes at least, and zeros up to a block.
+        // The index has a header and at least eight 32-byte entries, padded with zeros to a block.
         grown(&directory.join("00000000000000000000.index"), 4096).await;
         grown(&directory.join("snapshot-1"), 1).await;
         node.close().await;
@@ -63,9 +63,10 @@ both_arms!(
             .await
             .unwrap();
         let log = node.log(0);
-        // A second at least since the index was written, which it never was.
+        // An index is written at most once per second, so wait out the first second.
         runtime::sleep(Duration::from_millis(1100)).await;
-        // Enough to be written out: 70 entries, less than a block and much less than 8 MiB.
+        // These 70 entries are enough to trigger a write, although they are less than a block and
+        // cover far less than 8 MiB.
         for seed in 0..70 {
             append_durably(&log, &batch(1, 16 * 1024, seed)).await;
         }

@@ -1,4 +1,4 @@
-//! Memory and files stay within their limits, and lookups do not depend on what is cached.
+//! Memory use and files stay within their limits, and lookup results do not depend on the cache.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const BATCHES: i64 = 3_000;
 
 const CACHE_SIZE: ByteCount = ByteCount::kib(16);
 
-/// Opens a log with an index entry for each batch, in segments of about 1,000 batches.
+/// Opens a log with one index entry per batch and about 1,000 batches per segment.
 async fn with_large_indexes(dir: &Path) -> Node {
     let options = StoreOptions {
         index_cache_size_max: CACHE_SIZE,
@@ -26,7 +26,7 @@ async fn with_large_indexes(dir: &Path) -> Node {
     Node::open_with(dir, options, 1, config).await.unwrap()
 }
 
-/// Writes one record for each offset, whose timestamp is that offset after [`NOW`].
+/// Writes one record per offset, with timestamp [`NOW`] plus the offset.
 async fn fill(dir: &Path) {
     let node = with_large_indexes(dir).await;
     for number in 0..BATCHES {
@@ -60,7 +60,7 @@ both_arms!(
         let scattered = (0..100).map(|step| step * 1_237 % BATCHES);
         for number in scattered.chain([0, 126, 127, 128, BATCHES - 1]) {
             assert_finds(&node.log(0), number).await;
-            // The index of the last segment is in memory as a whole when the log has just been loaded.
+            // Right after loading, the whole index of the last segment is in memory.
             let cached = node.store.metrics().index_cache_bytes;
             assert!(number == 0 || cached <= CACHE_SIZE.0, "{cached}");
         }

@@ -1,4 +1,4 @@
-//! Compaction: what stays, what it looks like to whoever reads, and what a restart finds.
+//! Compaction: which records it keeps, what readers see, and what survives a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -20,7 +20,7 @@ use types::{ByteCount, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::support::*;
 
-/// What a test knows of a record: its offset, key and value.
+/// A record's offset, key and value.
 pub(crate) type Known = (i64, String, Option<String>);
 
 const RULES: Compaction = Compaction {
@@ -48,7 +48,7 @@ async fn open_with(dir: &Path, config: LogConfig) -> Node {
         .unwrap()
 }
 
-/// A batch of records; without a value they are tombstones.
+/// Builds a batch of keyed records. A record without a value is a tombstone.
 pub(crate) fn keyed(records: &[(&str, Option<&str>)], compression: Compression, at: i64) -> Bytes {
     let mut builder = BatchBuilder::new(compression);
     push(&mut builder, records, at);
@@ -67,7 +67,7 @@ fn push(builder: &mut BatchBuilder, records: &[(&str, Option<&str>)], at: i64) {
     }
 }
 
-/// Text that no codec makes small.
+/// Returns about 300 bytes of text that compresses poorly.
 fn noise(seed: u64) -> String {
     let mut state = seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let mut text = String::new();
@@ -80,7 +80,7 @@ fn noise(seed: u64) -> String {
     text
 }
 
-/// Appends `count` batches of three records over `keys` keys, with a value of 300 bytes each.
+/// Appends `count` batches of three records each, with `keys` distinct keys and 300-byte values.
 pub(crate) async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
     for number in from..from + count {
         let name = |place: u64| format!("key {}", (number * 7 + place * 3) % keys);
@@ -97,7 +97,7 @@ pub(crate) async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
     }
 }
 
-/// Compacts until nothing is due.
+/// Runs compaction until no log needs it, and returns the number of passes.
 pub(crate) async fn compact(node: &Node, now: i64) -> usize {
     compact_within(node, now, ByteCount::kib(64)).await
 }
@@ -140,14 +140,14 @@ fn records_of(bytes: &[u8]) -> Vec<Known> {
     found
 }
 
-/// Reads from an offset to the end as a consumer does: records below it are left out.
+/// Reads from `from` to the end like a consumer, skipping records below `from`.
 pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
     let mut found = Vec::new();
     let mut next = offset(from);
     while next < log.positions().durable {
         let read = log.read(next, limits(log, size_max)).await.unwrap();
         let Some(end) = read.end else {
-            // The log was cut in a gap.
+            // The log was truncated inside an offset gap.
             break;
         };
         found.extend(records_of(&bytes_of(read.chunks).await));
@@ -157,7 +157,7 @@ pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
     found
 }
 
-/// What must be left of records: of each key the last one.
+/// Returns the last record of each key, which compaction must keep.
 fn last_of_each_key(all: &[Known]) -> Vec<Known> {
     let last: BTreeMap<&str, i64> = all.iter().map(|it| (it.1.as_str(), it.0)).collect();
     let is_last = |it: &&Known| last[it.1.as_str()] == it.0;
@@ -240,7 +240,8 @@ both_arms!(
                 let found = log.epoch_end(epoch(asked)).await.unwrap().unwrap();
                 assert_eq!(found.end, offset(end), "epoch {asked}");
             }
-            // Nothing but the batches says so after this.
+            // Delete the snapshots and indexes, so that the next load has only the batches to go
+            // on.
             node.kill();
             for name in file_names(&dir).await {
                 if name.starts_with("snapshot") || is_a(&name, "index") {
@@ -307,7 +308,7 @@ both_arms!(
         let log = node.log(0);
         fill(&log, 0, 100, 5).await;
         let before = consume(&log, 0, 64 * 1024).await;
-        // What was answered is sent later.
+        // Hold on to a read result, like a Fetch response that is sent later.
         let answer = log.read(offset(0), limits(&log, 10_000)).await.unwrap();
         let reading = {
             let log = node.log(0);
@@ -338,12 +339,12 @@ both_arms!(
     |dir| async move {
         let node = open(&dir).await;
         fill(&node.log(0), 0, 200, 3).await;
-        // Now all of it is in its segments.
+        // A clean shutdown writes everything to the segments.
         node.close().await;
         let node = open(&dir).await;
         let count = |names: &[String]| names.iter().filter(|it| is_a(it, "log")).count();
         let before = count(&file_names(&dir).await);
-        // The first pass makes them small, the next puts them together.
+        // The first pass shrinks the segments, and the second merges them.
         compact(&node, NOW.0).await;
         fill(&node.log(0), 200, 30, 3).await;
         compact(&node, NOW.0).await;
@@ -362,7 +363,7 @@ both_arms!(
         let log = node.log(0);
         fill(&log, 0, 300, 151).await;
         let before = consume(&log, 0, 64 * 1024).await;
-        // Room for 75 keys.
+        // The key map has space for 75 keys.
         let passes = compact_within(&node, NOW.0, ByteCount(2_400)).await;
         assert!(passes > 2, "{passes}");
         let after = consume(&log, 0, 64 * 1024).await;
@@ -379,7 +380,7 @@ both_arms!(a_compacted_log_is_cut_and_deleted_from, |dir| async move {
     fill(&node.log(0), 0, 200, 10).await;
     compact(&node, NOW.0).await;
     let left = consume(&node.log(0), 0, 64 * 1024).await;
-    // Into a gap: no offset is used twice.
+    // Truncate inside a gap. The log must end exactly there, so that no offset is reused.
     let gap = (100..600)
         .find(|at| left.iter().all(|it| it.0 / 3 != at / 3))
         .unwrap();
@@ -432,7 +433,7 @@ both_arms!(
         let compacted = compactor.run_next(NOW).await.unwrap();
         assert_eq!(compacted, None, "its segments are others by now");
         cutting.await;
-        // It has the store, which would outlive the kill.
+        // The compactor holds a reference that would keep the store alive after the kill.
         drop(compactor);
         let left = consume(&node.log(0), 0, 64 * 1024).await;
         assert_eq!(left.len(), 303);
@@ -462,7 +463,7 @@ both_arms!(
                 None => compaction.await,
             });
             anew.await.unwrap();
-            // Neither the log nor its store is taken out of service.
+            // Neither the log nor its store has gone offline.
             append_durably(&log, &batch(1, 10, 1)).await;
             assert_eq!(log.positions().start, again);
         }
@@ -526,7 +527,7 @@ both_arms!(
         let node = open(&dir).await;
         fill(&node.log(0), 0, 200, 10).await;
         node.close().await;
-        // Now no journal has anything of it that would heal the damage.
+        // Restart once more, so that no journal data is left that could repair the corruption.
         open(&dir).await.close().await;
         let names = file_names(&dir).await;
         let segments: Vec<_> = names.iter().filter(|it| is_a(it, "log")).collect();
@@ -584,7 +585,7 @@ both_arms!(
             matches!(refused, RepairError::Compacted { .. }),
             "{refused}"
         );
-        // What another replica has compacted alike is just what was there.
+        // Batches from a replica that was compacted the same way restore the original content.
         let find = async |_, next| {
             Some(FoundBatches {
                 next,
@@ -610,10 +611,10 @@ both_arms!(ages_say_what_is_compacted_and_when, |dir| async move {
     let node = open_with(&dir, slow).await;
     let log = node.log(0);
     fill(&log, 0, 100, 5).await;
-    // The last record is of a second later than the first.
+    // The last record is about one second newer than the first.
     assert_eq!(compact(&node, NOW.0 + 60_000).await, 0);
     assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 300);
-    // Nothing was sent since, and yet the last segment is closed.
+    // The active segment is rolled even though nothing more was appended.
     assert_eq!(compact(&node, NOW.0 + 60_001).await, 1);
     assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 5);
     fill(&log, 100, 100, 5).await;

@@ -1,8 +1,9 @@
-//! Crashes at random moments under a random load, on the simulated machine: what was acknowledged is
-//! there, in its place, and nothing that was cut off comes back. Then the same with a rule of storage
-//! broken on purpose, which must be noticed.
+//! Crashes a simulated node at random times under a random load. Acknowledged batches must survive
+//! at their offsets, and truncated batches must not reappear. The mutant tests check that the same
+//! run detects deliberately introduced bugs.
 //!
-//! A tiny ring, so that it laps; 24 logs; batches of 25 bytes to 24 KiB; a truncation every 5 ms.
+//! The load uses a journal small enough to wrap around, 24 logs, batches of 25 bytes to 24 KiB, and
+//! a truncation every 5 ms.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -19,23 +20,25 @@ const LOGS: u64 = 24;
 const CLIENTS: usize = 12;
 const LIVES: u64 = 4;
 
-/// Seeds that have failed: a deletion during a truncation; a replay that acted on a chunk which a
-/// killed process had written and a power failure during that replay then took; a cut at a segment's
-/// start, after which the segment before was never closed.
+/// Seeds that once found a bug:
+/// - a prefix deletion during a truncation;
+/// - a replay that used an unsynced chunk of a killed process, which a power failure during the
+///   replay then lost;
+/// - a truncation at the start of a segment, after which the previous segment was never closed.
 const REGRESSIONS: [u64; 3] = [37, 272, 826];
 
-/// What one log must hold.
+/// The expected contents of one log.
 #[derive(Default)]
 struct Model {
-    /// What was appended, in order, acknowledged or not.
+    /// All appended batches in order, acknowledged or not.
     batches: Vec<Stored>,
-    /// Everything below was acknowledged.
+    /// All offsets below this were acknowledged.
     acknowledged: i64,
-    /// A truncation that was begun and has not returned: where it cuts.
+    /// The target offset of a truncation that has not returned yet.
     cutting: Option<i64>,
-    /// Being cut or deleted from: the other waits its turn.
+    /// Set during a truncation or prefix deletion, so that the two do not overlap.
     busy: bool,
-    /// A start that was asked for and may hold already.
+    /// The highest log start offset requested so far. It may or may not be durable yet.
     start: i64,
 }
 
@@ -55,7 +58,8 @@ impl Model {
         self.acknowledged = self.acknowledged.min(self.end());
     }
 
-    /// Checks what a restart found, and goes on from there: it must not change any more.
+    /// Checks the recovered log against the model. Everything recovered counts as acknowledged from
+    /// now on.
     fn check(&mut self, number: u64, start: Offset, found: &[Stored]) {
         self.busy = false;
         if let Some(to) = self.cutting.take() {
@@ -66,7 +70,8 @@ impl Model {
                 .rfind(stays)
                 .map_or(start, |batch| batch.end);
             if found.last().map_or(start, |batch| batch.end) == cut_end {
-                // The cut was in the journal. Else it was not, and everything acknowledged stays.
+                // The truncation reached the journal. If it had not, all acknowledged batches would
+                // have to be present.
                 self.cut(to);
             }
         }
@@ -108,7 +113,7 @@ fn random_below(limit: u64) -> u64 {
 }
 
 fn random_batch() -> Vec<u8> {
-    // Mostly small, some of many blocks.
+    // Most batches are small, but some span several blocks.
     let size = match random_below(10) {
         0..5 => random_below(200),
         5..9 => random_below(4_000),
@@ -118,7 +123,7 @@ fn random_batch() -> Vec<u8> {
     batch(1, size, runtime::random_u64()).to_vec()
 }
 
-/// Appends to random logs and acknowledges, for ever.
+/// Appends to random logs forever, and records each acknowledgement in the model.
 async fn client(node: Rc<Node>, models: Models) {
     loop {
         let number = random_below(LOGS);
@@ -146,7 +151,7 @@ async fn client(node: Rc<Node>, models: Models) {
     }
 }
 
-/// Cuts a random log at a random place, every 5 ms.
+/// Truncates a random log at a random offset every 5 ms.
 async fn cutter(node: Rc<Node>, models: Models) {
     loop {
         runtime::sleep(Duration::from_millis(5)).await;
@@ -177,7 +182,7 @@ async fn cutter(node: Rc<Node>, models: Models) {
     }
 }
 
-/// Deletes the beginning of a random log, now and then.
+/// Deletes a prefix of a random log every 7 ms.
 async fn deleter(node: Rc<Node>, models: Models) {
     loop {
         runtime::sleep(Duration::from_millis(7)).await;
@@ -230,7 +235,7 @@ async fn life(path: &Path, models: Models) {
     );
 }
 
-/// One seed: several lives, each ended by a crash; returns the trace's hash.
+/// Crashes and restarts a node several times, and returns the trace hash.
 fn run(seed: u64) -> u64 {
     let simulation = Simulation::new(seed);
     let models: Models = Rc::default();
@@ -262,7 +267,7 @@ fn run(seed: u64) -> u64 {
 
 #[test]
 fn nothing_acknowledged_is_lost_and_nothing_cut_comes_back() {
-    // More of them for a longer look: RIVERRUN_CRASH_SEEDS=from..to.
+    // Set `RIVERRUN_CRASH_SEEDS=from..to` to run more seeds.
     let asked = std::env::var("RIVERRUN_CRASH_SEEDS").ok();
     let range = asked.as_deref().and_then(|range| range.split_once(".."));
     let (from, to) = match range {
@@ -352,7 +357,7 @@ mod mutants {
 
     use storage::mutants::{Mutant, choose};
 
-    /// How many seeds a mutant may survive.
+    /// The number of seeds within which a mutant must be caught.
     const SEEDS_MAX: u64 = 150;
 
     fn is_caught(mutant: Mutant) -> bool {

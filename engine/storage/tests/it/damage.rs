@@ -1,4 +1,4 @@
-//! Damage at rest: it is told, it is never served, and whatever else there is stays readable.
+//! Corrupt data on disk is reported and never served, and the rest of the log stays readable.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ both_arms!(
 
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
-        // The batch with the bad byte is the 25th.
+        // The flipped byte is in the 25th batch.
         let before = read_from(&log, offset(0), 50_000).await;
         assert!(
             matches!(before, Err(ReadError::Corrupt { .. })),
@@ -70,12 +70,13 @@ both_arms!(
         let node = Node::open_with(&dir, tiny_options(), 1, config())
             .await
             .unwrap();
-        // More than lies between two snapshots: what is older is not read at the next load.
+        // Write more than the snapshot interval, so that the next load does not read the older
+        // data.
         for seed in 0..120 {
             append_durably(&node.log(0), &batch(1, 100_000, seed)).await;
         }
         node.close().await;
-        // In the fifth batch of the first of many segments.
+        // Corrupt the fifth batch of the first segment.
         flip(&only_segment(&dir, 0), 450_000).await;
 
         let node = Node::open_with(&dir, tiny_options(), 1, config())
@@ -129,7 +130,7 @@ both_arms!(
     }
 );
 
-/// A batch of one record with about 1,000 bytes: the index has a place for every fifth.
+/// Returns a one-record batch of about 1,000 bytes. Every fifth such batch gets an index entry.
 pub(crate) fn numbered(sequence: i32) -> Bytes {
     let producer = Producer {
         id: ProducerId(77),
@@ -150,14 +151,15 @@ pub(crate) async fn send(log: &Log, sequence: i32) -> Result<Repeated, AppendErr
     Ok(appended.repeated)
 }
 
-/// Twelve batches in a segment without a snapshot: all of them are read again at the next load.
+/// Writes twelve batches to a segment without a snapshot, so that the next load rereads all of
+/// them.
 async fn twelve(dir: &Path) {
     let node = Node::open(dir, 1).await;
     for sequence in 0..12 {
         assert_eq!(send(&node.log(0), sequence).await, Ok(Repeated::No));
     }
     node.kill();
-    // This start puts them into the segment.
+    // This restart replays the batches into the segment.
     Node::open(dir, 1).await.kill();
 }
 
@@ -165,12 +167,12 @@ both_arms!(
     damage_behind_the_snapshot_is_not_served_and_the_rest_is,
     |dir| async move {
         twelve(&dir).await;
-        // In the value of the eighth.
+        // Corrupt the value of the eighth batch.
         flip(&only_segment(&dir, 0), 7 * ByteCount::of(&eighth()).0 + 500).await;
         for _ in 0..2 {
             let node = Node::open(&dir, 1).await;
             let log = node.log(0);
-            // Twice: the second time the log knows where reads of it stopped.
+            // Read twice, because the second time the log already knows where the corruption is.
             for _ in 0..2 {
                 let at = read(&log, 7, 12).await.map(|read| read.end);
                 assert!(matches!(at, Err(ReadError::Corrupt { .. })), "{at:?}");
@@ -187,7 +189,7 @@ both_arms!(
                 let behind = read_from(&log, offset(from), 50_000).await.unwrap();
                 assert_eq!(behind.len(), usize::try_from(12 - from).unwrap());
             }
-            // Neither are repeats taken for new, nor is anything written for nothing.
+            // A duplicate is still detected, and is not written again.
             assert_eq!(send(&log, 11).await, Ok(Repeated::Yes));
             assert_eq!(log.positions().end, offset(12));
             node.kill();
@@ -195,7 +197,7 @@ both_arms!(
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
         assert_eq!(send(&log, 12).await, Ok(Repeated::No));
-        // Who deletes what is before it has a log without damage again.
+        // Moving the log start offset past the corruption makes the whole log readable again.
         assert_eq!(log.delete_prefix(offset(8)).await.unwrap(), offset(8));
         assert_eq!(read_all(&log).await.len(), 5);
         node.close().await;
@@ -207,8 +209,8 @@ both_arms!(
     |dir| async move {
         twelve(&dir).await;
         let size = ByteCount::of(&eighth()).0;
-        // The length in the eighth's header: what stands behind it may be anything, a batch within a
-        // value for instance.
+        // Corrupt the length of the eighth batch. The bytes after it can no longer be trusted: they
+        // could be a batch embedded in a record value.
         flip(&only_segment(&dir, 0), 7 * size + 10).await;
         for end in [12, 13] {
             let node = Node::open(&dir, 1).await;
@@ -226,7 +228,7 @@ both_arms!(
     }
 );
 
-/// What a sound log has, as another node would send it.
+/// Reads batches from an intact log, as another replica would send them for a repair.
 pub(crate) async fn found_in(log: &Log, from: Offset, until: Offset) -> Option<FoundBatches> {
     let limits = ReadLimits {
         size_max: ByteCount::kib(8),
@@ -256,7 +258,7 @@ both_arms!(
         node.close().await;
         let directory = dir.join("data/logs").join(log_id(0).directory_name());
         let size = ByteCount::of(&batch(1, 4_000, 0)).0;
-        // In a value and in a length of the first segment, and in the last one.
+        // Corrupt a value and a length in the first segment, and a value in the last one.
         flip(&only_segment(&dir, 0), 2 * size + 100).await;
         flip(&only_segment(&dir, 0), 9 * size + 10).await;
         let mut names = runtime::list_dir(&directory).await.unwrap();

@@ -1,4 +1,4 @@
-//! Deleted records leave the disk, also those of the last segment.
+//! Deleted records are removed from the disk, including those in the active segment.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ async fn segment_names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Opens a log of 30 batches that are all in its one segment file.
+/// Opens a log whose 30 batches are all in one segment file.
 async fn written(dir: &Path) -> Node {
     let node = Node::open(dir, 1).await;
     for sequence in 0..30 {

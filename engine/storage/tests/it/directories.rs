@@ -1,4 +1,5 @@
-//! Several data directories: which are opened, which are made, and what one out of service answers.
+//! Tests with several data directories: opening them, creating them, and the errors of an offline
+//! one.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use types::{ByteCount, LeaderEpoch, NodeId, ShardId};
 use crate::metadata::founder;
 use crate::support::*;
 
-/// Opens the directories `first`, and these beside it, in the order that a broker opens them.
+/// Opens the directory `first` and then `others`, in the same order as a broker.
 async fn open(dir: &Path, others: &[&str]) -> Result<DataDirs, Error> {
     let others: Vec<PathBuf> = others.iter().map(|name| dir.join(name)).collect();
     let first = DataDirs::open_first(&dir.join("first"), &others, NodeId(1)).await?;
@@ -20,12 +21,12 @@ async fn open(dir: &Path, others: &[&str]) -> Result<DataDirs, Error> {
     DataDirs::open(first, &others).await
 }
 
-/// What became of the directories beside the first.
+/// Returns the result of opening each directory other than the first.
 fn beside(dirs: &DataDirs) -> Vec<Result<&DataDir, &Error>> {
     dirs.all().skip(1).map(|(_, opened)| opened).collect()
 }
 
-/// Has a run get as far as the first shard's store in every directory.
+/// Opens and closes the store of shard 0 in every directory.
 async fn use_all(dirs: &DataDirs) {
     for (_, opened) in dirs.all() {
         let layout = opened.unwrap().layout();
@@ -57,7 +58,7 @@ both_arms!(
         assert!(ids[0] != ids[1] && ids[0] != first && ids[1] != first);
         use_all(&dirs).await;
         drop(dirs);
-        // In another order beside the first, they are the same.
+        // The directories keep their IDs when they are listed in a different order.
         let dirs = open(&dir, &["b", "a"]).await.unwrap();
         assert!(dirs.is_complete());
         let again: Vec<_> = beside(&dirs).iter().map(|it| it.unwrap()).collect();
@@ -98,7 +99,8 @@ both_arms!(
             assert_eq!(runtime::exists(&place).await.unwrap(), is_there);
         }
         assert_eq!(runtime::list_dir(&place).await.unwrap(), []);
-        // Nor is another one made beside it, nor is it enough not to name it any more.
+        // While one is missing, no new directory is created, and removing it from the configuration
+        // does not help.
         let dirs = open(&dir, &["b", "c"]).await.unwrap();
         assert!(matches!(
             beside(&dirs)[1],
@@ -106,7 +108,7 @@ both_arms!(
         ));
         drop(dirs);
         assert!(!open(&dir, &["b"]).await.unwrap().is_complete());
-        // Back in its place, nothing has happened.
+        // Once the directory is back, the node opens normally.
         runtime::remove_dir_all(&place).await.unwrap();
         runtime::rename(&away, &place).await.unwrap();
         assert!(open(&dir, &["a", "b"]).await.unwrap().is_complete());
@@ -179,7 +181,8 @@ both_arms!(
 both_arms!(
     what_is_wrong_with_another_directory_is_its_own_affair,
     |dir| async move {
-        // A file, something else's directory, another cluster's, a damaged one, one in use.
+        // The cases are a regular file, an unrelated directory, another cluster's directory, a
+        // corrupt one and a locked one.
         runtime::write_file_durably(&dir.join("file"), b"x")
             .await
             .unwrap();
@@ -232,7 +235,7 @@ both_arms!(
                 until: offset(7),
                 first_batch: FirstBatch::Whole,
             };
-            // An offset that it does not know may well be there.
+            // The error must not be `OutOfRange`, because the offset may well exist on the disk.
             let read = log.read(offset(5), limits).await;
             assert!(matches!(read, Err(ReadError::Offline(Offline::Failed))));
             let size = log.size().await;
@@ -300,7 +303,7 @@ both_arms!(
         assert!(!dirs.is_complete());
         let found = beside(&dirs);
         assert!(found[0].is_err() && found[1].is_ok());
-        // Only what was closed in order is said to be.
+        // Only directories that were closed cleanly get the `clean` marker.
         dirs.close_clean(&[true, true, false]).await.unwrap();
         let marks = [first, a.clone(), b].map(|path| path.join("clean"));
         for (mark, is_there) in marks.iter().zip([true, false, false]) {

@@ -1,4 +1,4 @@
-//! The data directory.
+//! Opening a single data directory.
 
 use runtime::both_arms;
 use storage::{DataDir, Error, Shutdown};

@@ -1,4 +1,4 @@
-//! What a disk may do: fail, be full, lose or change bytes at rest.
+//! Disk faults: I/O errors, slow operations, a full disk, and lost or corrupted data.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use types::ByteCount;
 
 use crate::support::*;
 
-/// Where the chunks of a fresh journal file begin, and a place inside the first one's payload.
+/// The position of the first chunk in a new journal file.
 const FIRST_CHUNK: u64 = 4 * 4096;
 
 both_arms!(
@@ -87,7 +87,7 @@ both_arms!(a_lost_index_is_made_again, |dir| async move {
     node.close().await;
 });
 
-/// Runs a body on one simulated node, with the means to change its disk.
+/// Runs `body` on a simulated node, passing it a function that changes the disk's behaviour.
 fn on_node<F>(body: impl Fn(Rc<dyn Fn(DiskPlan)>) -> F + Clone + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -107,7 +107,7 @@ where
     }
 }
 
-/// Appends until one fails; returns how many were acknowledged and why it ended.
+/// Appends until the log goes offline. Returns the number of acknowledged batches and the reason.
 async fn append_until_offline(node: &Node) -> (u64, Offline) {
     let log = node.log(0);
     for seed in 0..10_000 {
@@ -145,7 +145,7 @@ fn a_failed_write_or_sync_takes_the_store_offline_and_loses_nothing() {
             });
             let (count, why) = append_until_offline(&node).await;
             assert_eq!(why, Offline::Failed);
-            // For ever, and for every log of the shard.
+            // The failure is permanent and affects every log of the store.
             let other = append(&node.log(1), &batch(1, 10, 1)).await;
             assert_eq!(other, Err(AppendError::Offline(Offline::Failed)));
             assert!(node.store.metrics().offline.is_some());
@@ -158,15 +158,15 @@ fn a_failed_write_or_sync_takes_the_store_offline_and_loses_nothing() {
     }
 }
 
-/// A reader in order is answered with file ranges out of the index: no read for the header of the batch
-/// that does not fit any more.
+/// A sequential reader gets file ranges computed from the index alone. The header of the first
+/// batch that does not fit is not read from disk.
 #[test]
 fn what_this_run_wrote_is_told_without_asking_the_disk() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
-        // Three times what the tail holds.
+        // Write three times the size of the tail.
         for seed in 0..300 {
             append_durably(&log, &batch(1, 10_000, seed)).await;
         }
@@ -176,7 +176,7 @@ fn what_this_run_wrote_is_told_without_asking_the_disk() {
             first_batch: FirstBatch::Whole,
         };
         let (first, end) = (log.positions().start, offset(100));
-        // Finds the place, and has the index in memory.
+        // The first read finds the position and loads the index.
         log.read(first, limits).await.unwrap();
         let slow = DiskFault {
             times: u64::MAX,
@@ -198,7 +198,7 @@ fn what_this_run_wrote_is_told_without_asking_the_disk() {
     });
 }
 
-/// What an operation of some files takes from now on: a second.
+/// Returns a disk plan that delays `operation` by one second on the matching files.
 fn slow(operation: Operation, path_contains: &str) -> DiskPlan {
     let fault = DiskFault {
         path_contains: path_contains.to_owned(),
@@ -211,7 +211,7 @@ fn slow(operation: Operation, path_contains: &str) -> DiskPlan {
     }
 }
 
-/// A log of many segments, started again: nothing of its past is in memory.
+/// Writes a log of many segments and restarts, so that none of its state is loaded.
 async fn started_again(dir: &Path, segment_size: ByteCount, batches: u64) -> Node {
     let config = small_segments(segment_size);
     let open = || Node::open_with(dir, tiny_options(), 2, config);
@@ -225,7 +225,8 @@ async fn started_again(dir: &Path, segment_size: ByteCount, batches: u64) -> Nod
 
 #[test]
 fn a_log_that_is_removed_while_its_index_is_made_again_costs_nobody_else() {
-    // Each read takes a second: before, while and after the segment is read for its index.
+    // Each read takes a second. Remove the log before, during and after the scan that rebuilds the
+    // index.
     for half_seconds in 1..8 {
         on_node(move |set_disk| async move {
             let dir = PathBuf::from("/disk");
@@ -250,7 +251,7 @@ fn a_log_that_is_removed_while_its_index_is_made_again_costs_nobody_else() {
 
 #[test]
 fn a_segment_that_is_closed_while_the_past_is_read_is_known_whole() {
-    // Each sync takes a second: the past is read before, while and after the segment is closed.
+    // Each sync takes a second. Load the log before, during and after the segment is closed.
     for half_seconds in 1..8 {
         on_node(move |set_disk| async move {
             let dir = PathBuf::from("/disk");
@@ -279,7 +280,7 @@ fn a_segment_that_is_closed_while_the_past_is_read_is_known_whole() {
     }
 }
 
-/// Stores of one shard share nothing: so a node can keep several directories, each with its own health.
+/// The stores of a shard share no state, so each data directory can fail independently.
 #[test]
 fn a_failed_directory_takes_no_other_with_it() {
     for (operation, place) in [
@@ -341,7 +342,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_deletions_and_goes_on_by_itself(
         assert_eq!(refused, AppendError::Full);
         assert!(node.store.metrics().is_full);
         assert_eq!(u64::try_from(read_all(&log).await.len()).unwrap(), count);
-        // Half of it is deleted: there is space again.
+        // Deleting half of the log frees space.
         let half = offset(i64::try_from(count / 2).unwrap());
         log.delete_prefix(half).await.unwrap();
         let resumed = async {
@@ -397,8 +398,8 @@ both_arms!(
         const LOGS: u64 = 30;
         let options = StoreOptions {
             open_files_max: 1,
-            // What the log had acknowledged keeps the oldest file. A fast writer must not have filled the others
-            // before that is found out.
+            // The failed log's acknowledged batches pin the oldest journal file. Make the files
+            // large enough that the others do not fill up before the failure is detected.
             journal_file_size: ByteCount::mib(1),
             journal_file_size_max: ByteCount::mib(1),
             journal_size_max: ByteCount::mib(4),
@@ -411,7 +412,7 @@ both_arms!(
         let segment = crate::damage::only_segment(&dir, 0);
         let elsewhere = dir.join("elsewhere");
         let mut rounds = 0;
-        // More logs than files may be open: none stays so.
+        // There are more logs than `open_files_max`, so no file stays open.
         let mut write_to_others = async || {
             assert!(rounds < 1_000, "the log is not written to its files");
             for number in 1..LOGS {
@@ -419,7 +420,7 @@ both_arms!(
             }
             rounds += 1;
         };
-        // Not while the segment is being created.
+        // Wait until the segment has been created before replacing it.
         append_durably(&taken, &batch(1, 3_000, 0)).await;
         while taken.positions().written < taken.positions().end {
             write_to_others().await;
@@ -439,7 +440,8 @@ both_arms!(
         assert_eq!(refused, Offline::Failed);
         assert_eq!(node.store.offline(), None);
         assert_eq!(read_all(&node.log(2)).await.len() as u64, rounds);
-        // What it acknowledged is needed by the next start: a close does not let go of it.
+        // The next start needs the failed log's acknowledged batches, so closing must keep the
+        // journal.
         node.store.close().await.unwrap_err();
         node.kill();
 
@@ -461,7 +463,8 @@ fn a_large_batch_on_a_slow_disk_holds_up_no_other_log() {
         let node = Node::open(&dir, 2).await;
         append_durably(&node.log(1), &batch(1, 100, 0)).await;
         set_disk(slow(Operation::Write, ".log"));
-        // Four times what all others may have in memory, and each piece takes a second.
+        // The batch is four times the size of the tail, and writing each piece of it takes a
+        // second.
         let large = append(&node.log(0), &batch(1, 4_000_000, 1)).await.unwrap();
         let began = runtime::now();
         for seed in 0..200 {

@@ -1,4 +1,5 @@
-//! A first start that ends anywhere: the next one succeeds, and a third finds what the second wrote.
+//! If the first start crashes at any point, the second succeeds, and the third finds the second's
+//! data.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ use types::{NodeId, ShardId};
 use crate::metadata::{append as append_entry, open_log};
 use crate::support::*;
 
-/// Starts as a broker does, with two directories, and appends; returns how many batches there were.
+/// Starts like a broker with two directories and appends a batch. Returns the number of batches
+/// found.
 async fn start() -> usize {
     let (first, others) = (Path::new("/deep/first"), [PathBuf::from("/deep/second")]);
     let opened = DataDirs::open_first(first, &others, NodeId(1)).await;
@@ -61,7 +63,7 @@ fn a_start_that_was_killed_at_any_operation_leaves_the_next_one_free() {
                 move |_mesh: runtime::Mesh<(), ()>| {
                     let started = Rc::clone(&started);
                     async move {
-                        // Each start that came to its end has left a batch.
+                        // Every completed start appended one batch.
                         assert!(start().await >= started.get());
                         started.set(started.get() + 1);
                     }
@@ -77,7 +79,8 @@ fn a_start_that_was_killed_at_any_operation_leaves_the_next_one_free() {
             for _ in 0..2 {
                 simulation.restart(&node, main.clone());
                 simulation.join(&node);
-                // It takes what only the killed process knew of, names as well.
+                // A power failure also loses whatever the killed process had not synced, including
+                // directory entries.
                 simulation.crash(&node, Crash::Power);
             }
             if is_whole {

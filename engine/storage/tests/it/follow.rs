@@ -1,4 +1,5 @@
-//! Logs that follow a leader: copies, cuts back to older epochs, new beginnings, the high watermark.
+//! Follower logs: copying batches, truncating to older epochs, resetting the log, and the high
+//! watermark.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs}
 
 use crate::support::*;
 
-/// A batch as a leader has it.
+/// Returns a batch that a leader has stamped with its offset and epoch.
 fn led(first: i64, count: usize, leader_epoch: i32, seed: u64) -> Bytes {
     led_of(&batch(count, 60, seed), first, leader_epoch)
 }
@@ -27,7 +28,7 @@ fn together(batches: &[Bytes]) -> Bytes {
     batches.concat().into()
 }
 
-/// Copies, waiting for room as a follower does.
+/// Copies batches into the log like a follower, waiting while the log is busy.
 async fn copy(log: &Log, bytes: &Bytes) -> Result<Offset, CopyError> {
     loop {
         match log.copy(bytes, NOW) {
@@ -42,7 +43,7 @@ async fn copy_durably(log: &Log, batches: &[Bytes]) {
     log.durable_to(end).await.unwrap();
 }
 
-/// Reads everything from an offset to the log's end, synced or not.
+/// Reads from `from` to the log end offset, including unsynced data.
 async fn read_on(log: &Log, from: Offset, size_max: u64) -> Bytes {
     let mut all = Vec::new();
     let mut next = from;
@@ -54,7 +55,7 @@ async fn read_on(log: &Log, from: Offset, size_max: u64) -> Bytes {
         };
         let read = log.read(next, limits).await.unwrap();
         let Some(end) = read.end else {
-            // The log was cut in a gap.
+            // The log was truncated inside an offset gap.
             break;
         };
         all.extend(bytes_of(read.chunks).await);
@@ -93,7 +94,7 @@ both_arms!(
     |dir| async move {
         let node = open(&dir, 2).await;
         let (leader, follower) = (node.log(0), node.log(1));
-        // Whatever clock and settings it has.
+        // The follower's own timestamp type must not affect the copy.
         follower.set_config(LogConfig {
             timestamp_type: record::TimestampType::LogAppendTime,
             ..follower.config()
@@ -104,11 +105,11 @@ both_arms!(
                 leader.start_epoch(next).await.unwrap();
             }
             let sequence = producer(i32::try_from(number).unwrap());
-            // Some are larger than the journal takes.
+            // Some batches are too large for the journal.
             let size = if number % 20 == 7 { 200_000 } else { 900 };
             let bytes = batch_of(&[NOW.0 + 5], size, number, Some(sequence));
             append(&leader, &bytes).await.unwrap();
-            // Not synced yet: the follower need not wait for that.
+            // The follower can fetch the batch before the leader has synced it.
             let news = read_on(&leader, follower.positions().end, 100_000).await;
             assert!(!news.is_empty());
             copy(&follower, &news).await.unwrap();
@@ -125,7 +126,7 @@ both_arms!(
             let [of_leader, of_follower] = ends;
             assert_eq!(of_leader.await.unwrap(), of_follower.await.unwrap());
         }
-        // As a leader it tells repeats from news.
+        // If the follower becomes the leader, it detects duplicates.
         let again = batch_of(&[NOW.0 + 5], 900, 59, Some(producer(59)));
         let again = append(&follower, &again).await.unwrap();
         assert_eq!((again.first, again.repeated), (offset(59), Repeated::Yes));
@@ -159,7 +160,8 @@ both_arms!(
                 "{length} bytes"
             );
         }
-        // Offset and epoch stand in front, and no checksum covers them.
+        // Skip the first 16 bytes, because the CRC does not cover the base offset and the leader
+        // epoch.
         for bit in 16 * 8..good.len() * 8 {
             let mut bytes = good.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -179,7 +181,8 @@ both_arms!(
         let mut node = open(&dir, 1).await;
         let log = node.log(0);
         copy_durably(&log, &[led(0, 10, 1, 1)]).await;
-        // It led in epoch 5; who leads now has records of epoch 3 there.
+        // This replica led in epoch 5, but the new leader has records from epoch 3 at the same
+        // offsets.
         log.start_epoch(epoch(5)).await.unwrap();
         append_durably(&log, &batch(10, 60, 2)).await;
         log.truncate(offset(10)).await.unwrap();
@@ -228,7 +231,7 @@ both_arms!(
         }
         log.note_epoch(epoch(6), offset(5));
         assert_eq!(log.latest_epoch(), epoch(6));
-        // Nobody waits for it, but what is synced later has it in front.
+        // Recording an epoch does not wait for a sync, but any later sync makes it durable.
         copy_durably(&log, &[led(5, 1, 6, 2)]).await;
         log.truncate(offset(5)).await.unwrap();
         let node = reopen(node, &dir, 1).await;
@@ -236,7 +239,8 @@ both_arms!(
         let log = node.log(0);
         let last = log.last_record_epoch().await.unwrap();
         assert_eq!(last, Some(epoch(2)), "that of epoch 6 was cut off");
-        // Another leader has a record of epoch 4 there, which says more than an epoch without any.
+        // Another leader has a record from epoch 4 at this offset, which overrides an epoch with no
+        // records.
         copy_durably(&log, &[led(5, 1, 4, 3)]).await;
         assert_eq!(log.latest_epoch(), epoch(4));
         log.note_epoch(epoch(7), offset(6));
@@ -256,7 +260,8 @@ both_arms!(
     |dir| async move {
         let mut node = open(&dir, 1).await;
         let large = |first| led_of(&batch(1, 200_000, 9), first, 1);
-        // Also in front of the first, and around one that the journal does not take.
+        // There are gaps before the first batch and on both sides of a batch too large for the
+        // journal.
         let sent = [
             led(7, 3, 0, 1),
             led(20, 1, 1, 2),
@@ -275,7 +280,8 @@ both_arms!(
             }
             node = reopen(node, &dir, 1).await;
         }
-        // In memory and in the segment; each time the log ends where it was cut.
+        // Truncate both in memory and in the segment. The log must end exactly at the requested
+        // offset.
         for (to, left) in [(45, 4), (35, 3), (25, 2), (15, 1)] {
             for is_in_memory in [true, false] {
                 let log = node.log(0);
@@ -318,7 +324,8 @@ both_arms!(
         };
         copy_durably(&filled, &fill(0, 9)).await;
         filled.advance_high_watermark(offset(70));
-        // Behind its end, before its start, within, at its end; and a log that never had a file.
+        // Reset the log past its end, before its start, in the middle and at its end. The last case
+        // is a log that never had a file.
         let begun = [(0, 500), (0, 20), (0, 60), (0, 143), (0, 0), (1, 99)];
         for ((number, first), older) in begun.into_iter().zip((0..9).rev()) {
             let log = node.log(number);
@@ -336,7 +343,7 @@ both_arms!(
             }
             let log = node.log(number);
             log.begin_at(offset(first)).await.unwrap();
-            // Another history, and an older epoch.
+            // Copy different batches with an older epoch.
             let sent = fill(first + 3, older);
             copy_durably(&log, &sent).await;
             node = reopen(node, &dir, 2).await;
@@ -390,7 +397,7 @@ both_arms!(
                 let progress = reached(appended.end).await;
                 assert_eq!(progress.high_watermark, progress.acknowledged);
                 assert!(number == 1 || progress.durable >= appended.end);
-                // It is nobody else's to move.
+                // Callers cannot advance the high watermark of a single replica.
                 log.advance_high_watermark(offset(1_000));
                 assert_eq!(log.positions().high_watermark, appended.end);
             }
@@ -421,7 +428,7 @@ both_arms!(
             assert_eq!(log.positions().high_watermark, offset(found));
         }
         assert!(watched.await >= offset(7));
-        // The next frame takes it along.
+        // The next journal frame persists the high watermark.
         copy_durably(&log, &[led(10, 10, 0, 2)]).await;
         let node = reopen(node, &dir, 1).await;
         let log = node.log(0);
@@ -432,7 +439,7 @@ both_arms!(
         copy_durably(&log, &[led(10, 3, 0, 3)]).await;
         log.advance_high_watermark(offset(12));
         node.close().await;
-        // So does the end of a run.
+        // A clean shutdown persists it too.
         let node = open(&dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.positions().high_watermark, offset(12));
@@ -482,7 +489,7 @@ both_arms!(
         let node = reopen(node, &dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.tombstones_removed(), offset(90));
-        // What follows a cut may be another history.
+        // Truncation resets the offset, because the log may diverge from here on.
         log.truncate(offset(0)).await.unwrap();
         assert_eq!(log.tombstones_removed(), offset(0));
         node.close().await;
@@ -503,7 +510,7 @@ both_arms!(
                 .remove_log(removed.id().incarnation)
                 .await
                 .unwrap();
-            // Twice around the ring.
+            // Write enough to wrap around the journal twice.
             for seed in 0..100 {
                 append_durably(&other, &batch(1, 20_000, seed)).await;
             }

@@ -1,4 +1,4 @@
-//! Records that look like what storage writes for itself: whatever a client sends stays its text.
+//! Record values that imitate storage's own formats are never interpreted as such.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
@@ -8,7 +8,8 @@ use types::ByteCount;
 
 use crate::support::*;
 
-/// A chunk header of version 1 without frames, far ahead of every real one.
+/// Returns a version 1 chunk header with no frames and a sequence number far ahead of any real
+/// chunk.
 fn old_chunk() -> Vec<u8> {
     let mut header = Vec::new();
     header.extend(b"rrch");
@@ -24,7 +25,7 @@ fn old_chunk() -> Vec<u8> {
     header
 }
 
-/// One of version 2, by somebody who knows everything but the secret.
+/// Returns a version 2 chunk header that is correct except for the secret.
 fn chunk() -> Vec<u8> {
     let mut header = Vec::new();
     header.extend(b"rrch");
@@ -44,7 +45,8 @@ fn chunk() -> Vec<u8> {
     header
 }
 
-/// A batch whose value is full of them; the shift brings them to every place of a block in time.
+/// Returns a batch whose value repeats `chunk`. Varying `shift` eventually aligns a copy with every
+/// position in a block.
 fn batch_of_chunks(chunk: &[u8], shift: usize) -> Bytes {
     let mut value = vec![0; shift % 16];
     while value.len() < 15_000 {
@@ -70,7 +72,7 @@ both_arms!(
             for closes in [true, false, false] {
                 let node = Node::open(&dir, 1).await;
                 assert_eq!(read_all(&node.log(0)).await.len(), count);
-                // The ring has 1 MiB: it laps.
+                // Write enough to wrap around the 1 MiB journal.
                 for shift in 0..110 {
                     append_durably(&node.log(0), &batch_of_chunks(chunk, shift)).await;
                 }
@@ -103,13 +105,13 @@ fn of_value(value: &[u8]) -> Vec<u8> {
 both_arms!(
     a_batch_within_a_record_is_never_read_for_one_of_the_log,
     |dir| async move {
-        // No entry of an index leads past the damage.
+        // No index entry may point past the corruption.
         let config = LogConfig {
             index_interval: ByteCount::mib(1),
             ..config()
         };
         let open = || Node::open_with(&dir, tiny_options(), 1, config);
-        // Where a damaged length of the batch leads to stands the batch that is to come next.
+        // Put a forged next batch exactly where the corrupted length will point.
         let mut value = vec![0; 30_000];
         let whole = of_value(&value);
         let length = u32::from_be_bytes(whole[8..12].try_into().unwrap());
@@ -117,7 +119,7 @@ both_arms!(
         let mut forged = of_value(b"forged");
         forged[..8].copy_from_slice(&2_i64.to_be_bytes());
         forged[12..16].fill(0);
-        // Behind the value stands the number of headers.
+        // The value is followed by one byte, the header count.
         let place = damaged_end - (whole.len() - 1 - value.len());
         value[place..place + forged.len()].copy_from_slice(&forged);
 

@@ -1,5 +1,5 @@
-//! A disk without room, be it the disk's or a quota's: nothing that was accepted is lost, nothing goes
-//! offline for it, and whatever stopped goes on by itself.
+//! When the disk is full or a quota is exhausted, no accepted data is lost, nothing goes offline,
+//! and writes resume automatically once there is space.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use types::{ByteCount, NodeId};
 use crate::metadata::{append as append_entry, open_log};
 use crate::support::*;
 
-/// Runs a body on a simulated node.
+/// Runs `body` on a simulated node.
 fn on_node<F: Future<Output = ()> + 'static>(body: impl Fn(NodeHandle) -> F + Clone + 'static) {
     let simulation = runtime::sim::Simulation::new(1);
     let main = move |_mesh: runtime::Mesh<(), ()>| body(this_node());
@@ -24,7 +24,7 @@ fn config() -> LogConfig {
     small_segments(ByteCount::kib(128))
 }
 
-/// A reserve that takes what the tails hold.
+/// Returns options whose disk reserve is large enough for the contents of the tails.
 fn options() -> StoreOptions {
     StoreOptions {
         reserve_size: ByteCount::mib(2),
@@ -36,7 +36,7 @@ async fn open(dir: &Path) -> Result<Node, Error> {
     Node::open_with(dir, options(), 2, config()).await
 }
 
-/// Leaves what release 0.1.0 kept beside the log of a coordinator.
+/// Writes the `state` file that release 0.1.0 kept next to a coordinator's log.
 async fn keep_state(dir: &Path, log: &Log) {
     let directory = dir.join("data/logs").join(log.id().directory_name());
     runtime::create_dir_all(&directory).await.unwrap();
@@ -45,7 +45,7 @@ async fn keep_state(dir: &Path, log: &Log) {
     assert_eq!(log.kept_state().await.unwrap().unwrap(), b"groups");
 }
 
-/// Gives every free block to somebody else.
+/// Shrinks the disk so that no block is free.
 async fn fill(node: &NodeHandle, bound: Bound) {
     let space = runtime::disk_space(Path::new("/")).await.unwrap();
     node.set_disk(DiskPlan {
@@ -55,7 +55,7 @@ async fn fill(node: &NodeHandle, bound: Bound) {
     });
 }
 
-/// Appends until that is taken; fails if it is not within a minute.
+/// Retries an append until it is accepted. Panics after one minute.
 async fn append_when_taken(node: &Node) {
     let log = node.log(0);
     let taken = async {
@@ -134,8 +134,8 @@ fn a_batch_too_large_for_the_reserve_waits_for_room() {
     });
 }
 
-/// Fails each operation of a kind in turn as on a full disk: there is room again when the reserve has
-/// been given back.
+/// Returns a disk plan in which one `operation` fails with a full disk, after `after` successful
+/// ones. This simulates a disk that has space again once the reserve is released.
 fn full_once(operation: Operation, after: u64) -> DiskPlan {
     DiskPlan {
         faults: vec![DiskFault::once(operation, after, DiskError::Full)],
@@ -163,7 +163,7 @@ fn no_operation_that_finds_the_disk_full_takes_a_store_offline() {
                     if let Ok(appended) = appended {
                         node.log(1).durable_to(appended.end).await.unwrap();
                     }
-                    // One that goes straight to its segment.
+                    // This batch is large enough to bypass the journal.
                     if seed % 13 == 0
                         && let Ok(appended) = append(&node.log(1), &batch(1, 300_000, seed)).await
                     {
@@ -212,14 +212,14 @@ fn no_operation_that_finds_the_disk_full_prevents_a_start() {
     }
 }
 
-/// Adds an entry to the metadata log, if there is room for it.
+/// Appends an entry to the metadata log and syncs it. Fails if there is no space.
 async fn decide(log: &MetadataLog, content: &mut LogContent, data: &[u8]) -> Result<(), Error> {
     log.make_room(ByteCount::of(data)).await?;
     append_entry(log, content, data);
     log.sync().await
 }
 
-/// Deletions are entries of the metadata log: they make the room that all others wait for.
+/// Deletions are recorded in the metadata log, so it must stay writable for space to be freed.
 #[test]
 fn the_metadata_log_takes_entries_on_a_full_disk() {
     for bound in [Bound::Disk, Bound::Quota] {
@@ -233,8 +233,8 @@ fn the_metadata_log_takes_entries_on_a_full_disk() {
             let (dir, log, mut content) = open().await;
             decide(&log, &mut content, b"a topic").await.unwrap();
             drop((dir, log));
-            // Somebody else takes what is free, whenever there is something, and no start needs more than
-            // the one before left to it.
+            // Another process takes all free space after every start. No start may need more space
+            // than the previous one left reserved.
             fill(&handle, bound).await;
             for _ in 0..5 {
                 let (dir, log, _) = open().await;
@@ -243,7 +243,7 @@ fn the_metadata_log_takes_entries_on_a_full_disk() {
             }
             let (dir, log, mut content) = open().await;
             fill(&handle, bound).await;
-            // More than the rest of a block.
+            // Write more than fits in the last partial block.
             for _ in 0..100 {
                 decide(&log, &mut content, &[7; 1_000]).await.unwrap();
             }
@@ -273,7 +273,7 @@ fn a_metadata_log_that_found_no_room_takes_entries_again_when_there_is_some() {
             usize::from(taken),
             "nothing was begun"
         );
-        // The log goes on without the snapshot that there was no room for.
+        // The log stays usable after a snapshot fails for lack of space.
         let mut smaller = content.clone();
         smaller.snapshot.state = vec![1; 100_000];
         assert!(log.replace(&smaller).await.is_err());
@@ -284,7 +284,8 @@ fn a_metadata_log_that_found_no_room_takes_entries_again_when_there_is_some() {
     });
 }
 
-/// Whatever finds the disk full, the next try succeeds: nothing is lost, and nothing written twice.
+/// After any operation fails on a full disk, the retry succeeds, and no entry is lost or
+/// duplicated.
 #[test]
 fn no_operation_that_finds_the_disk_full_ends_the_metadata_log() {
     for operation in [

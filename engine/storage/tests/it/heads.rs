@@ -1,4 +1,4 @@
-//! Damage in the heads of journal files: nothing that was acknowledged is lost without a word.
+//! Corruption in the head of a journal file never causes silent loss of acknowledged data.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +8,10 @@ use types::ByteCount;
 
 use crate::support::*;
 
-/// How many blocks the head of a shard with a few logs has: two headers, two tables.
+/// The size of a journal head in blocks for a shard with few logs: two headers and two tables.
 const HEAD_BLOCKS: u64 = 4;
 
-/// Returns the file that was begun last in the newest run.
+/// Returns the most recently started journal file of the latest generation.
 async fn newest_file(dir: &Path) -> PathBuf {
     let shard = dir.join("data/shard-0");
     let mut newest = None;
@@ -22,7 +22,7 @@ async fn newest_file(dir: &Path) -> PathBuf {
         let path = shard.join(&entry.name);
         let bytes = runtime::read_file(&path, ByteCount::mib(64)).await.unwrap();
         if bytes.is_empty() {
-            // The process was killed when it had just created the file.
+            // The process was killed right after it created the file.
             continue;
         }
         let generation = u32::from_le_bytes(bytes[16..20].try_into().unwrap());
@@ -44,7 +44,7 @@ async fn spoil(path: &Path, blocks: impl Iterator<Item = u64>) {
     file.close().await.unwrap();
 }
 
-/// Leaves a journal with so many acknowledged batches, by a process that was killed.
+/// Appends `batches` acknowledged batches and kills the node, leaving them in the journal.
 async fn killed(dir: &Path, batches: u64) {
     let node = Node::open(dir, 1).await;
     for seed in 0..batches {
@@ -70,7 +70,8 @@ both_arms!(
 both_arms!(
     a_newest_head_that_is_damaged_is_reported_and_never_passed_over,
     |dir| async move {
-        // In the first file of a run there is no older head of it; later there is one.
+        // With 3 batches, the corrupt head is the only one of its generation. With 50, there is an
+        // older one.
         for batches in [3, 50] {
             let dir = dir.join(batches.to_string());
             killed(&dir, 30).await;

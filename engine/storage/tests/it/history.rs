@@ -1,4 +1,5 @@
-//! Epochs, truncation, deletion, retention and lookups by time, before and after a restart.
+//! Leader epochs, truncation, prefix deletion, retention and timestamp lookups, before and after a
+//! restart.
 
 use std::time::Duration;
 
@@ -58,12 +59,12 @@ both_arms!(
         for seed in 0..40 {
             append_durably(&log, &batch(2, 2_000, seed)).await;
         }
-        // In the tail, through a batch: the whole batch goes.
+        // Truncating inside a batch in the tail removes the whole batch.
         log.truncate(offset(77)).await.unwrap();
         assert_eq!(log.positions().end, offset(76));
         log.start_epoch(epoch(1)).await.unwrap();
         append_durably(&log, &batch(1, 10, 100)).await;
-        // Far back, into a segment that was closed.
+        // Truncate into a closed segment.
         log.truncate(offset(10)).await.unwrap();
         assert_eq!(log.positions().end, offset(10));
         assert_eq!(log.latest_epoch(), epoch(0));
@@ -110,7 +111,8 @@ both_arms!(indexes_before_a_cut_stay_as_they_are, |dir| async move {
     node.close().await;
     let before = indexes().await;
     assert!(before.len() > 5);
-    // Into the last segment: those before it would take as long to read as they are large.
+    // Truncate within the last segment. Rebuilding the earlier indexes would mean reading those
+    // segments in full.
     let mut node = open().await;
     for to in [117, 115] {
         node.log(0).truncate(offset(to)).await.unwrap();
@@ -160,7 +162,7 @@ both_arms!(
             append_durably(&log, &batch(1, 1_000, seed)).await;
         }
         log.size().await.unwrap();
-        // Each as far as its entry for the journal, and no further.
+        // Poll each operation once, so that it queues its journal entry but does not complete.
         let (mut first, mut leader) = (
             std::pin::pin!(log.delete_prefix(offset(30))),
             std::pin::pin!(log.start_epoch(epoch(3))),
@@ -198,11 +200,13 @@ both_arms!(
             }
         }
         node.close().await;
-        // Nothing is in memory now: a read goes from file to file, and a deletion overtakes it at any of them.
+        // Nothing is cached after the restart, so a read opens one file after another, and the
+        // deletion can overtake it at any of them.
         let node = open().await;
         let mut ends = std::collections::BTreeSet::new();
         for index in 0..LOGS {
-            // What was checked once is sent unchecked: the last segment here.
+            // Read the last segment first. Data that has been verified once is served without
+            // another check.
             let last = read_from(&node.log(index), offset(112), 64 * 1024).await;
             assert_eq!(last.unwrap().len(), 4);
             let (reader, log) = (node.log(index), node.log(index));
@@ -247,7 +251,7 @@ both_arms!(a_deleted_prefix_stays_deleted, |dir| async move {
     assert!(log.size().await.unwrap() < before);
     let below = read_from(&log, offset(50), 1000).await;
     assert!(matches!(below, Err(ReadError::OutOfRange { .. })));
-    // The start lies inside a batch, which is returned whole.
+    // The log start offset is inside a batch, which is returned whole.
     assert_eq!(
         read_from(&log, offset(51), 1000).await.unwrap()[0].first,
         offset(50)
@@ -292,7 +296,7 @@ both_arms!(retention_deletes_by_size_and_by_age, |dir| async move {
         ..by_size
     };
     log.set_config(by_age);
-    // Nothing is older than 100 s yet, then all of it is.
+    // At first no record is older than 100 s. Later all of them are.
     let start = log.positions().start;
     log.apply_retention(TimestampMs(NOW.0 + 60_000))
         .await
@@ -349,7 +353,8 @@ both_arms!(a_time_finds_the_exact_record, |dir| async move {
         .await
         .unwrap();
     let log = node.log(0);
-    // Three records a batch, 10 ms apart; one late record in the middle.
+    // Each batch has three records 10 ms apart. One record in the middle has a much later
+    // timestamp.
     for number in 0..60_i64 {
         let base = 1_000 + number * 30;
         let late = if number == 30 { 90_000 } else { base + 20 };
@@ -411,7 +416,8 @@ both_arms!(a_time_finds_the_exact_record, |dir| async move {
     node.close().await;
 });
 
-/// A batch at offset 0 that is small inside, one at 1 to 3 that is not, and a small one at 4.
+/// Appends a small batch at offset 0, one that decompresses to many MiB at offsets 1 to 3, and a
+/// small one at offset 4.
 async fn append_one_that_is_large_inside(log: &Log) {
     append_durably(log, &batch_of(&[1_000], 10, 1, None)).await;
     append_durably(log, &large_inside(&[2_000, 3_000, 2_500])).await;
@@ -431,7 +437,8 @@ both_arms!(
         let log = node.log(0);
         append_one_that_is_large_inside(&log).await;
         assert_eq!(find(&log, 900).await, Some(0));
-        // All of it is in memory: nothing else makes this wait.
+        // The batch is in memory, so the lookup can only be pending because it runs on a helper
+        // thread.
         let looked = race(find(&log, 2_100), async {}).await;
         assert_eq!(looked, Either::Right(()));
         let found = (find(&log, 2_000).await, find(&log, 2_100).await);
@@ -500,7 +507,7 @@ both_arms!(
             let positions = log.positions();
             assert!(positions.acknowledged >= appended.end && positions.durable <= appended.end);
         }
-        // The sync follows by itself.
+        // The sync happens in the background.
         log.durable_to(offset(50)).await.unwrap();
         node.kill();
         let node = Node::open_with(&dir, tiny_options(), 2, config)
@@ -511,7 +518,7 @@ both_arms!(
     }
 );
 
-/// Opens a store whose second log does not wait for syncs.
+/// Opens a store whose second log acknowledges without waiting for a sync.
 async fn open_mixed(dir: &std::path::Path) -> Node {
     let os = LogConfig {
         durability: Durability::Os,
@@ -528,7 +535,8 @@ both_arms!(
         let node = open_mixed(&dir).await;
         let (synced, unsynced) = (node.log(0), node.log(1));
         let mut rounds = 0;
-        // Small rounds that share blocks, large ones that fill some, and synced ones between them.
+        // Mix small rounds that share a block, large rounds that fill blocks, and occasional synced
+        // rounds.
         for seed in 0..120 {
             let size = [20, 300, 9_000][usize::try_from(seed % 3).unwrap()];
             let appended = append(&unsynced, &batch(1, size, seed)).await.unwrap();
@@ -560,7 +568,7 @@ both_arms!(
         assert_eq!(waiting, Err(storage::Offline::Removed));
         append_durably(&node.log(0), &batch(1, 10, 0)).await;
         node.kill();
-        // The metadata knows the first log alone, and a later life of the second partition.
+        // The metadata now has only the first log and a new incarnation of the second partition.
         let node = Node::open(&dir, 1).await;
         let mut later = log_id(1);
         later.incarnation = types::Incarnation(9);

@@ -1,4 +1,5 @@
-//! Replicas whose damage hides epochs and producers: they give no answer that may be wrong.
+//! When corruption hides epochs or producer state, a replica returns an error rather than a
+//! possibly wrong result.
 
 use std::path::Path;
 
@@ -9,13 +10,13 @@ use types::ByteCount;
 use crate::damage::{found_in, numbered, only_segment, read, send};
 use crate::support::*;
 
-/// Where the fields of a batch are that the tests damage.
+/// Byte positions within a batch of the fields that the tests corrupt.
 const LENGTH: u64 = 10;
 const EPOCH: u64 = 12;
 const VALUE: u64 = 500;
 
-/// Two replicas of twelve batches without snapshot or index. Epoch 1 has the eighth alone, epoch 2 the next two.
-/// In log 0 a byte of one batch is damaged.
+/// Creates two replicas of twelve batches with no snapshot or index, and corrupts one byte of one
+/// batch in log 0. Epoch 1 contains only the eighth batch, and epoch 2 the next two.
 async fn replicas(dir: &Path, damaged: u64, field: u64) -> Node {
     let node = Node::open(dir, 2).await;
     for log in [node.log(0), node.log(1)] {
@@ -28,7 +29,7 @@ async fn replicas(dir: &Path, damaged: u64, field: u64) -> Node {
         }
     }
     node.kill();
-    // This start puts them into the segment.
+    // This restart replays the batches into the segment.
     Node::open(dir, 2).await.kill();
     let size = ByteCount::of(&numbered(0)).0;
     flip(&only_segment(dir, 0), damaged * size + field).await;
@@ -38,7 +39,7 @@ async fn replicas(dir: &Path, damaged: u64, field: u64) -> Node {
 async fn open(dir: &Path) -> Node {
     let node = Node::open(dir, 2).await;
     for log in [node.log(0), node.log(1)] {
-        // The first question about its past loads a log.
+        // The first epoch lookup loads the log.
         log.epoch_end(epoch(3)).await.unwrap();
         log.advance_high_watermark(offset(12));
     }
@@ -65,7 +66,7 @@ both_arms!(
     a_repeat_of_a_damaged_batch_waits_for_the_repair,
     |dir| async move {
         let mut node = replicas(&dir, 11, VALUE).await;
-        // No snapshot of a clean stop hides the hole.
+        // A clean shutdown must not write a snapshot that hides the hole.
         for _ in 0..2 {
             assert_eq!(send(&node.log(0), 11).await, Err(AppendError::Repairing));
             node.close().await;

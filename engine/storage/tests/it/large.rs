@@ -1,4 +1,4 @@
-//! Batches that are too large for the journal: they go straight to their segment.
+//! Batches that are too large for the journal are written directly to their segment.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -14,10 +14,10 @@ use types::limits::FRAME_SIZE_MAX;
 
 use crate::support::*;
 
-/// A batch of one record with a value of `size` bytes.
+/// Returns a one-record batch whose value has `size` bytes.
 fn large(size: usize, seed: u8) -> Bytes {
     let mut value = vec![seed; size];
-    // Each block of it differs.
+    // Make every block of the value different.
     for (number, block) in value.chunks_mut(4096).enumerate() {
         let number = number.to_le_bytes();
         let length = block.len().min(number.len());
@@ -49,7 +49,7 @@ async fn check(dir: &Path, sent: &[Bytes], segments: ByteCount) -> Node {
 both_arms!(
     batches_larger_than_the_journal_takes_are_kept_among_small_ones,
     |dir| async move {
-        // In one segment, and in one for nearly every batch.
+        // Test with a single segment, and with a new segment for nearly every batch.
         for segments in [ByteCount::mib(1024), ByteCount::kib(400)] {
             let dir = dir.join(segments.0.to_string());
             let mut sent: Vec<Bytes> = Vec::new();
@@ -58,7 +58,7 @@ both_arms!(
                 let log = node.log(0);
                 for size in [100, 300_000, 1_100_000, 5_000, 262_144, 200_000, 90] {
                     let batch = large(size, life);
-                    // Some wait for each other, some do not.
+                    // Wait for only some of the batches, so that the others overlap.
                     let appended = append(&log, &batch).await.unwrap();
                     if size % 100 == 0 {
                         log.durable_to(appended.end).await.unwrap();
@@ -78,7 +78,8 @@ both_arms!(
     }
 );
 
-/// On the real kernel alone: the simulated disk keeps every version of every page.
+/// Runs only on the real kernel, because the simulated disk keeps every version of every page in
+/// memory.
 #[cfg(feature = "uring")]
 #[test]
 fn a_batch_may_fill_a_whole_request() {
@@ -175,7 +176,7 @@ both_arms!(
         }
         log.durable_to(offset(6)).await.unwrap();
         assert_eq!(node.store.metrics().journal_payload_bytes, 0);
-        // The next run is written when this one has left the tail.
+        // The next batch is only written after these have left the tail.
         append_durably(&log, &large(40_000, 6)).await;
         assert!(log.positions().written >= offset(6));
         assert!(log.is_in_memory(offset(2)));

@@ -1,4 +1,5 @@
-//! Damage that looks like a gap or a new epoch: no batch is served with a wrong offset or epoch, or passed over.
+//! Corruption that looks like an offset gap or a new epoch must not cause a batch to be skipped, or
+//! to be served with a wrong offset or epoch.
 
 use std::path::Path;
 
@@ -12,7 +13,8 @@ use crate::compaction::compacted;
 use crate::damage::{found_in, only_segment};
 use crate::support::*;
 
-/// Where the fields of a batch are that the tests damage. A flip changes them by 64.
+/// Byte positions within a batch of the fields that the tests corrupt. A flip changes a field
+/// by 64.
 const BASE_OFFSET: u64 = 7;
 const EPOCH: u64 = 15;
 const MAGIC: u64 = 16;
@@ -20,7 +22,8 @@ const LAST_OFFSET_DELTA: u64 = 26;
 
 const BATCHES: u64 = 14;
 
-/// Batches of 65 records and equal size, not all of which get a place in the index. Every third follows a gap.
+/// Returns equally sized batches of 65 records, with a gap before every third one. Only some of
+/// them get an index entry.
 fn batches(gap: i64) -> Vec<Bytes> {
     let at = |number: u64| {
         let before = i64::try_from(number).unwrap();
@@ -41,7 +44,8 @@ async fn write(dir: &Path, logs: u64, batches: &[Bytes]) {
     node.close().await;
 }
 
-/// Reads from both ends of each batch and from the gap behind it; returns how many reads met damage.
+/// Reads from the first and last offset of each batch and from the gap after it. Returns the number
+/// of reads that reported corruption.
 async fn check_reads(log: &Log, want: &[Stored]) -> usize {
     let until = log.positions().end;
     let places = |it: &Stored| [it.first, offset(it.end.get() - 1), it.end];
@@ -75,7 +79,7 @@ async fn repair(log: &Log, sound: &Log) {
     log.repair(segment, find).await.unwrap();
 }
 
-/// Damages a field of each of the first `count` batches, one to a log.
+/// Corrupts `field` in each of the first `count` batches, using a separate log for each.
 async fn damage_each(dir: &Path, field: u64, count: u64) {
     let batches = batches(40);
     let (want, size) = (stored(&batches.concat()), ByteCount::of(&batches[0]).0);
@@ -101,7 +105,7 @@ both_arms!(a_damaged_count_of_offsets_is_no_gap, |dir| async move {
 });
 
 both_arms!(a_damaged_epoch_is_no_new_one, |dir| async move {
-    // Nothing contradicts the last batch.
+    // A corrupt epoch in the last batch is undetectable, because no later batch contradicts it.
     damage_each(&dir, EPOCH, BATCHES - 1).await;
 });
 
@@ -115,11 +119,11 @@ both_arms!(
         let node = Node::open(&dir, 2).await;
         assert!(check_reads(&node.log(0), &want).await > 0);
         repair(&node.log(0), &node.log(1)).await;
-        // The next start has only the journal's frame to go by.
+        // After a kill, the next start learns of the repair only from its journal frame.
         node.kill();
         Node::open(&dir, 2).await.close().await;
 
-        // The batch that would contradict a gap cannot be read either.
+        // Also corrupt the next batch, which would otherwise disprove the gap.
         flip(&only_segment(&dir, 0), BASE_OFFSET).await;
         flip(&only_segment(&dir, 0), size + MAGIC).await;
         let node = Node::open(&dir, 2).await;

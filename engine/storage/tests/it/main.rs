@@ -1,4 +1,4 @@
-//! The tests of storage through its public interface, on every arm there is.
+//! Tests of storage's public API, on every runtime backend.
 
 #[cfg(test)]
 mod append_and_read;

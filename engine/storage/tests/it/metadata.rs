@@ -1,4 +1,4 @@
-//! The metadata log: writes, syncs, snapshots, and logs of earlier releases.
+//! The metadata log: writes, syncs, snapshots, and upgrades from earlier releases.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use storage::{DataDir, Error, Layout, MetadataLog, join_records};
 use types::quorum::{Entry, EntryId, EntryKind, HardState, LogContent};
 use types::{ByteCount, NodeId, VoterId};
 
-/// The log's file in a data directory.
+/// The path of the log file within a data directory.
 const FILE: &str = "metadata/log-00000000000000000000";
 
 pub(crate) fn founder() -> VoterId {
@@ -18,13 +18,13 @@ pub(crate) async fn open_log(layout: &Layout) -> (MetadataLog, LogContent) {
     MetadataLog::open(layout, founder()).await.unwrap()
 }
 
-/// Writes the next entry of a log, in its last term, to what it holds and to the log itself.
+/// Appends an entry in the latest term to both `log` and the expected `content`.
 pub(crate) fn append(log: &MetadataLog, content: &mut LogContent, data: &[u8]) {
     let EntryId { term, index } = content.last();
     write(log, content, term, index + 1, data);
 }
 
-/// Writes an entry in place of those from `index` on.
+/// Writes an entry at `index`, replacing any entries from that index on.
 fn write(log: &MetadataLog, content: &mut LogContent, term: u64, index: u64, data: &[u8]) {
     let entry = Entry {
         id: EntryId { term, index },
@@ -46,7 +46,7 @@ both_arms!(what_is_synced_is_found_again, |dir| async move {
     let (log, mut content) = open_log(dir.layout()).await;
     assert_eq!(content, LogContent::founded_by(founder()));
     append(&log, &mut content, b"a");
-    // Larger than a block, so that units begin anywhere.
+    // Write more than a block, so that later units start at unaligned positions.
     append(&log, &mut content, &[7; 9_000]);
     log.sync().await.unwrap();
     log.sync().await.unwrap();
@@ -70,7 +70,7 @@ both_arms!(
         log.sync().await.unwrap();
         append(&log, &mut content, b"contained, never synced");
         content.snapshot.last = content.last();
-        // More than one piece of a file.
+        // The state is large enough to be written in several pieces.
         content.snapshot.state = vec![5; 3_000_000];
         content.entries.clear();
         log.replace(&content).await.unwrap();
@@ -110,7 +110,7 @@ both_arms!(a_torn_write_is_cut_off, |dir| async move {
     assert_eq!(open_log(dir.layout()).await.1, content);
 });
 
-/// What one node wrote for itself before there was a quorum: docs/formats/metadata_log.md.
+/// Encoders for the single-node format that predates the quorum. See docs/formats/metadata_log.md.
 pub(crate) mod version_2 {
     const SECRET: [u8; 16] = [3; 16];
 
@@ -121,7 +121,7 @@ pub(crate) mod version_2 {
         header
     }
 
-    /// A log whose first record has an index.
+    /// Encodes a log whose first record has index `base`.
     pub(crate) fn log(base: u64, records: &[&[u8]]) -> Vec<u8> {
         let head = [
             b"rrmu\x02\0\0\0",
@@ -148,7 +148,7 @@ pub(crate) mod version_2 {
         bytes
     }
 
-    /// The result of all records below an index.
+    /// Encodes a snapshot that covers all records below `index`.
     pub(crate) fn snapshot(index: u64, state: &[u8]) -> Vec<u8> {
         let length = u32::try_from(state.len()).unwrap().to_le_bytes();
         let header = [
@@ -161,8 +161,8 @@ pub(crate) mod version_2 {
     }
 }
 
-/// Puts the files of an earlier release into a data directory: a snapshot, the log behind it, and what a
-/// crash left of the one before.
+/// Writes the metadata files of an earlier release: a snapshot, the log that follows it, and an
+/// older log left behind by a crash.
 pub(crate) async fn put_earlier_log(layout: &Layout) {
     let metadata = layout.path().join("metadata");
     runtime::create_dir_all(&metadata).await.unwrap();
@@ -182,7 +182,7 @@ pub(crate) async fn put_earlier_log(layout: &Layout) {
     }
 }
 
-/// What becomes of them.
+/// Returns the content that the files of [`put_earlier_log`] are converted to.
 pub(crate) fn from_earlier_log() -> LogContent {
     let mut content = LogContent::founded_by(founder());
     content.snapshot.state = b"an image".to_vec();
@@ -230,7 +230,7 @@ both_arms!(a_damaged_log_is_refused, |dir| async move {
     };
     let metadata = Path::new(&data).join("metadata");
     runtime::create_dir_all(&metadata).await.unwrap();
-    // A snapshot without the log behind it.
+    // A snapshot whose log is missing.
     let snapshot = metadata.join("snapshot-00000000000000000003");
     let bytes = version_2::snapshot(3, b"an image");
     runtime::write_file_durably(&snapshot, &bytes)
@@ -242,7 +242,7 @@ both_arms!(a_damaged_log_is_refused, |dir| async move {
     let bytes = version_2::log(0, &[b"one"]);
     runtime::write_file_durably(&log, &bytes).await.unwrap();
     assert_eq!(refused().await, log);
-    // Neither this version nor another.
+    // A file in no known format.
     runtime::write_file_durably(&log, b"whatever")
         .await
         .unwrap();

@@ -1,5 +1,5 @@
-//! The metadata log after a crash at any operation of the disk: all that was synced is there, and nothing
-//! but what was written, in order.
+//! After a crash at any disk operation, the metadata log has everything that was synced, and only
+//! what was written, in order.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -13,7 +13,7 @@ use types::quorum::LogContent;
 
 use crate::metadata::{append, from_earlier_log, open_log, put_earlier_log};
 
-/// What the log held after each write, and which of that is durable.
+/// The log's content after each write, and the index of the last content that was synced.
 #[derive(Default)]
 struct Written {
     contents: RefCell<Vec<LogContent>>,
@@ -25,7 +25,7 @@ impl Written {
         self.contents.borrow_mut().push(content.clone());
     }
 
-    /// Checks what a start found, and goes on from there.
+    /// Checks the recovered content and makes it the new baseline.
     fn find(&self, found: &LogContent) {
         let mut contents = self.contents.borrow_mut();
         let place = contents.iter().rposition(|content| content == found);
@@ -43,7 +43,7 @@ impl Written {
         self.synced.set(self.contents.borrow().len() - 1);
     }
 
-    /// Opens the log and checks it.
+    /// Opens the log and checks its content.
     async fn open(&self) -> (DataDir, MetadataLog, LogContent) {
         let dir = DataDir::open(Path::new("/data"), NodeId(1)).await.unwrap();
         let (log, content) = open_log(dir.layout()).await;
@@ -55,7 +55,7 @@ impl Written {
     }
 }
 
-/// Opens the log, checks it, and writes; every fourth write is a snapshot.
+/// Opens and checks the log, then writes to it. Every fourth write is a snapshot.
 async fn run(written: &Written) {
     let (_dir, log, mut content) = written.open().await;
     for number in 0..12_u8 {
@@ -104,7 +104,8 @@ fn a_crash_at_any_operation_keeps_what_was_synced() {
             for _ in 0..2 {
                 simulation.restart(&node, main.clone());
                 simulation.join(&node);
-                // It takes what only the killed process knew of, names as well.
+                // A power failure also loses whatever the killed process had not synced, including
+                // directory entries.
                 simulation.crash(&node, Crash::Power);
             }
             if is_whole {
@@ -163,7 +164,7 @@ fn a_crash_at_any_operation_costs_nothing_of_an_earlier_release() {
                 let (log, mut content) = open_log(dir.layout()).await;
                 assert_eq!(content, from_earlier_log());
                 drop((log, dir));
-                // And once more, from the file that this start wrote.
+                // Open the log again, this time from the converted file.
                 let dir = DataDir::open(Path::new("/data"), NodeId(1)).await.unwrap();
                 let (log, found) = open_log(dir.layout()).await;
                 assert_eq!(found, content);
@@ -183,7 +184,7 @@ fn a_crash_at_any_operation_costs_nothing_of_an_earlier_release() {
     }
 }
 
-/// Of a write that no sync has covered, a power failure leaves any of its sectors.
+/// After a power failure, any subset of the sectors of an unsynced write may be on disk.
 #[test]
 fn writes_of_one_sync_may_be_torn_anywhere() {
     for seed in 0..runtime::testing::seeds(1_000) {

@@ -1,4 +1,5 @@
-//! Files that somebody deletes: their records are damaged, and nothing else is affected.
+//! If segment files are deleted externally, their records are reported as corrupt and nothing else
+//! is affected.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use crate::compaction::{compact, compacted, consume, file_names, fill, is_a};
 use crate::damage::{found_in, read};
 use crate::support::*;
 
-/// Each segment has ten batches of one record, and the last one five.
+/// The number of one-record batches. Each segment holds ten, and the last one five.
 const COUNT: i64 = 45;
 
 fn directory(dir: &Path) -> PathBuf {
@@ -21,7 +22,7 @@ fn file(dir: &Path, base: i64, extension: &str) -> PathBuf {
     directory(dir).join(format!("{base:020}.{extension}"))
 }
 
-/// Log 0 loses its files, and log 1 is another replica of it.
+/// Opens a node with two replicas of the same data. The tests delete the files of log 0.
 async fn open(dir: &Path) -> Node {
     let options = StoreOptions {
         open_files_max: 4,
@@ -54,12 +55,12 @@ enum Harm {
     /// The segments with these base offsets are deleted, but not their indexes.
     Segments(&'static [i64]),
     WithIndexes(&'static [i64]),
-    /// As by `: > file`.
+    /// The segment is truncated to zero bytes, as by `: > file`.
     Emptied(i64),
     Directory,
 }
 
-/// Each harm with the offsets that it takes.
+/// Each kind of file loss, with the offsets that it affects.
 const HARMS: [(Harm, std::ops::Range<i64>); 7] = [
     (Harm::Segments(&[0, 10]), 0..20),
     (Harm::WithIndexes(&[10, 20]), 10..30),
@@ -90,7 +91,7 @@ async fn harm(dir: &Path, harm: Harm) {
     }
 }
 
-/// Checks that exactly the lost offsets return an error, and that the fault names them.
+/// Asserts that exactly the lost offsets fail to read, and that the log's fault reports them.
 async fn assert_lost(log: &Log, lost: &std::ops::Range<i64>) {
     for at in 0..log.positions().end.get() {
         match read(log, at, at + 1).await {
@@ -118,7 +119,7 @@ async fn repair_from(log: &Log, other: Option<&Log>) {
     assert_eq!(log.fault(), None);
 }
 
-/// Returns the offsets of the records that a consumer gets.
+/// Returns the offsets of the records that a consumer would receive.
 async fn offsets(log: &Log) -> Vec<i64> {
     let batches = read_all(log).await.into_iter();
     let with_record = batches.filter(|batch| !batch.body.is_empty());
@@ -132,7 +133,8 @@ enum When {
     AfterStop,
 }
 
-/// Harms a log that has two more batches in the journal, unless it was stopped. Three more are written afterwards.
+/// Removes files from a log, then appends three batches. Unless the node was stopped cleanly, the
+/// journal holds two more batches at the time of the removal.
 async fn harmed(dir: &Path, what: Harm, when: When) -> Node {
     let mut node = written(dir).await;
     if when != When::AfterStop {
@@ -151,7 +153,7 @@ async fn harmed(dir: &Path, what: Harm, when: When) -> Node {
         }
     }
     write(&node, 3).await;
-    // An emptied file is noticed once it is open.
+    // An emptied file is only detected when it is opened.
     let _may_fail = read(&node.log(0), 20, 21).await;
     node.log(0).inspect_files().await.unwrap();
     node
@@ -282,7 +284,8 @@ both_arms!(
         let log = node.log(0);
         log.set_config(LogConfig::default());
         harm(&dir, Harm::Directory).await;
-        // Nobody inspects the files. The journal is reused several times, and some batches go past it.
+        // Do not call `inspect_files`. The journal wraps around several times, and some batches
+        // bypass it.
         for seed in 0..40 {
             let size = if seed % 10 == 0 { 200_000 } else { 30_000 };
             append_durably(&log, &batch(1, size, seed)).await;

@@ -1,4 +1,4 @@
-//! A data directory remembers that the power failed until that was reported.
+//! A data directory remembers a power failure until it has been reported.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -8,14 +8,14 @@ use runtime::sim::{Crash, Simulation};
 use storage::DataDirs;
 use types::NodeId;
 
-/// How a run ends.
+/// The way a run of the node ends.
 #[derive(Clone, Copy)]
 enum End {
     Clean,
     Crash(Crash),
 }
 
-/// Starts on the directory and returns whether the power may have failed since the run before.
+/// Opens the directory and returns whether it may have lost power since the previous run.
 async fn start(reports: bool, is_clean: bool) -> bool {
     let first = DataDirs::open_first(Path::new("/data"), &[], NodeId(1)).await;
     let mut dirs = DataDirs::open(first.unwrap(), &[]).await.unwrap();
@@ -33,7 +33,8 @@ async fn start(reports: bool, is_clean: bool) -> bool {
 #[test]
 fn only_a_power_failure_counts_and_until_it_is_reported() {
     let (kill, power) = (End::Crash(Crash::Process), End::Crash(Crash::Power));
-    // How the run before ended, what is found, and whether it is reported then.
+    // Each case lists how the previous run ended, whether a power failure is expected, and whether
+    // this run reports it.
     let runs = [
         (End::Clean, false, false),
         (kill, false, false),
@@ -51,7 +52,7 @@ fn only_a_power_failure_counts_and_until_it_is_reported() {
     simulation.join(&node);
     let ends = runs.iter().map(|run| run.0).skip(1).chain([kill]);
     for (number, ((before, expected, reports), end)) in runs.into_iter().zip(ends).enumerate() {
-        // Whoever was shut down in order may lose power afterwards.
+        // Losing power after a clean shutdown must not count.
         simulation.crash(
             &node,
             match before {

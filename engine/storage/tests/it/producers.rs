@@ -1,4 +1,4 @@
-//! Idempotent producers: a repeat gets the first answer, also after a restart.
+//! A duplicate from an idempotent producer gets the original offset, also after a restart.
 
 use record::Producer;
 use runtime::both_arms;
@@ -22,7 +22,7 @@ fn remembering(producers_max: usize) -> StoreOptions {
     }
 }
 
-/// Sends the first batch of a producer, unless the log remembers it.
+/// Sends the first batch of producer `id`, and returns whether the log saw it as a duplicate.
 async fn introduce(log: &Log, id: i64) -> Repeated {
     let producer = Producer {
         id: ProducerId(id),
@@ -79,7 +79,8 @@ both_arms!(
                 .unwrap();
             let log = node.log(0);
             if next > 0 {
-                // What the last life sent is known, before anything else is asked of the log.
+                // Batches from before the restart are recognized even on the first access to the
+                // log.
                 let repeat = send(&log, next - 2).await;
                 assert_eq!(
                     repeat,
@@ -89,7 +90,7 @@ both_arms!(
                 let gap = send(&log, next + 2).await;
                 assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { .. })));
             }
-            // Enough for snapshots, checkpoints and rolls.
+            // Write enough to cause snapshots, checkpoints and segment rolls.
             for _ in 0..50 {
                 assert_eq!(send(&log, next).await, Ok((i64::from(next), Repeated::No)));
                 next += 2;
@@ -142,7 +143,7 @@ both_arms!(
         for id in 1..=4 {
             assert_eq!(introduce(&quiet, id).await, Repeated::Yes);
         }
-        // The others share what is left, and remember the newest.
+        // The other logs share the remaining entries and keep their newest producers.
         let mut newest = vec![];
         for number in 1..4 {
             newest.extend(remembered(&node.log(number)).await);
@@ -199,7 +200,7 @@ both_arms!(
                 node.kill();
             }
         }
-        // Some are in snapshots, some in batches behind them.
+        // Some producers are in snapshots, and some only in later batches.
         let node = Node::open_with(&dir, remembering(8), 3, config())
             .await
             .unwrap();

@@ -1,4 +1,5 @@
-//! After a truncation, a log treats producers exactly as a log does that never had the removed batches.
+//! After a truncation, a log has the same producer state as a log that never had the removed
+//! batches.
 
 use std::path::Path;
 
@@ -19,7 +20,8 @@ fn below(bound: usize) -> usize {
     usize::try_from(random_u64() % u64::try_from(bound).unwrap()).unwrap()
 }
 
-/// Draws the next batch of a producer. The first producers write far more often than the last.
+/// Generates the next batch of a random producer. Low producer IDs are much more likely than high
+/// ones.
 fn draw(next: &mut Next) -> Bytes {
     let id = below(PRODUCERS).min(below(PRODUCERS + 1));
     let (epoch, sequence) = &mut next[id];
@@ -42,7 +44,7 @@ async fn open(dir: &Path) -> Node {
     node.unwrap()
 }
 
-/// Compares the producers, and the result of sending every earlier batch again.
+/// Compares the producer state of the two logs, and the result of resending every earlier batch.
 async fn assert_alike(truncated: &Log, twin: &Log, sent: &[Bytes]) {
     assert_eq!(truncated.positions().end, twin.positions().end);
     let want = twin.producers().await.unwrap();
@@ -52,7 +54,8 @@ async fn assert_alike(truncated: &Log, twin: &Log, sent: &[Bytes]) {
     }
 }
 
-/// With `deletes`, all committed records are deleted before each truncation, so only memory has their producers.
+/// With `deletes`, all committed records are deleted before each truncation, so their producer
+/// state exists only in memory.
 async fn live(dir: &Path, watermark: Watermark, deletes: bool) {
     let mut node = open(dir).await;
     let (mut next, mut sent) = (Next::default(), Vec::new());

@@ -1,4 +1,4 @@
-//! When a segment is closed for its age: by the timestamps of its batches, whatever run wrote them.
+//! Segments roll by age according to the timestamps of their batches, regardless of restarts.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn open(dir: &Path, config: LogConfig) -> Node {
         .unwrap()
 }
 
-/// Appends a record at a time of the clock.
+/// Appends a record with `timestamp` while the broker's clock reads `now`.
 async fn append_at(log: &Log, timestamp: i64, now: i64) {
     let context = AppendContext {
         now: TimestampMs(now),
@@ -43,7 +43,7 @@ async fn append_at(log: &Log, timestamp: i64, now: i64) {
     }
 }
 
-/// Returns the base offsets of the segments, once everything is written out.
+/// Closes the node and returns the base offsets of the log's segments.
 async fn segments(node: Node, dir: &Path) -> Vec<i64> {
     node.close().await;
     let directory = dir.join("data/logs").join(log_id(0).directory_name());
@@ -55,7 +55,8 @@ async fn segments(node: Node, dir: &Path) -> Vec<i64> {
 both_arms!(
     a_quiet_log_rolls_however_often_it_is_started,
     |dir| async move {
-        // A record each half hour, and a start before each: in a segment, in the journal alone, or both.
+        // Append a record every half hour and restart before each. The earlier records are then in
+        // a segment, only in the journal, or both.
         for turn in 0..8 {
             let node = open(&dir, config(TimestampType::CreateTime)).await;
             append_at(&node.log(0), NOW.0 + turn * HOUR_MS / 2, NOW.0).await;
@@ -67,7 +68,7 @@ both_arms!(
         }
         let node = open(&dir, config(TimestampType::CreateTime)).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 8);
-        // More than an hour apart, not just an hour.
+        // A segment rolls when records are more than an hour apart, not exactly an hour.
         assert_eq!(segments(node, &dir).await, [0, 3, 6]);
     }
 );
@@ -77,12 +78,12 @@ both_arms!(
     |dir| async move {
         let node = open(&dir, config(TimestampType::CreateTime)).await;
         let log = node.log(0);
-        // The clock stands still, and then runs ahead of the records.
+        // The clock first stands still and then runs ahead of the records.
         append_at(&log, NOW.0, NOW.0).await;
         append_at(&log, NOW.0 + HOUR_MS, NOW.0).await;
         append_at(&log, NOW.0 + HOUR_MS + 1, NOW.0).await;
         append_at(&log, NOW.0 + HOUR_MS + 2, NOW.0 + 9 * HOUR_MS).await;
-        // Older than the first of the segment.
+        // This record is older than the first record of its segment.
         append_at(&log, NOW.0 - 9 * HOUR_MS, NOW.0).await;
         assert_eq!(segments(node, &dir).await, [0, 2]);
     }
@@ -96,7 +97,7 @@ both_arms!(
         append_at(&node.log(0), NOW.0, NOW.0 + 2 * HOUR_MS).await;
         node.kill();
         let node = open(&dir, config(TimestampType::CreateTime)).await;
-        // The last segment began two hours after `NOW`.
+        // The last segment started two hours after `NOW`.
         append_at(&node.log(0), NOW.0 + 4 * HOUR_MS, NOW.0).await;
         append_at(&node.log(0), -1, NOW.0).await;
         assert_eq!(segments(node, &dir).await, [0, 1, 2]);
@@ -125,7 +126,8 @@ both_arms!(
         }
         assert_eq!(found[0], found[1]);
         let lengths: Vec<i64> = found[0].windows(2).map(|pair| pair[1] - pair[0]).collect();
-        // Three minutes each: between half an hour and an hour, and one more.
+        // Records are three minutes apart, so a segment spans 10 to 20 intervals and holds one
+        // record more than that.
         assert!(lengths.iter().all(|length| (11..=21).contains(length)));
         assert!(lengths.iter().any(|length| *length != lengths[0]));
     }

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: a node of one shard, batches, and reading all back.
+//! Shared test helpers: a single-shard node, batch builders and readers.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -23,7 +23,7 @@ use types::{
 
 pub(crate) const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-/// A small ring, small segments: everything happens often.
+/// Returns small limits, so that the journal wraps around and caches evict frequently.
 pub(crate) fn tiny_options() -> StoreOptions {
     StoreOptions {
         journal_file_size: ByteCount::kib(256),
@@ -60,13 +60,13 @@ pub(crate) fn log_id(number: u64) -> LogId {
     }
 }
 
-/// Metadata that has these logs, and has given out more incarnations than any test uses.
+/// Returns metadata that contains `logs` and has allocated more incarnations than any test uses.
 pub(crate) fn known(logs: &[LogId]) -> KnownLogs {
     let unused = Incarnation(1 << 20)..Incarnation(u64::MAX);
     KnownLogs::new(logs.iter().copied(), vec![unused])
 }
 
-/// A node of one shard: opened in the order that a broker opens it.
+/// A single-shard node, opened in the same order as a broker.
 pub(crate) struct Node {
     pub(crate) dir: DataDir,
     pub(crate) store: ShardStore,
@@ -120,19 +120,19 @@ impl Node {
         self.store.log(log_id(number).incarnation).unwrap()
     }
 
-    /// Closes in order, as at a shutdown.
+    /// Shuts down cleanly.
     pub(crate) async fn close(self) {
         self.store.close().await.unwrap();
         self.dir.close_clean().await.unwrap();
     }
 
-    /// Drops everything where it stands, as a killed process does.
+    /// Drops the node without flushing, like a killed process.
     pub(crate) fn kill(self) {
         drop(self);
     }
 }
 
-/// One record per timestamp; values of `size` bytes that differ by `seed`.
+/// Builds a batch with one record per timestamp. The values have `size` bytes and depend on `seed`.
 pub(crate) fn batch_of(
     timestamps: &[i64],
     size: usize,
@@ -156,7 +156,8 @@ pub(crate) fn batch_of(
             timestamp: TimestampMs(timestamp),
             key: None,
             value: Some(&value),
-            // Without one a batch ends with a zero, and that it was cut by a byte could not be seen.
+            // Without a header the batch would end in a zero, and losing its last byte would go
+            // unnoticed.
             headers: &[Header {
                 key: b"h",
                 value: Some(b"!"),
@@ -167,7 +168,7 @@ pub(crate) fn batch_of(
     builder.build().unwrap()
 }
 
-/// A small batch of records of 6 MiB each, one per timestamp.
+/// Builds a batch that is small when compressed but has one 6 MiB record per timestamp.
 pub(crate) fn large_inside(timestamps: &[i64]) -> Bytes {
     let value = vec![7; 6 << 20];
     let mut builder = BatchBuilder::new(Compression::Zstd);
@@ -185,7 +186,7 @@ pub(crate) fn large_inside(timestamps: &[i64]) -> Bytes {
     written
 }
 
-/// A batch of `count` records with values of `size` bytes.
+/// Builds a batch of `count` records with values of `size` bytes.
 pub(crate) fn batch(count: usize, size: usize, seed: u64) -> Bytes {
     batch_of(&vec![NOW.0; count], size, seed, None)
 }
@@ -202,7 +203,7 @@ pub(crate) fn context(log: &Log) -> AppendContext {
     }
 }
 
-/// Appends, waiting for room as a broker does.
+/// Appends like a broker, waiting while the log is busy.
 pub(crate) async fn append(log: &Log, bytes: &[u8]) -> Result<Appended, AppendError> {
     loop {
         match log.append(&checked(bytes), context(log)) {
@@ -212,14 +213,14 @@ pub(crate) async fn append(log: &Log, bytes: &[u8]) -> Result<Appended, AppendEr
     }
 }
 
-/// Appends and waits until it is acknowledged.
+/// Appends and waits until the batch is durable.
 pub(crate) async fn append_durably(log: &Log, bytes: &[u8]) -> Appended {
     let appended = append(log, bytes).await.unwrap();
     log.durable_to(appended.end).await.unwrap();
     appended
 }
 
-/// Changes one byte of a file.
+/// Flips one bit of the byte at `position`.
 pub(crate) async fn flip(path: &Path, position: u64) {
     let file = File::open(path, OpenMode::Existing).await.unwrap();
     let floor = position / 4096 * 4096;
@@ -254,7 +255,7 @@ pub(crate) async fn bytes_of(chunks: Vec<Chunk>) -> Vec<u8> {
     all
 }
 
-/// What is compared of a stored batch: its offsets, its epoch, its checksum, its body.
+/// The parts of a stored batch that tests compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) first: Offset,
@@ -284,7 +285,7 @@ pub(crate) fn stored(bytes: &[u8]) -> Vec<Stored> {
     all
 }
 
-/// Reads everything from `from` to the durable end, in reads of `size` bytes.
+/// Reads from `from` to the durable end, `size` bytes at a time.
 pub(crate) async fn read_from(
     log: &Log,
     from: Offset,
@@ -329,7 +330,7 @@ pub(crate) fn epoch(epoch: i32) -> LeaderEpoch {
     LeaderEpoch::new(epoch).unwrap()
 }
 
-/// Runs `work` until it has waited `waits` times, or to its end, and returns its result if it has one.
+/// Polls `work` up to `waits` times, and returns its output if it completes.
 pub(crate) async fn run_for<F: Future>(mut work: Pin<&mut F>, waits: u64) -> Option<F::Output> {
     for _ in 0..waits {
         let mut polled = false;

@@ -1,4 +1,4 @@
-//! A tombstone stays as long as a record that it deletes may exist or come back.
+//! A tombstone is kept as long as a record that it deletes may still exist or be restored.
 
 use std::path::Path;
 
@@ -11,19 +11,20 @@ use crate::compaction::{compact, compacted, consume, fill, keyed, open};
 use crate::damage::{found_in, only_segment};
 use crate::support::*;
 
-/// Every tombstone that has a delete horizon is due by then.
+/// A time after every delete horizon in these tests.
 const LATER: i64 = NOW.0 + 1_000_000;
 
 async fn open_two(dir: &Path) -> Node {
     let config = compacted(ByteCount::kib(16));
     let node = Node::open_with(dir, tiny_options(), 2, config).await;
     let node = node.unwrap();
-    // The other replica has not been compacted.
+    // The second replica is not compacted.
     node.log(1).set_config(small_segments(ByteCount::kib(16)));
     node
 }
 
-/// Writes a value of the key `gone`, and a tombstone for it some segments later. Returns the tombstone's offset.
+/// Writes a value for the key `gone`, and a tombstone for it a few segments later. Returns the
+/// tombstone's offset.
 async fn write_and_delete(log: &Log) -> i64 {
     let record = |key, value| keyed(&[(key, value)], Compression::None, NOW.0);
     append_durably(log, &record("gone", Some("old"))).await;
@@ -63,7 +64,7 @@ fn compactor(node: &Node) -> Compactor {
     Compactor::new(node.store.clone(), limits)
 }
 
-/// Damages the batch of the key `stays`.
+/// Corrupts the batch that has the key `stays`.
 async fn damage(dir: &Path) {
     let first = keyed(&[("gone", Some("old"))], Compression::None, NOW.0);
     flip(&only_segment(dir, 0), ByteCount::of(&first).0 + 66).await;
@@ -98,7 +99,7 @@ both_arms!(
                 drop(compacting);
                 node.close().await;
                 if !is_repaired {
-                    // As if the file were restored from a backup.
+                    // Flip the byte back, as if the file had been restored from a backup.
                     damage(&dir).await;
                 }
                 node = open_two(&dir).await;
@@ -120,7 +121,7 @@ both_arms!(
         compact(&node, NOW.0).await;
         assert_eq!(values_of_gone(&node.log(0), 0).await, [None]);
         node.close().await;
-        // The length of the first batch, so that all of the segment is fetched again.
+        // Corrupt the length of the first batch, so that the whole segment is fetched again.
         flip(&only_segment(&dir, 0), 8).await;
 
         let node = open_two(&dir).await;
@@ -164,7 +165,7 @@ both_arms!(
             base -= 1;
         }
         assert!(base > 0);
-        // The length of the first batch, so that the tombstone cannot be read.
+        // Corrupt the length of the first batch, so that the tombstone cannot be read.
         flip(&path(base), 8).await;
 
         let node = open_two(&dir).await;

@@ -1,4 +1,5 @@
-//! Logs that the metadata does not know: what was deleted goes, what was lost stays.
+//! Logs missing from the metadata are removed if they were deleted, and set aside if the metadata
+//! lost them.
 
 use std::path::Path;
 
@@ -8,14 +9,15 @@ use types::{ByteCount, Incarnation, NodeId, ShardId};
 
 use crate::support::*;
 
-/// Metadata that has the first `logs` logs and gave out no incarnation behind them, but for these.
+/// Returns metadata that contains the first `logs` logs. Of the later incarnations, it has
+/// allocated only `allocated`.
 fn metadata(logs: u64, given_out: std::ops::Range<u64>) -> KnownLogs {
     let unused = [logs + 1..given_out.start, given_out.end..u64::MAX];
     let unused = unused.map(|range| Incarnation(range.start)..Incarnation(range.end));
     KnownLogs::new((0..logs).map(log_id), unused.to_vec())
 }
 
-/// Starts as a broker does; returns the newest log that was found.
+/// Starts like a broker. Also returns the newest incarnation found on disk.
 async fn start(dir: &Path, mut known: KnownLogs, logs: u64) -> (Node, Option<Incarnation>) {
     let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let named = dir.look_for_logs(&mut known).await.unwrap();
@@ -59,10 +61,11 @@ both_arms!(
             }
             written.push(read_all(&log).await);
         }
-        // The third log's files are written by the replay; the last one's, too, and its name is lost.
+        // After the kill, the replay has to write the files of the last two logs. The name of the
+        // last one is lost.
         node.kill();
         let data = dir.join("data");
-        // The metadata has lost all but the first, and remembers that it gave out the second.
+        // The metadata has only the first log, and records that it allocated the second.
         let (node, newest) = start(&dir, metadata(1, 2..3), 1).await;
         assert_eq!(newest, Some(log_id(3).incarnation));
         assert_eq!(read_all(&node.log(0)).await, written[0]);
@@ -87,7 +90,7 @@ both_arms!(
             );
         }
         node.close().await;
-        // Nothing cleans it, and its incarnations stay in sight.
+        // Later starts keep the set-aside logs and still report their incarnations.
         for _ in 0..2 {
             let (node, newest) = start(&dir, metadata(1, 2..3), 1).await;
             assert_eq!(newest, Some(log_id(3).incarnation));

@@ -1,4 +1,5 @@
-//! Retention, deletion and compaction free space on a full disk, and appends resume by themselves.
+//! Retention, deletion and compaction free space on a full disk, and appends then resume
+//! automatically.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ async fn free() -> u64 {
     runtime::disk_space(Path::new("/")).await.unwrap().free.0
 }
 
-/// Shrinks the disk so that so much is free.
+/// Shrinks the disk so that only `left` is free.
 async fn leave(left: ByteCount) {
     let space = runtime::disk_space(Path::new("/")).await.unwrap();
     this_node().set_disk(DiskPlan {
@@ -26,7 +27,7 @@ async fn leave(left: ByteCount) {
     });
 }
 
-/// Appends without waiting for syncs, until the store has refused that for some seconds.
+/// Appends without waiting for syncs until the store has rejected appends for five seconds.
 async fn fill_disk(node: &Node, size: usize) {
     let (log, bytes) = (node.log(0), batch(1, size, 0));
     let accepted = async || {
@@ -64,8 +65,11 @@ enum Remedy {
     RemoveLog,
 }
 
-/// The reserve is much smaller than the tails. So accepted batches wait for room, those of `size` bytes in the
-/// journal or ahead of it, and the journal itself fills up if the tails are larger than it.
+/// Fills the disk with batches of `size` bytes, applies `remedy`, and checks that appends resume.
+///
+/// The reserve is much smaller than the tails, so accepted batches have to wait for space.
+/// Depending on `size`, they wait either in the journal or before it. If the tails are larger than
+/// the journal, the journal fills up too.
 async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCount) {
     let options = StoreOptions {
         tail_size_max,
@@ -77,7 +81,7 @@ async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCou
     };
     let node = Node::open_with(dir, options, 2, config).await.unwrap();
     append_durably(&node.log(1), &batch(1, 10, 0)).await;
-    // The journal grows meanwhile.
+    // Give the journal time to grow.
     runtime::sleep(Duration::from_secs(1)).await;
     leave(ByteCount::mib(8)).await;
     fill_disk(&node, size).await;
@@ -151,7 +155,8 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
             append_durably(&old, &batch(1, 200_000, seed)).await;
         }
         leave(ByteCount::ZERO).await;
-        // Nothing of this can be written out, and a round for each batch fills the journal at once.
+        // None of this can be written to segments, and one round per batch quickly fills the
+        // journal.
         let stalls = node.store.metrics().journal_stalls;
         let mut number = 0;
         while node.store.metrics().journal_stalls == stalls {

@@ -1,4 +1,4 @@
-//! Windows, memory, time and counts are bounded.
+//! Limits on in-flight requests, memory, time and the number of connections.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use types::ByteCount;
 
 use crate::support::{Client, Host, LIMIT, request, within};
 
-/// Long enough for everything that can happen without a further event.
+/// Long enough for the server to finish all the work that it can do without further input.
 const SETTLED: Duration = Duration::from_millis(50);
 
 runtime::both_arms!(
@@ -36,7 +36,7 @@ runtime::both_arms!(
     }
 );
 
-/// A request of 16 KiB that is answered when gate 1 opens.
+/// Returns a 16 KiB request whose response is sent when gate 1 opens.
 fn held_request(correlation: i32) -> Bytes {
     let mut body = b"l\x01".to_vec();
     body.resize(16 * 1024, 0);
@@ -46,7 +46,7 @@ fn held_request(correlation: i32) -> Bytes {
 runtime::both_arms!(
     reading_stops_while_the_memory_of_the_shard_is_spent,
     |_dir| async move {
-        // 256 KiB for small frames: 15 of these, over all connections.
+        // Small frames get 256 KiB across all connections, which fits 15 of these requests.
         let memory_max = ByteCount::kib(512);
         let host = Host::start(ServerOptions {
             memory_max,
@@ -84,7 +84,7 @@ runtime::both_arms!(
         let mut clients = Vec::new();
         for _ in 0..3 {
             let mut client = host.client().await;
-            // Announced and never sent: the first one holds all that large frames may hold.
+            // Send only the length. The first such frame exhausts the account for large frames.
             client
                 .send(&[Bytes::copy_from_slice(&(90_i32 << 20).to_be_bytes())])
                 .await;
@@ -103,7 +103,7 @@ runtime::both_arms!(an_idle_connection_is_closed, |_dir| async move {
     });
     let mut idle = host.client().await;
     let mut busy = host.client().await;
-    busy.send(&[request(0, b"l\x01")]).await; // it is owed an answer
+    busy.send(&[request(0, b"l\x01")]).await; // Not idle: a response is pending.
     idle.assert_closed().await;
     assert_eq!(host.ends(1).await, [Err("idle")]);
     host.toy.open(1);
@@ -129,7 +129,7 @@ runtime::both_arms!(
     }
 );
 
-/// A request for an answer of `size` bytes.
+/// Returns a request for a response of `size` bytes.
 fn big_request(correlation: i32, size: u32) -> Bytes {
     let mut body = b"b".to_vec();
     body.put_u32(size);
@@ -164,7 +164,8 @@ runtime::both_arms!(
         let mut slow = host.client().await;
         slow.send(&[big_request(0, u32::try_from(SIZE).unwrap())])
             .await;
-        // 64 KiB in a twelfth of the limit: a mebibyte takes longer than that.
+        // Read 64 KiB every twelfth of the timeout, so that one 1 MiB piece takes longer than the
+        // timeout.
         let mut read = 0;
         for _ in 0..48 {
             runtime::sleep(LIMIT / 12).await;
@@ -201,7 +202,7 @@ runtime::both_arms!(
     a_large_answer_that_nobody_reads_holds_up_nobody_else,
     |_dir| async move {
         let host = Host::start(ServerOptions {
-            memory_max: ByteCount::mib(64), // 16 MiB of answers
+            memory_max: ByteCount::mib(64), // 16 MiB for responses.
             ..ServerOptions::default()
         });
         let mut deaf = host.client().await;
@@ -216,7 +217,7 @@ runtime::both_arms!(
     answers_that_nobody_reads_stop_reading_until_they_are_cut,
     |_dir| async move {
         let options = ServerOptions {
-            memory_max: ByteCount::mib(16), // 4 MiB of answers
+            memory_max: ByteCount::mib(16), // 4 MiB for responses.
             pressed_timeout: Duration::from_millis(300),
             ..ServerOptions::default()
         };

@@ -1,4 +1,4 @@
-//! Every end of a connection returns what it held.
+//! A connection releases its resources however it ends.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Frames that follow no rule end their own connection and nothing else.
+//! A malformed frame closes its own connection and affects no other.
 
 use bytes::{BufMut, Bytes};
 use server::ServerOptions;
@@ -6,7 +6,7 @@ use types::ByteCount;
 
 use crate::support::{Host, METADATA, framed, header, request};
 
-/// Sends bytes behind one good request; returns how the connection ended.
+/// Sends a valid request followed by `bytes`, and returns how the connection ended.
 async fn end_of(host: &Host, bytes: &[u8]) -> Result<(), &'static str> {
     let before = host.ends.get().len();
     let mut client = host.client().await;
@@ -55,7 +55,7 @@ runtime::both_arms!(
             (header(-1, 0, 2), "unknown_key"),
             (header(METADATA, 99, 2), "unknown_version"),
             (header(METADATA, -1, 2), "unknown_version"),
-            (header(0, 2, 2), "unknown_version"), // Produce is advertised from 0 and served from 3
+            (header(0, 2, 2), "unknown_version"), // Produce is advertised from v0 but supported from v3.
             (long_client_id, "header"),
             (tag_bomb, "header"),
             (vec![0, 3, 0], "header"),
@@ -79,7 +79,7 @@ runtime::both_arms!(
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         for version in [5, i16::MAX, -1] {
-            // What a future header holds behind the correlation id is not read.
+            // The server must not parse a future header version beyond the correlation ID.
             client
                 .send(&[framed(&header(18, version, 8)[..8], b"whatever")])
                 .await;

@@ -1,13 +1,6 @@
-//! The life of a connection, seen through its socket, on the simulator and on the real kernel.
+//! Tests of connections through their sockets, on the simulator and on the real kernel.
 //!
-//! | file | what is shown |
-//! |---|---|
-//! | `order.rs` | answers leave in order, whatever resolves when; bursts; file ranges |
-//! | `bounds.rs` | windows, memory, slow readers and writers, idle connections, connection counts |
-//! | `muting.rs` | a muted connection is read no further, and loses nothing else |
-//! | `moving.rs` | a connection that moves to another shard loses nothing |
-//! | `hostile.rs` | frames that follow no rule |
-//! | `ending.rs` | half closes, refusals, shutdown, dropped futures |
+//! `support.rs` describes the fake service that all of them use.
 
 #[cfg(test)]
 mod bounds;

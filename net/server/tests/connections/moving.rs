@@ -1,4 +1,5 @@
-//! A connection that moves to another shard: nothing is lost, nothing overtakes, nobody notices.
+//! Moving a connection to another shard loses nothing, preserves order, and is invisible to the
+//! client.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use server::ServerOptions;
 
 use crate::support::{Host, request, within};
 
-/// An answer with this text.
+/// Returns the expected correlation ID and body of a response.
 fn told(correlation: i32, text: &'static str) -> (i32, Bytes) {
     (correlation, Bytes::from_static(text.as_bytes()))
 }
@@ -39,7 +40,7 @@ runtime::both_arms!(
         let (here, there) = (host.server.metrics(), host.other.metrics());
         assert_eq!((here.opened, here.moved, here.connections), (1, 1, 0));
         assert_eq!((there.opened, there.moved, there.connections), (0, 0, 1));
-        // And back, in the middle of a frame.
+        // Move back while a frame is partly received.
         let frame = request(6, b"nsplit");
         let mut first = request(5, b"s0back").to_vec();
         first.extend_from_slice(&frame[..7]);
@@ -60,7 +61,7 @@ runtime::both_arms!(
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
-        // Muted for 300 ms, when it is on its way already.
+        // The 300 ms mute starts after the move has been requested.
         client
             .send(&[request(0, b"M\x01\x2cmuted"), request(1, b"s1moves")])
             .await;

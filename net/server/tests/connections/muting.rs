@@ -1,4 +1,4 @@
-//! A muted connection is read no further, and loses nothing else.
+//! Muting a connection pauses reading and has no other effect.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use types::ByteCount;
 
 use crate::support::{Host, LIMIT, request, within};
 
-/// Long enough for everything that can happen without a further event.
+/// Long enough for the server to finish all the work that it can do without further input.
 const SETTLED: Duration = Duration::from_millis(50);
 
-/// A request that mutes its connection, in the body's way `how`.
+/// Returns a request that mutes its connection for `time`. `how` is the command, `m` or `M`.
 fn muting(correlation: i32, how: u8, time: Duration) -> Bytes {
     let mut body = vec![how];
     let time = u16::try_from(time.as_millis()).unwrap();
@@ -30,7 +30,7 @@ runtime::both_arms!(
             .send(&[muting(0, b'm', time), request(1, b"n"), request(2, b"n")])
             .await;
         assert_eq!(client.answer().await.0, 0);
-        // A machine that stalls may be seen after the mute only.
+        // On a stalled machine, the mute may already be over by the time of these checks.
         let is_over = || runtime::now().since(begun) >= time;
         let calls = host.toy.calls.get();
         assert!(calls == 1 || is_over(), "{calls} calls");
@@ -76,7 +76,7 @@ runtime::both_arms!(
             .send(&[muting(0, b'M', Duration::from_secs(15))])
             .await;
         within(host.toy.calls.wait_until(|&calls| calls == 1)).await;
-        // The reading half waits for the next frame before the mute begins.
+        // Let the reading half start waiting for the next frame before the mute begins.
         runtime::sleep(SETTLED).await;
         host.toy.open(1);
         assert_eq!(client.answer().await.0, 0);

@@ -1,4 +1,4 @@
-//! Answers leave in the order of their requests.
+//! Responses are sent in request order.
 
 use bytes::Bytes;
 use runtime::{AlignedBuffer, Chunk, File, OpenMode};
@@ -29,10 +29,10 @@ runtime::both_arms!(
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         let mut flexible = header(3, 9, 5);
-        flexible.extend([1, 9, 2, b'?', b'?']); // one tag that nobody knows
+        flexible.extend([1, 9, 2, b'?', b'?']); // One unknown tagged field.
         client.send(&[framed(&flexible, b"nbody")]).await;
         assert_eq!(client.answer().await, (5, Bytes::from_static(b"\0body")));
-        // But never in the response header of ApiVersions.
+        // The response header of ApiVersions never has tagged fields.
         let mut flexible = header(18, 3, 6);
         flexible.push(0);
         client.send(&[framed(&flexible, b"nbody")]).await;
@@ -97,7 +97,7 @@ runtime::both_arms!(
         let mut client = host.client().await;
         let bodies: [&[u8]; 3] = [b"nnow", b"l\x01later", b"w\x01waited"];
         let mut correlation = 0;
-        // As much as the sockets hold; the client reads before it sends more.
+        // Send only as much as the socket buffers hold, and read the responses before sending more.
         while correlation < COUNT {
             let burst: Vec<_> = (correlation..correlation + 1000)
                 .map(|correlation| {
@@ -135,7 +135,7 @@ runtime::both_arms!(requests_without_an_answer_leave_no_gap, |_dir| async move {
 runtime::both_arms!(
     file_ranges_stand_between_the_bytes_around_them,
     |dir| async move {
-        const BLOCKS: u64 = 700; // several flushes
+        const BLOCKS: u64 = 700; // Enough for several flushes.
         let host = Host::start(ServerOptions::default());
         let file = File::open(&dir.join("range"), OpenMode::CreateNew)
             .await

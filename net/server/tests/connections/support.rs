@@ -1,21 +1,22 @@
-//! A toy service, a server with its acceptor, and a client of raw frames.
+//! A fake service, a server with its acceptor, and a client that sends raw frames.
 //!
-//! The toy reads Metadata requests of version 0, a version without flexible fields; the body's
-//! first byte says what to do with it:
+//! Requests are Metadata v0, which is not a flexible version. The first byte of the body is a
+//! command for the service:
 //!
-//! | byte | the toy |
+//! | byte | action |
 //! |---|---|
-//! | `n` | answers now with the rest of the body |
-//! | `l` | answers later with the rest of the body, when the gate numbered by the next byte opens |
-//! | `w` | holds its call until that gate opens, then answers now |
-//! | `m` | mutes the connection for the milliseconds in the next two bytes, or for ever; answers now |
-//! | `M` | the same when gate 1 opens, later |
-//! | `s` | moves the connection to the server numbered by the next byte; answers when gate 1 opens |
-//! | `r` | answers now with the number of requests of its session |
-//! | `a` | answers now whether everything before it is answered |
-//! | `x` | answers nothing |
-//! | `c`, `C` | closes: at once, or when that gate opens |
-//! | `b` | answers now with as many bytes as the next four say |
+//! | `n` | respond now with the rest of the body |
+//! | `l` | respond later, when the gate numbered by the next byte opens |
+//! | `w` | block in `call` until that gate opens, then respond |
+//! | `m` | mute for the milliseconds in the next two bytes (`u16::MAX` is forever), and respond now |
+//! | `M` | mute and respond later, when gate 1 opens |
+//! | `s` | move to the server numbered by the next byte, and respond when gate 1 opens |
+//! | `r` | respond with the session's request count |
+//! | `a` | respond with whether all earlier requests have completed |
+//! | `x` | send no response |
+//! | `c`, `C` | close the connection now, or when the gate in the next byte opens |
+//! | `b` | respond with the number of bytes given in the next four |
+//! | `f` | respond with a file range between two memory chunks |
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -35,21 +36,21 @@ use types::{ByteCount, ErrorCode, ShardId};
 
 pub(crate) const METADATA: i16 = 3;
 
-/// Longer than any test may take: a wait that reaches it has failed.
+/// A wait that takes this long fails the test.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A server's time limit that a test waits for, and before which it does what must not be late: a
-/// machine may stall for so long.
+/// The server timeout for tests that wait for one to expire. It is long enough that a stalled
+/// machine does not trigger it early.
 pub(crate) const LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Toy {
     /// The gates that are open.
     pub(crate) gates: Rc<Watch<BTreeSet<u8>>>,
-    /// How many calls were begun.
+    /// The number of calls started.
     pub(crate) calls: Rc<Watch<u64>>,
-    /// Replies that were asked for and not yet dropped or resolved.
+    /// The number of replies that have not been resolved or dropped yet.
     pub(crate) in_flight: Rc<Cell<u64>>,
-    /// What a file command is answered with.
+    /// The file range for the `f` command.
     pub(crate) file: RefCell<Option<Chunk>>,
 }
 
@@ -68,7 +69,7 @@ impl Toy {
     }
 }
 
-/// Counts something for as long as it lives.
+/// Increments a counter for as long as it lives.
 struct Counted(Rc<Cell<u64>>);
 
 impl Counted {
@@ -160,14 +161,14 @@ fn mute(session: &Session, body: &[u8]) {
     session.mute(runtime::now().after(time));
 }
 
-/// A server with its acceptor, on this shard alone.
+/// A server and its acceptor, all on the current shard.
 pub(crate) struct Host {
     pub(crate) toy: Rc<Toy>,
     pub(crate) server: Rc<Server<Toy>>,
-    /// Where connections may move to.
+    /// A second server that connections can move to.
     pub(crate) other: Rc<Server<Toy>>,
     pub(crate) acceptor: Rc<Acceptor>,
-    /// Why connections ended, in that order.
+    /// The result of each closed connection, in order of closing.
     pub(crate) ends: Rc<Watch<Vec<Result<(), &'static str>>>>,
     pub(crate) address: SocketAddr,
     _tasks: Rc<TaskGroup>,
@@ -221,13 +222,13 @@ impl Host {
         host
     }
 
-    /// Waits until `count` connections have ended and returns how.
+    /// Waits until `count` connections have ended, and returns their results.
     pub(crate) async fn ends(&self, count: usize) -> Vec<Result<(), &'static str>> {
         within(self.ends.wait_until(|ends| ends.len() >= count)).await
     }
 
-    /// Waits until no memory is held: a client may read an answer before the server has seen that
-    /// it was sent.
+    /// Waits until all memory is released. The client can receive a response before the server sees
+    /// the write complete.
     pub(crate) async fn assert_returns_its_memory(&self) {
         let returned = async {
             while self.server.metrics().memory_held > ByteCount::ZERO {
@@ -241,7 +242,7 @@ impl Host {
         Client::connect(self.address).await
     }
 
-    /// Shows that another connection is served.
+    /// Asserts that a new connection is served.
     pub(crate) async fn assert_serves_others(&self) {
         let mut client = self.client().await;
         client.send(&[request(1, b"nalive")]).await;
@@ -249,7 +250,7 @@ impl Host {
     }
 }
 
-/// Serves a connection to its end, wherever it moves to.
+/// Serves a connection until it ends, following it across moves.
 async fn serve_at_each(servers: &[Rc<Server<Toy>>], first: Box<Arrival>) -> Result<(), Error> {
     let (mut at, mut arrival) = (0, first);
     loop {
@@ -278,7 +279,7 @@ impl Client {
         }
     }
 
-    /// Sends bytes, all at once.
+    /// Sends all pieces in one write.
     pub(crate) async fn send(&mut self, pieces: &[Bytes]) {
         let whole: BytesMut = pieces.iter().flatten().copied().collect();
         let writer = self.writer.as_mut().unwrap();
@@ -286,23 +287,23 @@ impl Client {
         within(writer.flush()).await.unwrap();
     }
 
-    /// Reads a part of what there is, as it comes.
+    /// Reads the next available bytes.
     pub(crate) async fn some_bytes(&mut self) -> Bytes {
         let bytes = within(self.reader.bytes()).await;
         bytes.unwrap().expect("the connection goes on")
     }
 
-    /// Ends the sending side.
+    /// Shuts down the sending side.
     pub(crate) async fn finish(&mut self) {
         within(self.writer.take().unwrap().close()).await.unwrap();
     }
 
-    /// Waits for the next answer: its correlation id and body.
+    /// Waits for the next response and returns its correlation ID and body.
     pub(crate) async fn answer(&mut self) -> (i32, Bytes) {
         self.answer_or_end().await.expect("an answer, not the end")
     }
 
-    /// Waits for the next answer; `None` at the end, be it clean or not.
+    /// Waits for the next response, or returns `None` if the connection is closed or reset.
     pub(crate) async fn answer_or_end(&mut self) -> Option<(i32, Bytes)> {
         let frame = within(self.reader.frame(ByteCount::mib(64)))
             .await
@@ -312,18 +313,18 @@ impl Client {
         Some((correlation, frame.slice(4..)))
     }
 
-    /// Shows that the server has closed the connection without a further answer.
+    /// Asserts that the server closes the connection without another response.
     pub(crate) async fn assert_closed(&mut self) {
         assert_eq!(self.answer_or_end().await, None);
     }
 }
 
-/// One whole frame: a Metadata request of version 0 with this body.
+/// Returns the frame of a Metadata v0 request with the given body.
 pub(crate) fn request(correlation: i32, body: &[u8]) -> Bytes {
     framed(&header(METADATA, 0, correlation), body)
 }
 
-/// A request header of version 1.
+/// Returns a v1 request header.
 pub(crate) fn header(key: i16, version: i16, correlation: i32) -> Vec<u8> {
     let mut header = Vec::new();
     header.put_i16(key);
@@ -334,7 +335,7 @@ pub(crate) fn header(key: i16, version: i16, correlation: i32) -> Vec<u8> {
     header
 }
 
-/// A frame of two parts, its length in front.
+/// Joins a header and a body into a length-prefixed frame.
 pub(crate) fn framed(header: &[u8], body: &[u8]) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_i32(i32::try_from(header.len() + body.len()).unwrap());
@@ -343,7 +344,7 @@ pub(crate) fn framed(header: &[u8], body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Waits for something that must happen soon.
+/// Awaits `future`, and panics if it takes longer than [`TEST_TIMEOUT`].
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
     runtime::timeout(PATIENCE, future)
         .await
