@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// Compares the performance of two revisions of a Kafka-compatible broker.
 ///
-/// Exit codes: 0 nothing is worse, 1 something is worse, 2 wrong usage or a failure.
+/// Exit codes: 0 no regression, 1 a scenario got worse, 2 invalid usage or a failure.
 #[derive(Debug, Parser)]
 #[command(name = "riverrun-perf", version)]
 pub(crate) struct Arguments {
@@ -18,64 +18,64 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Compare two revisions
     Compare(Compare),
-    /// Compare a revision with itself, to learn which changes can be seen on this machine
+    /// Compare a revision with itself to measure the noise on this machine
     Calibrate(Calibrate),
-    /// Find the commit that changed what a scenario costs
+    /// Find the commit that changed the cost of a scenario
     Bisect(Bisect),
-    /// Show where costs changed over many results
+    /// Show the lasting cost changes in a history file
     History(History),
 }
 
-/// What is measured, and with what.
+/// Options shared by all subcommands that run scenarios.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Setup {
-    /// The repository
+    /// Path to the Git repository
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) repo: PathBuf,
-    /// The scenarios [default: perf.toml or perf/scenarios.toml in the repository]
+    /// Scenario file [default: perf.toml or perf/scenarios.toml in the repository]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Only these scenarios
+    /// Run only these scenarios
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) scenarios: Vec<String>,
-    /// Only scenarios of this kind
+    /// Run only scenarios of this kind
     #[arg(long, value_enum)]
     pub(crate) kind: Option<Kind>,
-    /// Pairs of runs [default: 10 under load, 3 where instructions are counted]
+    /// Number of pairs of runs [default: 10 for load scenarios, 3 for count scenarios]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) pairs: Option<u16>,
-    /// The load generator [default: the one of the configuration, or riverrun-bench]
+    /// Load generator [default: the one in the scenario file, or riverrun-bench]
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) generator: Option<PathBuf>,
-    /// Where builds are kept [default: perf in the target directory]
+    /// Directory for cached builds [default: perf in the target directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) cache: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// Processor time of a broker under load
+    /// CPU time of a broker under load
     Load,
-    /// Instructions of repeatable work
+    /// Instruction count of a deterministic workload
     Count,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Compare {
-    /// The revision to compare with
+    /// Baseline revision
     #[arg(long, value_name = "REV")]
     pub(crate) base: String,
-    /// The revision that is judged; `.` is the working copy
+    /// Revision under test; `.` is the working copy
     #[arg(long, value_name = "REV", default_value = ".")]
     pub(crate) head: String,
     #[command(flatten)]
     pub(crate) setup: Setup,
     #[arg(long, value_enum, default_value = "text")]
     pub(crate) format: Format,
-    /// Exit with 0 if nothing is worse by more than this
+    /// Exit with 0 unless a scenario is worse by more than this
     #[arg(long, value_name = "PERCENT", default_value = "0")]
     pub(crate) allow: f64,
-    /// Append the result to a history
+    /// Append the result to a history file
     #[arg(long, value_name = "FILE")]
     pub(crate) append: Option<PathBuf>,
 }
@@ -89,7 +89,7 @@ pub(crate) enum Format {
 
 #[derive(Debug, Args)]
 pub(crate) struct Calibrate {
-    /// The revision
+    /// Revision to measure
     #[arg(default_value = "HEAD")]
     pub(crate) revision: String,
     #[command(flatten)]
@@ -101,19 +101,19 @@ pub(crate) struct Bisect {
     /// A commit from before the change
     #[arg(long, value_name = "REV")]
     pub(crate) good: String,
-    /// A commit with the change
+    /// A commit that contains the change
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     pub(crate) bad: String,
-    /// --scenarios names the one that changed.
+    /// `--scenarios` must select the one scenario that changed.
     #[command(flatten)]
     pub(crate) setup: Setup,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// The file that `compare --append` wrote
+    /// History file written by `compare --append`
     pub(crate) file: PathBuf,
-    /// Write a page with charts
+    /// Write an HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
 }

@@ -1,26 +1,26 @@
-//! Finds the commit that changed what a scenario costs.
+//! Finds the commit that changed the cost of a scenario.
 //!
-//! Git names the commit that halves the search; it is compared with the good revision. A commit belongs to the
-//! bad ones if it has more than half of the whole change.
+//! Git picks the midpoint, which is then compared with the good revision. A commit counts as bad if
+//! it shows more than half of the total change.
 
 use crate::error::Error;
 use crate::judge::{Judge, Revisions};
 use crate::report::{Comparison, Ruling};
 use crate::repository::Revision;
 
-/// How often a commit is measured again, with twice as many pairs each time, until it is clear where it belongs.
+/// The maximum number of retries for an unclear commit. Each retry doubles the number of pairs.
 const DOUBLED_MAX: u32 = 2;
 
-/// Where a search ended.
+/// The result of a bisection.
 #[derive(Debug)]
 pub(crate) struct Found {
     /// The first commit with the change, compared with the good revision.
     pub(crate) comparison: Comparison,
-    /// Commits that could not be judged and might have it already.
+    /// Commits that could not be classified and may already contain the change.
     pub(crate) skipped: Vec<Revision>,
 }
 
-/// On which side of the change a commit is.
+/// The position of a commit relative to the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Before,
@@ -28,9 +28,9 @@ enum Place {
     Unclear,
 }
 
-/// Searches between two revisions.
+/// Bisects the range from `good` to `bad`.
 ///
-/// *Errors*: [`Error::Usage`] if there is nothing to be found.
+/// Fails with [`Error::Usage`] if the two revisions do not differ measurably.
 pub(crate) fn bisect(judge: &mut Judge<'_>, good: &str, bad: &str) -> Result<Found, Error> {
     let first = judge.revision(good)?;
     let mut last = judge.revision(bad)?;
@@ -49,7 +49,7 @@ pub(crate) fn bisect(judge: &mut Judge<'_>, good: &str, bad: &str) -> Result<Fou
         let bad = last.commit.clone().unwrap_or_default();
         let mut halves = judge.repository().halves(&bad, &good)?;
         halves.retain(|it| *it != bad);
-        // What lies behind a good commit is no candidate any more.
+        // Ancestors of a good commit are no longer candidates.
         skipped.retain(|it| it.commit.as_ref().is_some_and(|it| halves.contains(it)));
         let is_new = |it: &String| {
             !skipped
@@ -75,7 +75,7 @@ pub(crate) fn bisect(judge: &mut Judge<'_>, good: &str, bad: &str) -> Result<Fou
     }
 }
 
-/// Returns how much the only scenario changed, as a log-ratio.
+/// Returns the change of the comparison's single scenario as a log-ratio.
 fn change(comparison: &Comparison) -> Result<f64, Error> {
     let [scenario] = comparison.scenarios.as_slice() else {
         return Err(Error::Usage("a search needs one scenario".to_owned()));
@@ -117,7 +117,7 @@ fn place(
     Ok((Place::Unclear, None))
 }
 
-/// Says on which side of half the change an interval lies.
+/// Classifies an interval by comparing it with half of the total change.
 fn side(low: f64, high: f64, whole: f64) -> Place {
     let (low, high) = if whole < 0.0 {
         (-high, -low)
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(side(0.06, 0.12, 0.1), Place::Behind);
         assert_eq!(side(-0.02, 0.04, 0.1), Place::Before);
         assert_eq!(side(0.02, 0.08, 0.1), Place::Unclear);
-        // The same for something that got better.
+        // The same cases for an improvement.
         assert_eq!(side(-0.12, -0.06, -0.1), Place::Behind);
         assert_eq!(side(-0.04, 0.02, -0.1), Place::Before);
     }

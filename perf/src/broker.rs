@@ -1,4 +1,4 @@
-//! A broker that is started for one run, with an empty data folder, and ended after it.
+//! The broker process of one run. It starts with an empty data directory and is stopped afterwards.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -15,23 +15,22 @@ use crate::listener::listener;
 use crate::process::{Process, tail};
 use crate::template::fill;
 
-/// How long a broker may take until it listens.
+/// The time limit for a broker to start listening.
 const START_MAX: Duration = Duration::from_mins(2);
 
-/// How long to wait before looking again.
+/// The delay between connection attempts while the broker starts.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// A running broker.
 #[derive(Debug)]
 pub(crate) struct Broker {
     process: Process,
-    /// Where it listens.
     pub(crate) address: SocketAddr,
-    /// Its output and data; gone after the process.
+    /// Holds the broker's output and data. Declared after `process`, so that it is removed after
+    /// the broker has stopped.
     folder: Temporary,
 }
 
-/// A broker that does not work, with the end of what it wrote.
+/// A description of a broker's failure, including the last lines of its output.
 #[derive(Debug)]
 pub(crate) struct Broken(pub(crate) String);
 
@@ -71,12 +70,13 @@ impl Broker {
         Ok(Ok(broker))
     }
 
-    /// Returns the process whose costs are measured.
+    /// Returns the PID to measure. This is the listening process, which may be a child of a start
+    /// script.
     pub(crate) fn process(&self) -> u32 {
         listener(self.address.port()).unwrap_or_else(|| self.process.id())
     }
 
-    /// Says what is wrong, with the last lines that the broker wrote.
+    /// Combines `problem` with the last lines of the broker's output.
     pub(crate) fn broken(&self, problem: &str) -> Broken {
         let read = |file| std::fs::read(self.folder.path().join(file)).unwrap_or_default();
         let written = [read("stdout"), read("stderr")].concat();
@@ -84,7 +84,6 @@ impl Broker {
         Broken(format!("{problem}\n{written}").trim_end().to_owned())
     }
 
-    /// Ends it.
     pub(crate) fn end(mut self) -> Result<(), Error> {
         self.process.end().map(drop)
     }
@@ -109,7 +108,7 @@ fn command(load: &Load, build: &Build, data: &Path, address: SocketAddr) -> Comm
     command
 }
 
-/// Returns an address on which nobody listens: the system gave it to us a moment ago.
+/// Returns a loopback address with a port that the kernel has just reported as free.
 fn free_address() -> std::io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }

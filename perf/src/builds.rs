@@ -1,7 +1,7 @@
-//! What is built from a revision, and kept.
+//! Builds revisions and caches the artifacts.
 //!
-//! All revisions are built in the same folder, one after the other: paths in the binaries are the same,
-//! and a compiler does again only what differs.
+//! All revisions are built in the same directory, one at a time. This keeps the paths embedded in
+//! the binaries identical and lets the compiler build incrementally.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,23 +18,23 @@ use crate::process::run;
 use crate::repository::{Repository, Revision};
 use crate::template::fill;
 
-/// How long a build may take.
+/// The time limit for a build.
 const BUILD_MAX: Duration = Duration::from_hours(2);
 
-/// What is kept of a build.
+/// The cached artifacts of a build.
 #[derive(Clone, Debug)]
 pub(crate) struct Build {
-    /// The folder of all that is kept.
+    /// The directory that contains all artifacts.
     pub(crate) folder: PathBuf,
-    /// The first file of it.
+    /// The first artifact in the recipe's `keep` list.
     pub(crate) binary: PathBuf,
 }
 
-/// A revision that cannot be built, with the end of what the build wrote.
+/// The last lines of output of a failed build.
 #[derive(Clone, Debug)]
 pub(crate) struct Unbuildable(pub(crate) String);
 
-/// Makes builds and remembers them.
+/// Builds each revision at most once, even if the build fails.
 pub(crate) struct Builds<'a> {
     repository: &'a Repository,
     cache: &'a Cache,
@@ -56,7 +56,7 @@ impl<'a> Builds<'a> {
         }
     }
 
-    /// Returns what is kept of a revision, after building it if that was not done before.
+    /// Returns the artifacts of a revision, building it first if they are not cached.
     pub(crate) fn get(
         &mut self,
         revision: &Revision,
@@ -108,7 +108,7 @@ impl<'a> Builds<'a> {
         if !finished.status.success() {
             return Ok(Err(Unbuildable(finished.tail())));
         }
-        // Whole or not at all, even if this process is killed.
+        // Copy and then rename, so that a killed process cannot leave an incomplete cache entry.
         let kept = Temporary::new(&self.cache.runs())?;
         let whole = kept.path().join("kept");
         std::fs::create_dir(&whole).map_err(Error::file(&whole))?;
@@ -125,7 +125,7 @@ impl<'a> Builds<'a> {
     }
 }
 
-/// Returns the last part of a path, by which it is kept.
+/// Returns the last component of `path`, which is the artifact's name in the cache.
 fn file_name(path: &str) -> &Path {
     let path = Path::new(path);
     path.file_name().map_or(path, Path::new)

@@ -1,11 +1,11 @@
-//! The folder that stays between runs: sources, builds, and what comparisons with oneself showed.
+//! The cache directory, which persists between invocations, and the temporary directories in it.
 //!
 //! ```text
-//!   source/            the files of one revision, and what its build left there
-//!   builds/TREE-HASH/  what is kept of a build, by the files it was made of and the recipe
-//!   runs/              data of brokers; removed after each run
-//!   noise.json         ratios of runs of one and the same build
-//!   lock               one process at a time
+//!   source/            checkout of one revision, and its build output
+//!   builds/TREE-HASH/  artifacts, keyed by Git tree and recipe
+//!   runs/              temporary data, removed after each run
+//!   noise.json         ratios between runs of the same build
+//!   lock               excludes other processes
 //! ```
 
 use std::fs::{self, File, TryLockError};
@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 
-/// How many builds are kept.
+/// The maximum number of cached builds.
 const BUILDS_MAX: usize = 12;
 
-/// The folder, locked.
+/// The cache directory, locked for the lifetime of this value.
 #[derive(Debug)]
 pub(crate) struct Cache {
     folder: PathBuf,
@@ -25,13 +25,13 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Opens or makes it.
+    /// Opens the cache, creating it if necessary.
     ///
-    /// *Errors*: [`Error::Busy`]
+    /// Fails with [`Error::Busy`] if another process holds the lock.
     pub(crate) fn open(folder: &Path) -> Result<Self, Error> {
         fs::create_dir_all(folder).map_err(Error::file(folder))?;
         let folder = folder.canonicalize().map_err(Error::file(folder))?;
-        // A working copy does not contain it, and neither do searches.
+        // Keep the cache out of working-copy revisions and out of search results.
         let ignore = folder.join(".gitignore");
         fs::write(&ignore, "*\n").map_err(Error::file(&ignore))?;
         let path = folder.join("lock");
@@ -45,7 +45,7 @@ impl Cache {
             folder,
             _lock: lock,
         };
-        // What a process left that was killed.
+        // Remove the leftovers of a killed process.
         match fs::remove_dir_all(cache.runs()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(Error::file(&cache.runs())(error));

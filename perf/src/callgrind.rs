@@ -1,48 +1,50 @@
-//! What callgrind writes: how many instructions there were, in which functions, and who called them.
+//! Parses callgrind's output into instruction counts per function.
 //!
 //! ```text
-//!   fn=(7) storage::log::append     a function; later only fn=(7)
-//!   112 4300                        line 112 took 4300 instructions
-//!   cfn=(9) memcpy                  it calls another one,
-//!   calls=20 55                     20 times,
-//!   113 90000                       which took so many, with all that it called
+//!   fn=(7) storage::log::append     a function, later abbreviated to fn=(7)
+//!   112 4300                        line 112 executed 4300 instructions
+//!   cfn=(9) memcpy                  a callee,
+//!   calls=20 55                     called 20 times,
+//!   113 90000                       with this inclusive cost
 //!   totals: 94300
 //! ```
 //!
-//! *Source*: valgrind's manual, "Callgrind Format Specification".
+//! See "Callgrind Format Specification" in the valgrind manual.
 
 use std::collections::BTreeMap;
 
 use crate::pattern::matches;
 
-/// How often shares are passed on from callers to those they call: deeper calls keep what they have.
+/// The number of passes that propagate exclusions from callers to callees. Functions deeper in the
+/// call graph than this are still counted.
 const ROUNDS: usize = 64;
 
-/// A number of functions, in the order in which they are named.
+/// The index of a function, in order of first appearance.
 type Number = usize;
 
-/// What was counted in one run.
+/// The instruction counts of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) instructions: f64,
-    /// The instructions of each function itself.
+    /// The self cost of each function, which excludes its callees.
     pub(crate) functions: BTreeMap<String, f64>,
 }
 
-/// A profile as it was written.
+/// The call graph as recorded in the file.
 #[derive(Debug, Default)]
 struct Calls {
     names: Vec<String>,
     own: Vec<f64>,
-    /// What was spent in calls, by caller and callee.
+    /// The inclusive cost of calls, by caller and callee.
     spent: BTreeMap<(Number, Number), f64>,
 }
 
 impl Profile {
-    /// Reads a profile; `None` if the text is none.
+    /// Parses a profile, or returns `None` if it is malformed or incomplete.
     ///
-    /// Functions that match one of the patterns in `except` do not count, nor what they call. Where others
-    /// call the same functions, the cost is divided as callgrind divided it among the calls.
+    /// Functions that match a pattern in `except` are excluded together with their callees. If a
+    /// callee also has other callers, its cost is split in the proportions that callgrind recorded
+    /// for the calls.
     pub(crate) fn parse(text: &str, except: &[String]) -> Option<Self> {
         let calls = Calls::parse(text)?;
         let excluded = calls.excluded(except);
@@ -82,7 +84,7 @@ impl Calls {
         is_whole.then_some(calls)
     }
 
-    /// Reads `(id) name`, or looks up what `(id)` was before.
+    /// Parses the definition `(id) name`, or resolves a later reference `(id)`.
     fn number(&mut self, named: &str, known: &mut BTreeMap<String, Number>) -> Option<Number> {
         let (id, name) = named.strip_prefix('(')?.split_once(')')?;
         if name.is_empty() {
@@ -95,7 +97,7 @@ impl Calls {
         Some(number)
     }
 
-    /// Returns which share of each function does not count.
+    /// Returns the excluded fraction of each function's cost.
     fn excluded(&self, except: &[String]) -> Vec<f64> {
         let is_named = |name: &String| except.iter().any(|pattern| matches(pattern, name));
         let named: Vec<bool> = self.names.iter().map(is_named).collect();
@@ -105,7 +107,7 @@ impl Calls {
             return excluded;
         }
         for _ in 0..ROUNDS {
-            // For each function: what was spent in it, and how much of that by callers that do not count.
+            // For each function: its total cost, and the part that is due to excluded callers.
             let mut spent = vec![(0.0, 0.0); self.names.len()];
             for (&(caller, callee), cost) in &self.spent {
                 if caller != callee {
@@ -124,15 +126,14 @@ impl Calls {
     }
 }
 
-/// Reads the instructions behind the number of a line.
+/// Parses the instruction count that follows the line number.
 fn cost(line: &str) -> Option<f64> {
     let cost = line.split(' ').nth(1);
-    // Without any the line says so by its end.
+    // Callgrind omits a trailing count of zero.
     cost.map_or(Some(0.0), |cost| cost.parse().ok())
 }
 
-/// Leaves out the number of a level of recursion, and the hash behind the name of a Rust function, which
-/// differs between builds.
+/// Strips the recursion depth, and the hash suffix of a Rust symbol, which differs between builds.
 fn plain(name: &str) -> &str {
     let recursion = name.rsplit_once('\'');
     let recursion = recursion.filter(|(_, level)| level.bytes().all(|it| it.is_ascii_digit()));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// Returns the time for measuring how long something takes.
+/// Reads the monotonic clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "limits of real processes are in real time"
@@ -11,7 +11,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Returns the time of day, since 1970.
+/// Returns the wall-clock time since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "a history has real dates")]
 pub(crate) fn since_1970() -> Duration {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

@@ -1,4 +1,4 @@
-//! The subcommands. Each returns whether all is well: nothing is worse than allowed.
+//! The subcommands. Each returns `false` if a scenario regressed by more than is allowed.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -15,10 +15,9 @@ use crate::judge::{Judge, Revisions};
 use crate::report::{Comparison, markdown, percent, text};
 use crate::repository::Repository;
 
-/// Where scenarios are looked for.
+/// The default locations of the scenario file, relative to the repository root.
 const CONFIGS: &[&str] = &["perf.toml", "perf/scenarios.toml"];
 
-/// Carries out a subcommand.
 pub(crate) fn run(command: &Command) -> Result<bool, Error> {
     match command {
         Command::Compare(options) => compare(options),
@@ -94,7 +93,7 @@ fn show(options: &History) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Makes everything that a comparison needs.
+/// Opens the repository, the scenario file and the cache, and passes a [`Comparator`] to `work`.
 fn with_judge<T>(
     setup: &Setup,
     work: impl FnOnce(&mut Judge<'_>) -> Result<T, Error>,
@@ -134,7 +133,6 @@ fn cache_folder(setup: &Setup, repository: &Repository) -> PathBuf {
     target.join("perf")
 }
 
-/// Adds a line to a file.
 fn append(file: &Path, line: &str) -> Result<(), Error> {
     let opened = OpenOptions::new().create(true).append(true).open(file);
     let written = opened.and_then(|mut opened| writeln!(opened, "{line}"));

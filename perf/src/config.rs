@@ -1,4 +1,4 @@
-//! The configuration: what is built, and what is measured. docs/regressions.md describes it.
+//! The scenario file, which defines the builds and the measurements. See docs/regressions.md.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,16 +11,14 @@ use toml::Spanned;
 use crate::error::Error;
 use crate::template;
 
-/// A file of scenarios.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
-    /// What is built from a revision, by name.
+    /// Build recipes by name.
     #[serde(default)]
     pub(crate) build: BTreeMap<String, Recipe>,
-    /// The load generator, if it is one of the things built.
+    /// The load generator, if one of the recipes builds it.
     pub(crate) generator: Option<Generator>,
-    /// When a run under load does not count.
     #[serde(default)]
     pub(crate) limits: Limits,
     /// Scenarios that put load on a broker, by name.
@@ -31,36 +29,37 @@ pub(crate) struct Config {
     pub(crate) count: BTreeMap<String, Count>,
 }
 
-/// How something is built.
+/// The instructions for building a revision.
 #[derive(Debug, Deserialize, Hash)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Recipe {
-    /// The program and its arguments. It runs in a folder with the sources of the revision.
+    /// The program and its arguments. It runs in a checkout of the revision.
     #[serde(deserialize_with = "template::of_build")]
     pub(crate) command: Vec<String>,
-    /// Files and folders that are kept, by their paths in that folder. The first one is `{binary}`.
+    /// The files and directories to cache, relative to the checkout. The first one is `{binary}`.
     pub(crate) keep: Vec<String>,
-    /// Environment variables beside those that there are.
+    /// Additional environment variables.
     #[serde(default)]
     pub(crate) environment: BTreeMap<String, String>,
 }
 
-/// A load generator that is built with the head.
+/// A load generator that is built from the head revision.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Generator {
     pub(crate) build: Spanned<String>,
-    /// Its file name among what is kept of that build.
+    /// The generator's file name among the artifacts of `build`.
     pub(crate) program: String,
 }
 
-/// When a run does not count: shares of the machine's processor time during the run.
+/// Thresholds above which a load run is discarded, as fractions of the machine's CPU time during
+/// the run.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Limits {
-    /// Taken by the host.
+    /// CPU time stolen by the hypervisor.
     pub(crate) steal: f64,
-    /// Used by other programs.
+    /// CPU time used by other programs.
     pub(crate) other: f64,
 }
 
@@ -73,24 +72,24 @@ impl Default for Limits {
     }
 }
 
-/// A broker under load.
+/// A scenario that measures a broker under load.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Load {
-    /// Which build it needs; the only one if it is absent.
+    /// The name of the recipe. It may be omitted if there is only one.
     pub(crate) build: Option<Spanned<String>>,
-    /// Starts the broker, and stays there until it is asked to end.
+    /// The command that runs the broker in the foreground until it receives SIGTERM.
     #[serde(deserialize_with = "template::of_start")]
     pub(crate) start: Vec<String>,
     #[serde(default)]
     pub(crate) environment: BTreeMap<String, String>,
-    /// Arguments of the load generator for what comes before the measurement.
+    /// Argument lists for load generator calls that run before the measurement.
     #[serde(default)]
     pub(crate) prepare: Vec<Vec<String>>,
-    /// Arguments of the load generator for what is measured.
+    /// The load generator's arguments for the measurement.
     #[serde(rename = "load")]
     pub(crate) measure: Vec<String>,
-    /// The figure that decides, by its place in the generator's result.
+    /// A JSON pointer to the figure in the generator's result that determines the verdict.
     #[serde(default = "cost")]
     pub(crate) cost: String,
 }
@@ -99,27 +98,27 @@ fn cost() -> String {
     "/broker/cpu_s_per_gib".to_owned()
 }
 
-/// Work whose instructions are counted.
+/// A scenario that counts the instructions of a program.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Count {
-    /// Which build it needs; the only one if it is absent.
+    /// The name of the recipe. It may be omitted if there is only one.
     pub(crate) build: Option<Spanned<String>>,
     /// The program and its arguments.
     #[serde(deserialize_with = "template::of_count")]
     pub(crate) run: Vec<String>,
-    /// The function in which instructions count, with all that it calls, as a pattern with `*`; the whole
-    /// program if it is absent.
+    /// A `*` pattern for the function to count, including its callees. By default the whole program
+    /// is counted.
     pub(crate) only: Option<String>,
-    /// Functions that do not count, nor what they call.
+    /// Patterns for functions to exclude, together with their callees.
     #[serde(default)]
     pub(crate) except: Vec<String>,
 }
 
 impl Config {
-    /// Reads a file.
+    /// Reads and validates a scenario file.
     ///
-    /// *Errors*: [`Error::Config`] with the line and what is wrong there.
+    /// Fails with [`Error::Config`], which includes the line number where possible.
     pub(crate) fn read(file: &Path) -> Result<Self, Error> {
         let text = fs::read_to_string(file).map_err(Error::file(file))?;
         Self::parse(&text).map_err(|problem| Error::Config {
@@ -162,7 +161,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Returns the name of a scenario's build and how it is made.
+    /// Returns the name and recipe of a scenario's build.
     pub(crate) fn recipe(&self, named: Option<&Spanned<String>>) -> Option<(&str, &Recipe)> {
         let mut all = self.build.iter();
         let found = match named {

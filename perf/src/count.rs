@@ -1,7 +1,7 @@
-//! One run of a scenario whose instructions are counted, by valgrind's callgrind.
+//! Counts the instructions of a program with valgrind's callgrind.
 //!
-//! The count is that of the program, whatever else the machine does. Everything that could change it from
-//! outside is the same in each run: the environment, and the lengths of all paths.
+//! The count does not depend on the load of the machine. The external inputs that could affect it,
+//! namely the environment and the lengths of all paths, are the same in every run.
 
 use std::fs;
 use std::io;
@@ -18,23 +18,23 @@ use crate::interrupt::Interrupt;
 use crate::process::run;
 use crate::template::fill;
 
-/// How long a program may take under valgrind.
+/// The time limit for a program under valgrind.
 const COUNT_MAX: Duration = Duration::from_mins(20);
 
-/// Makes glibc copy and fill memory by loops. The processor's own instructions for that (`rep movsb`) count
-/// once for every byte, though they take no longer.
+/// Makes glibc use loops for `memcpy` and `memset`. Callgrind counts `rep movsb` once per byte,
+/// although it is no slower than a loop.
 const COPIES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x7fffffffffffffff:\
                       glibc.cpu.x86_rep_stosb_threshold=0x7fffffffffffffff";
 
-/// What a count needs.
+/// Runs count scenarios.
 pub(crate) struct Counter<'a> {
-    /// Where temporary data goes.
+    /// The parent of the temporary directories.
     pub(crate) runs: PathBuf,
     pub(crate) interrupt: &'a Interrupt,
 }
 
 impl Counter<'_> {
-    /// Counts one run. A failure of the program is a text.
+    /// Runs the scenario once. The inner error is the output of a program that failed.
     pub(crate) fn run(
         &self,
         count: &Count,
@@ -88,7 +88,7 @@ impl Counter<'_> {
     }
 }
 
-/// Leaves out the lines that valgrind writes about itself.
+/// Removes valgrind's own messages from `text`.
 fn without_valgrind(text: &str) -> String {
     let own = text.lines().filter(|line| !line.starts_with("=="));
     own.collect::<Vec<_>>().join("\n")

@@ -1,71 +1,65 @@
-//! Why the tool could not do its work.
+//! The tool's error type.
 
 use std::error::Error as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why the tool could not do its work.
+/// A failure that prevents the tool from producing a result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The configuration makes no sense.
+    /// The scenario file or a history file is invalid.
     #[error("{}: {problem}", file.display())]
-    Config {
-        file: PathBuf,
-        /// What is wrong, and where.
-        problem: String,
-    },
-    /// A file or a folder cannot be used.
+    Config { file: PathBuf, problem: String },
+    /// A file system operation failed.
     #[error("{}", path.display())]
     File {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// A program cannot be started or waited for.
+    /// Spawning or waiting for a program failed.
     #[error("cannot run {program}")]
     Start {
         program: String,
         #[source]
         source: io::Error,
     },
-    /// A program does not come to an end.
+    /// A program exceeded its time limit.
     #[error("{program} did not end within {seconds} s")]
     TooLong { program: String, seconds: u64 },
-    /// Git refused something.
+    /// A Git command failed.
     #[error("git: {0}")]
     Git(String),
-    /// There is no such revision.
     #[error("{0:?} is not a revision of this repository")]
     Revision(String),
-    /// Another process uses the cache.
+    /// Another process holds the cache lock.
     #[error("another riverrun-perf uses {}", .0.display())]
     Busy(PathBuf),
-    /// The newer revision does not do what it is to be measured with.
+    /// The head revision failed to build, or a run failed.
     #[error("{what} of {revision} failed:\n{output}")]
     Head {
         what: String,
         revision: String,
         output: String,
     },
-    /// An option contradicts another one or the configuration.
+    /// The options conflict with each other or with the scenario file.
     #[error("{0}")]
     Usage(String),
-    /// A result that is no JSON.
     #[error("not a result in JSON")]
     Json(#[from] serde_json::Error),
-    /// A signal came.
+    /// SIGINT or SIGTERM was received.
     #[error("interrupted")]
     Interrupted { signal: u8 },
 }
 
 impl Error {
-    /// Makes an error of a file out of the system's.
+    /// Returns a closure that adds `path` to an I/O error.
     pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::File { path, source }
     }
 
-    /// Returns message and causes in one line.
+    /// Formats the error and its chain of causes as one line.
     pub(crate) fn line(&self) -> String {
         let mut line = self.to_string();
         let mut cause = self.source();

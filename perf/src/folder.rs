@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 
-/// Folders made so far by this process.
+/// Makes the names of temporary directories unique within this process.
 static MADE: AtomicU64 = AtomicU64::new(0);
 
-/// A folder that is removed with the value.
+/// A directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Temporary(PathBuf);
 
 impl Temporary {
-    /// Makes an empty folder in another one.
+    /// Creates an empty directory in `parent`.
     pub(crate) fn new(parent: &Path) -> Result<Self, Error> {
         let number = MADE.fetch_add(1, Ordering::Relaxed);
-        // Always as long: the length of a path can change what a program does.
+        // The name has a fixed length, because the length of a path can affect instruction counts.
         let name = format!("run-{:010}-{number:06}", std::process::id());
         let path = parent.join(name);
         fs::create_dir_all(&path).map_err(Error::file(&path))?;
@@ -40,7 +40,7 @@ impl Drop for Temporary {
     }
 }
 
-/// Copies a file or a folder with all that is in it. Links are copied as what they point to.
+/// Copies a file or a directory recursively, following symbolic links.
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     if !from.is_dir() {
         fs::copy(from, to).map_err(Error::file(from))?;

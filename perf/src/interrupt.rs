@@ -14,29 +14,31 @@ use signal_hook::{flag, low_level};
 
 use crate::error::Error;
 
-/// Whether somebody asked this program to end.
+/// Records SIGINT and SIGTERM, and wakes any wait for a child process.
+///
+/// Children run in their own process groups, so Ctrl-C in a terminal does not reach them. They are
+/// stopped when their [`Process`] is dropped.
 pub(crate) struct Interrupt {
-    /// The latest signal; 0 before the first.
+    /// The most recent signal, or 0 if there has been none.
     signal: Arc<AtomicUsize>,
-    /// Readable from the first signal on.
     heard: UnixStream,
 }
 
 impl Interrupt {
-    /// Listens from here on.
+    /// Installs the signal handlers.
     pub(crate) fn listen() -> io::Result<Self> {
         let signal = Arc::new(AtomicUsize::new(0));
         let (heard, told) = UnixStream::pair()?;
         for number in [SIGINT, SIGTERM] {
             let value = usize::try_from(number).map_err(io::Error::other)?;
-            // In this order: whoever is woken finds the number.
+            // Register the flag first, so that it is already set when a waiter wakes up.
             flag::register_usize(number, Arc::clone(&signal), value)?;
             low_level::pipe::register(number, told.try_clone()?)?;
         }
         Ok(Self { signal, heard })
     }
 
-    /// Returns an error once a signal came.
+    /// Fails if a signal has been received.
     pub(crate) fn check(&self) -> Result<(), Error> {
         match u8::try_from(self.signal.load(Ordering::Relaxed)) {
             Ok(0) => Ok(()),
@@ -46,7 +48,7 @@ impl Interrupt {
         }
     }
 
-    /// Returns what becomes readable with the first signal.
+    /// Returns a descriptor that becomes readable when the first signal arrives.
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
         self.heard.as_fd()
     }

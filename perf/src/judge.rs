@@ -1,4 +1,4 @@
-//! Measures scenarios of two revisions and judges them.
+//! Runs the scenarios on two revisions and produces a verdict for each.
 
 use std::path::{Path, PathBuf};
 
@@ -19,18 +19,18 @@ use crate::statistics::{interval, median};
 use crate::takes::{Run, Taken, Takes};
 use crate::verdict::{ALPHA, Judgement, Rule};
 
-/// Pairs of runs if nobody says.
+/// The default numbers of pairs of runs.
 const LOAD_PAIRS: u16 = 10;
 const COUNT_PAIRS: u16 = 3;
 
-/// Figures that are told beside the one that decides.
+/// Figures that are reported but do not affect the verdict.
 const TOLD: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
 
-/// How many functions are named, and the least change that one must make up.
+/// The maximum number of changed functions to list, and the minimum change for one to be listed.
 const FUNCTIONS_MAX: usize = 5;
 const FUNCTION_SHARE_MIN: f64 = 0.001;
 
-/// Everything that comparisons need.
+/// Builds, measures and compares revisions.
 pub(crate) struct Judge<'a> {
     setup: &'a Setup,
     repository: &'a Repository,
@@ -40,18 +40,17 @@ pub(crate) struct Judge<'a> {
     builds: Builds<'a>,
     noise: Noise,
     machine: Machine,
-    /// How many times the usual number of pairs is taken.
+    /// The multiplier for the number of pairs.
     factor: usize,
 }
 
-/// The two revisions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Revisions<'a> {
     pub(crate) base: &'a Revision,
     pub(crate) head: &'a Revision,
 }
 
-/// One of the scenarios of a configuration.
+/// A scenario of either kind.
 #[derive(Clone, Copy)]
 enum Subject<'a> {
     Load(&'a Load),
@@ -80,7 +79,7 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Finds a revision by its name.
+    /// Resolves a revision name.
     pub(crate) fn revision(&self, name: &str) -> Result<Revision, Error> {
         self.repository.revision(name, self.cache.folder())
     }
@@ -89,7 +88,8 @@ impl<'a> Judge<'a> {
         self.repository
     }
 
-    /// Compares two revisions in all scenarios that were asked for, with `factor` times as many pairs as usual.
+    /// Compares two revisions in all selected scenarios, with `factor` times the usual number of
+    /// pairs.
     pub(crate) fn compare(
         &mut self,
         revisions: Revisions<'_>,
@@ -111,7 +111,7 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns the scenarios that were asked for, counts first: they are quick.
+    /// Returns the selected scenarios. Count scenarios come first because they are fast.
     fn subjects(&self) -> Result<Vec<(&'a str, Subject<'a>)>, Error> {
         let counts = self.config.count.iter();
         let counts = counts.map(|(name, count)| (name.as_str(), Subject::Count(count)));
@@ -260,7 +260,7 @@ impl<'a> Judge<'a> {
         usize::from(self.setup.pairs.unwrap_or(default)) * self.factor
     }
 
-    /// Builds the head, which must be possible.
+    /// Builds the head revision. Unlike for the base, a build failure is an error.
     fn head_build(&mut self, head: &Revision, recipe: (&str, &Recipe)) -> Result<Build, Error> {
         let built = self.builds.get(head, recipe)?;
         built.map_err(|Unbuildable(output)| Error::Head {
@@ -270,11 +270,12 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Returns the load generator, the same for both sides.
+    /// Returns the load generator, which is the same for both sides.
     fn generator(&mut self, head: &Revision) -> Result<PathBuf, Error> {
         const NAME: &str = "riverrun-bench";
         if let Some(path) = &self.setup.generator {
-            // Brokers and generators run in other folders.
+            // A relative path must be made absolute, because child processes may run in other
+            // directories.
             let is_name = path.components().count() == 1;
             return if is_name {
                 Ok(path.clone())
@@ -297,7 +298,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Describes a figure of both sides; `None` if the runs do not have it.
+/// Compares one figure between base and head, or returns `None` if no pair has it.
 fn told(takes: &Takes, figure: &str) -> Option<Told> {
     let pairs = takes.figure(figure);
     let ratios = pairs.ratios();
@@ -312,7 +313,7 @@ fn told(takes: &Takes, figure: &str) -> Option<Told> {
     })
 }
 
-/// Names the functions that changed most; none if hardly anything did.
+/// Returns the functions whose instruction counts changed most, omitting negligible changes.
 fn changes(takes: &Takes) -> Vec<Change> {
     let functions = takes.functions();
     let total: f64 = functions.values().map(|(base, _)| base).sum();
@@ -327,7 +328,7 @@ fn changes(takes: &Takes) -> Vec<Change> {
     changes
 }
 
-/// Says which runs did not count, and what is missing.
+/// Describes discarded runs, missing figures and runs that were too short.
 fn notes(takes: &Takes, figure: &str, is_judged: bool) -> Vec<String> {
     let repeated = takes.repeated.iter().map(|(disturbance, count)| {
         let reason = match disturbance {
@@ -357,5 +358,5 @@ fn notes(takes: &Takes, figure: &str, is_judged: bool) -> Vec<String> {
     notes
 }
 
-/// Below this, the kernel's steps are more than 2 % of a run.
+/// Below this CPU time, the kernel's 10 ms accounting granularity exceeds 2 % of a run.
 const CPU_SECONDS_MIN: f64 = 0.5;

@@ -6,7 +6,8 @@ use std::path::Path;
 /// The state of a listening socket in /proc/net/tcp.
 const LISTENING: &str = "0A";
 
-/// Returns the process that listens on a port of this machine; `None` if there is none that we may look at.
+/// Returns the PID that listens on a local TCP port, or `None` if no process that is visible in
+/// `/proc` does.
 pub(crate) fn listener(port: u16) -> Option<u32> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
     let sockets: Vec<String> = tables
@@ -19,7 +20,7 @@ pub(crate) fn listener(port: u16) -> Option<u32> {
     processes.find(|process| holds(*process, &sockets))
 }
 
-/// Returns the links to the sockets that listen on a port.
+/// Returns the `/proc/PID/fd` link targets of the sockets that listen on `port`.
 fn sockets(table: &str, port: u16) -> Vec<String> {
     let port = format!("{port:04X}");
     let rows = table.lines().skip(1);

@@ -1,4 +1,4 @@
-//! One run of a scenario under load: a fresh broker, the load generator, and its result.
+//! Runs a load scenario once, with a new broker and the load generator.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,36 +14,34 @@ use crate::folder::Temporary;
 use crate::interrupt::Interrupt;
 use crate::process::run;
 
-/// How long one call of the load generator may take.
+/// The time limit for one call of the load generator.
 const LOAD_MAX: Duration = Duration::from_mins(20);
 
-/// What a run needs.
+/// Runs load scenarios.
 pub(crate) struct Loader<'a> {
-    /// The load generator.
     pub(crate) generator: PathBuf,
     pub(crate) limits: Limits,
-    /// Where data of brokers goes.
+    /// The parent of the temporary directories.
     pub(crate) runs: PathBuf,
     pub(crate) interrupt: &'a Interrupt,
 }
 
-/// The result of one run.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    /// What the load generator told.
+    /// The load generator's JSON output.
     result: Value,
-    /// Why the run does not count, if it does not.
+    /// Set if the run must be discarded.
     pub(crate) disturbed: Option<Disturbance>,
 }
 
-/// Why a run does not count.
+/// The reason for discarding a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disturbance {
-    /// The load generator was behind its schedule.
+    /// The load generator fell behind its schedule.
     GeneratorLate,
-    /// The host ran others on our processors.
+    /// The hypervisor stole too much CPU time.
     Steal,
-    /// Other programs were busy.
+    /// Other programs used too much CPU time.
     OtherPrograms,
 }
 
@@ -53,14 +51,13 @@ impl Loaded {
         Self { result, disturbed }
     }
 
-    /// Finds a figure by its place.
+    /// Looks up a figure by JSON pointer.
     pub(crate) fn figure(&self, place: &str) -> Option<f64> {
         self.result.pointer(place)?.as_f64()
     }
 }
 
 impl Loader<'_> {
-    /// Runs a scenario once.
     pub(crate) fn run(&self, load: &Load, build: &Build) -> Result<Result<Loaded, Broken>, Error> {
         let broker = match Broker::start(load, build, &self.runs, self.interrupt)? {
             Ok(broker) => broker,
@@ -81,7 +78,7 @@ impl Loader<'_> {
         }))
     }
 
-    /// Calls the load generator; its failure is a text.
+    /// Runs the load generator. The inner error describes its failure.
     fn generate(
         &self,
         arguments: &[String],
@@ -105,7 +102,7 @@ impl Loader<'_> {
     }
 }
 
-/// Looks whether a result counts.
+/// Returns the reason to discard a result, if there is one.
 fn disturbance(result: &Value, limits: Limits) -> Option<Disturbance> {
     let number = |place: &str| result.pointer(place).and_then(Value::as_f64);
     if result.pointer("/slip/valid") == Some(&Value::Bool(false)) {

@@ -1,17 +1,19 @@
-//! `riverrun-perf`: says whether a revision of a broker costs more than another one.
+//! `riverrun-perf` checks whether one revision of a broker costs more than another.
 //!
-//! It builds both, runs them in turns, and gives one verdict for each scenario. What decides is processor
-//! time and instructions, which repeat; latencies and throughput are told beside them. Brokers and the
-//! load generator are programs to it: it works for any broker that speaks Kafka's protocol.
+//! It builds both revisions, runs them alternately and gives one verdict per scenario. Verdicts are
+//! based on CPU time and instruction counts, which are reproducible. Latency and throughput are
+//! only reported. The broker and the load generator run as external programs, so the tool works
+//! with any broker that speaks the Kafka protocol.
 //!
 //! ```text
-//! args ──► judge ──► builds ──► repository, cache
-//!            │  └──► takes ───► load (broker, process) | count (callgrind)
-//!            └─────► verdict ─► statistics
+//! args ──► comparator ──► builds ───────► repository, cache
+//!            │  └───────► measurements ─► load (broker, process) | callgrind
+//!            └──────────► verdict ──────► statistics
 //!          report ◄── comparison ──► history
 //! ```
 //!
-//! Not here: load (`bench`), and work for counting instructions (`tests/sim/src/work`).
+//! The load generator is in `bench`, and the workloads for instruction counts are in
+//! `tests/sim/src/work`.
 
 mod args;
 mod bisect;
@@ -47,11 +49,11 @@ use clap::Parser;
 
 use crate::error::Error;
 
-/// Something is worse.
+/// The exit code for a regression.
 const WORSE: u8 = 1;
-/// The tool was called wrongly, or something that it needs failed.
+/// The exit code for invalid usage and all other failures.
 const FAILED: u8 = 2;
-/// What is added to the number of a signal, as shells do.
+/// After a signal, the exit code is this plus the signal number, as in shells.
 const SIGNAL: u8 = 128;
 
 fn main() -> ExitCode {

@@ -9,10 +9,11 @@ use crate::config::Load;
 use crate::error::Error;
 use crate::report::Machine;
 
-/// How many ratios of a scenario are kept, the latest ones.
+/// The number of most recent ratios to keep per scenario.
 const RATIOS_MAX: usize = 200;
 
-/// The file of ratios.
+/// Log-ratios between runs of the same build, by scenario and machine. They are stored in the cache
+/// and raise the detection threshold of later comparisons.
 #[derive(Debug)]
 pub(crate) struct Noise {
     file: PathBuf,
@@ -21,7 +22,7 @@ pub(crate) struct Noise {
 }
 
 impl Noise {
-    /// Reads the file, if there is one.
+    /// Reads the file. A missing file counts as empty.
     pub(crate) fn read(cache: &Path, machine: &Machine) -> Result<Self, Error> {
         let file = cache.join("noise.json");
         let ratios = match fs::read(&file) {
@@ -36,19 +37,20 @@ impl Noise {
         })
     }
 
-    /// Returns the ratios of a scenario, as long as it is described in the same way.
+    /// Returns the ratios recorded for a scenario. Changing the scenario's definition invalidates
+    /// them.
     pub(crate) fn of(&self, name: &str, load: &Load) -> &[f64] {
         let ratios = self.ratios.get(&self.key(name, load));
         ratios.map_or(&[], Vec::as_slice)
     }
 
-    /// Adds ratios of a scenario and writes the file.
+    /// Appends ratios for a scenario and saves the file.
     pub(crate) fn add(&mut self, name: &str, load: &Load, new: &[f64]) -> Result<(), Error> {
         let key = self.key(name, load);
         let ratios = self.ratios.entry(key).or_default();
         ratios.extend_from_slice(new);
         ratios.drain(..ratios.len().saturating_sub(RATIOS_MAX));
-        // Whole or not at all.
+        // Replace the file atomically.
         let next = self.file.with_extension("next");
         fs::write(&next, serde_json::to_vec(&self.ratios)?).map_err(Error::file(&next))?;
         fs::rename(&next, &self.file).map_err(Error::file(&self.file))

@@ -1,19 +1,18 @@
-//! Runs taken in turns: A B, B A, A B and so on, so that a machine that gets slower or faster harms both
-//! sides alike.
+//! Paired runs in the order A B, B A, A B and so on, so that drift in the machine's speed affects
+//! both sides equally.
 //!
-//! Where two pairs meet, the same side runs twice in a row. The ratio of those runs is what a comparison
-//! with oneself shows, at no cost.
+//! At the boundary between two pairs, the same side runs twice in a row. The ratio of those two
+//! runs is a free sample of the noise.
 
 use std::collections::BTreeMap;
 
-/// One of the revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
     Base,
     Head,
 }
 
-/// Returns the order of the sides in a pair, counted from 0.
+/// Returns the order in which the sides run. Pairs are numbered from 0.
 pub(crate) fn order(pair: usize) -> [Side; 2] {
     if pair.is_multiple_of(2) {
         [Side::Base, Side::Head]
@@ -22,12 +21,13 @@ pub(crate) fn order(pair: usize) -> [Side; 2] {
     }
 }
 
-/// One figure in every pair that counts, by the number of the pair.
+/// The base and head values of one figure, by pair number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pairs(BTreeMap<usize, (f64, f64)>);
 
 impl Pairs {
-    /// Adds what base and head had; figures that are not positive have no ratio and are left out.
+    /// Adds a pair. It is ignored unless both values are positive and finite, because it has no
+    /// log-ratio otherwise.
     pub(crate) fn add(&mut self, pair: usize, base: f64, head: f64) {
         if base > 0.0 && head > 0.0 && base.is_finite() && head.is_finite() {
             self.0.insert(pair, (base, head));
@@ -40,7 +40,7 @@ impl Pairs {
         pairs.map(|(base, head)| (head / base).ln()).collect()
     }
 
-    /// Returns the log-ratio of the runs of one side wherever two pairs meet.
+    /// Returns the log-ratios of the consecutive same-side runs at the boundaries between pairs.
     pub(crate) fn noise(&self) -> Vec<f64> {
         let next = |(&pair, first): (&usize, _)| Some((pair, first, self.0.get(&(pair + 1))?));
         let neighbours = self.0.iter().filter_map(next);
@@ -54,7 +54,7 @@ impl Pairs {
         neighbours.map(ratio).collect()
     }
 
-    /// Returns what one side had.
+    /// Returns the values of one side.
     pub(crate) fn of(&self, side: Side) -> Vec<f64> {
         let pairs = self.0.values();
         pairs

@@ -1,6 +1,6 @@
 //! Names of functions with `*` for anything, as valgrind has them.
 
-/// Returns whether a whole name matches.
+/// Returns whether `pattern` matches all of `name`. As in valgrind, `*` matches any text.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return pattern == name;

@@ -1,8 +1,8 @@
-//! A process that this program started, with everything that it starts itself.
+//! Child processes, their time limits, and signal handling.
 //!
-//! 1. Each is the leader of a process group, and the whole group ends with it.
-//! 2. Whoever waits for it stops waiting when a signal comes ([`Interrupt`]).
-//! 3. Dropped, it is ended: first asked, then killed.
+//! 1. Each child leads its own process group, and the whole group is killed when the child exits.
+//! 2. A wait for a child ends early on SIGINT or SIGTERM ([`Interrupt`]).
+//! 3. Dropping a [`Process`] stops it, first with SIGTERM and then with SIGKILL.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,10 +19,10 @@ use crate::clock;
 use crate::error::Error;
 use crate::interrupt::Interrupt;
 
-/// How long a process may take to end after it was asked to.
+/// The grace period between SIGTERM and SIGKILL.
 const ENDING_MAX: Duration = Duration::from_secs(20);
 
-/// How much of an output is kept for an error.
+/// The number of output lines to include in an error.
 const TAIL_LINES: usize = 12;
 
 /// A running process and its group.
@@ -35,7 +35,7 @@ pub(crate) struct Process {
     status: Option<ExitStatus>,
 }
 
-/// A process that has ended by itself.
+/// The status and output of a process that exited on its own.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) status: ExitStatus,
@@ -44,7 +44,7 @@ pub(crate) struct Finished {
 }
 
 impl Finished {
-    /// Returns the last lines that it wrote, to standard error if it did.
+    /// Returns the last lines of standard error, or of standard output if the former is empty.
     pub(crate) fn tail(&self) -> String {
         let written = if self.stderr.trim().is_empty() {
             &self.stdout
@@ -63,7 +63,7 @@ pub(crate) fn tail(text: &str) -> String {
 }
 
 impl Process {
-    /// Starts a program; its output goes to `stdout` and `stderr` in a folder.
+    /// Spawns a program with its output redirected to the files `stdout` and `stderr` in `dir`.
     pub(crate) fn start(command: &mut Command, folder: &Path) -> Result<Self, Error> {
         let name = command.get_program().to_string_lossy().into_owned();
         let failed = |source| Error::Start {
@@ -98,9 +98,9 @@ impl Process {
         self.child.id()
     }
 
-    /// Waits until it has ended, for a while; `None` if it goes on.
+    /// Waits up to `limit` for the process to exit, and returns `None` if it is still running.
     ///
-    /// *Errors*: [`Error::Interrupted`]
+    /// Fails with [`Error::Interrupted`] if a signal arrives.
     pub(crate) fn wait(
         &mut self,
         limit: Duration,
@@ -119,12 +119,13 @@ impl Process {
         Ok(None)
     }
 
-    /// Asks it to end, and ends it if it does not; returns whether it did by itself.
+    /// Sends SIGTERM, followed by SIGKILL. Returns whether the process exited within the grace
+    /// period.
     pub(crate) fn end(&mut self) -> Result<bool, Error> {
         if self.status.is_some() {
             return Ok(true);
         }
-        // The group may have gone already.
+        // The group may already be gone.
         let _gone = kill_process_group(self.group, Signal::TERM).err();
         let mut watched = [PollFd::new(&self.ended, PollFlags::IN)];
         let ended = poll_for(&mut watched, ENDING_MAX).map_err(|source| self.lost(source))?;
@@ -132,12 +133,12 @@ impl Process {
         Ok(ended)
     }
 
-    /// Ends what is left of its group and forgets it.
+    /// Kills the rest of the process group and reaps the leader.
     fn reap(&mut self) -> Result<ExitStatus, Error> {
         if let Some(status) = self.status {
             return Ok(status);
         }
-        // The number of the group stays taken until its leader was waited for.
+        // Kill before waiting: the group ID cannot be reused until the leader has been reaped.
         let _gone = kill_process_group(self.group, Signal::KILL).err();
         let status = self.child.wait().map_err(|source| self.lost(source))?;
         self.status = Some(status);
@@ -160,9 +161,9 @@ impl Drop for Process {
     }
 }
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 ///
-/// *Errors*: [`Error::TooLong`] after `limit`; the program's own failure is in the result.
+/// Fails with [`Error::Timeout`] after `limit`. A nonzero exit status is not an error.
 pub(crate) fn run(
     command: &mut Command,
     folder: &Path,
@@ -187,7 +188,7 @@ pub(crate) fn run(
     })
 }
 
-/// Waits until one of the descriptors is ready; returns whether one is.
+/// Waits until a descriptor is ready. Returns `false` on timeout.
 fn poll_for(watched: &mut [PollFd<'_>], limit: Duration) -> io::Result<bool> {
     let end = clock::now() + limit;
     loop {
@@ -230,7 +231,7 @@ mod tests {
     fn a_group_ends_with_its_leader_and_with_the_value() {
         let folder = Temporary::new(&std::env::temp_dir()).unwrap();
         let interrupt = Interrupt::listen().unwrap();
-        // The leader waits for a process of its own, whose number it has written.
+        // The shell writes its child's PID to a file and waits for the child.
         let mut command = shell("sleep 600 & echo $! > child; wait");
         command.current_dir(folder.path());
         let mut process = Process::start(&mut command, folder.path()).unwrap();
@@ -245,7 +246,7 @@ mod tests {
         };
         let child = pidfd_open(Pid::from_raw(child).unwrap(), PidfdFlags::empty()).unwrap();
         drop(process);
-        // Without the signal it would go on for ten minutes.
+        // The child would sleep for ten minutes if it had not been signalled.
         let mut watched = [PollFd::new(&child, PollFlags::IN)];
         assert!(poll_for(&mut watched, ENDING_MAX).unwrap());
     }

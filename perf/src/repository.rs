@@ -1,7 +1,8 @@
-//! The repository: revisions by name, and their sources in a folder of ours.
+//! Resolves Git revisions and checks them out into the cache.
 //!
-//! Sources are written with an index of our own (`git read-tree`), so the repository gets no worktree, no
-//! branch and no lock, and a build finds only those files changed that differ between two revisions.
+//! Checkouts use `git read-tree` with a private index. They therefore add no worktree, branch or
+//! lock to the repository, and they touch only the files that differ between two revisions, which
+//! keeps builds incremental.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -11,10 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// The name of the working copy, changes without a commit included.
+/// The revision name of the working copy, including uncommitted changes.
 pub(crate) const WORKING_COPY: &str = ".";
 
-/// Variables that git sets for hooks, and that would lead it elsewhere.
+/// Variables that Git sets for hooks. If inherited, they would redirect commands to another
+/// repository or index.
 const GIT_VARIABLES: &[&str] = &[
     "GIT_DIR",
     "GIT_WORK_TREE",
@@ -24,30 +26,30 @@ const GIT_VARIABLES: &[&str] = &[
     "GIT_COMMON_DIR",
 ];
 
-/// A repository on this machine.
+/// A local Git repository.
 #[derive(Debug)]
 pub(crate) struct Repository {
     top: PathBuf,
     git_dir: PathBuf,
 }
 
-/// The files of a revision, whatever it is called.
+/// A resolved revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Revision {
-    /// As it was asked for.
+    /// The name that the user gave.
     pub(crate) name: String,
-    /// Its commit; absent for the working copy.
+    /// Absent for the working copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) commit: Option<String>,
-    /// The first line of its message.
+    /// The first line of the commit message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<String>,
-    /// The hash of its files.
+    /// The hash of the Git tree.
     pub(crate) tree: String,
 }
 
 impl Revision {
-    /// Returns what names it in a few characters.
+    /// Returns the abbreviated commit hash, or "working copy".
     pub(crate) fn short(&self) -> &str {
         match &self.commit {
             Some(commit) => commit.get(..12).unwrap_or(commit),
@@ -57,7 +59,7 @@ impl Revision {
 }
 
 impl Repository {
-    /// Finds the repository that a folder belongs to.
+    /// Finds the repository that contains `dir`.
     pub(crate) fn find(folder: &Path) -> Result<Self, Error> {
         let ask = |what: &str| {
             let mut command = git();
@@ -70,14 +72,14 @@ impl Repository {
         })
     }
 
-    /// Returns the folder of the working copy.
+    /// Returns the root of the working copy.
     pub(crate) fn top(&self) -> &Path {
         &self.top
     }
 
-    /// Finds a revision. `scratch` is a folder for the index of a working copy.
+    /// Resolves a revision name. `scratch` is a directory for the working copy's private index.
     ///
-    /// *Errors*: [`Error::Revision`]
+    /// Fails with [`Error::Revision`] if the name is unknown.
     pub(crate) fn revision(&self, name: &str, scratch: &Path) -> Result<Revision, Error> {
         if name == WORKING_COPY {
             return self.working_copy(scratch);
@@ -103,7 +105,7 @@ impl Repository {
         })
     }
 
-    /// Takes the files as they are now, new ones included and ignored ones not.
+    /// Snapshots the working copy, including untracked files but not ignored ones.
     fn working_copy(&self, scratch: &Path) -> Result<Revision, Error> {
         let index = scratch.join("working-copy.index");
         let with_index = |arguments: &[&str]| {
@@ -120,8 +122,8 @@ impl Repository {
         })
     }
 
-    /// Makes a folder hold the files of a revision. Files that are the same stay untouched, and so does
-    /// what git does not know, such as the results of a build.
+    /// Checks out a revision into `dir`. Unchanged files and untracked files, such as build output,
+    /// are left alone.
     pub(crate) fn check_out(&self, revision: &Revision, folder: &Path) -> Result<(), Error> {
         let mut command = self.git();
         command
@@ -132,7 +134,8 @@ impl Repository {
         output(command.current_dir(folder)).map(drop)
     }
 
-    /// Returns the commits behind `bad` and not behind any of `good`, those that halve the search first.
+    /// Returns the commits that are reachable from `bad` but not from any of `good`, best midpoint
+    /// first.
     pub(crate) fn halves(&self, bad: &str, good: &[String]) -> Result<Vec<String>, Error> {
         let mut arguments = vec!["rev-list".to_owned(), "--bisect-all".to_owned()];
         arguments.push(bad.to_owned());
@@ -157,7 +160,8 @@ impl Repository {
     }
 }
 
-/// Returns git without what a user or a hook has set up for other work.
+/// Returns a Git command that ignores hooks, the file system monitor and inherited repository
+/// variables.
 fn git() -> Command {
     let mut command = Command::new("git");
     for variable in GIT_VARIABLES {

@@ -1,8 +1,8 @@
-//! Medians of paired ratios, how far chance moves them, and what a comparison with oneself shows.
+//! Medians of paired ratios, bootstrap confidence intervals and detection thresholds.
 //!
-//! All values are logarithms of ratios: twice as much and half as much are equally far from 0.
+//! All values are log-ratios, so doubling and halving are equally far from 0.
 
-/// How often values are drawn anew.
+/// The number of bootstrap resamples.
 const RESAMPLES: usize = 10_000;
 
 /// An interval of log-ratios.
@@ -12,14 +12,15 @@ pub(crate) struct Interval {
     pub(crate) high: f64,
 }
 
-/// Returns the middle value, or the mean of the two in the middle; `None` without values.
+/// Returns the median, or `None` if there are no values.
 pub(crate) fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     middle(&sorted)
 }
 
-/// Returns the bootstrap interval of the median: it leaves out the median of all with probability `alpha`.
+/// Returns the bootstrap confidence interval of the median. It misses the true median with
+/// probability `alpha`.
 pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
     let medians = medians_of_draws(values, values.len(), |value, _| value)?;
     let tail = alpha / 2.0;
@@ -29,8 +30,11 @@ pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
     })
 }
 
-/// Returns which median of `count` pairs a comparison with oneself exceeds with probability `alpha`, in
-/// either direction. `noise` has ratios of runs of one side; their signs say nothing.
+/// Returns the detection threshold: noise alone gives `count` pairs a larger absolute median with
+/// probability `alpha`.
+///
+/// `noise` holds log-ratios between runs of the same build. Their signs are arbitrary, so they are
+/// randomized.
 pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
     let medians = medians_of_draws(noise, count, |value, random| {
         if random.next() & 1 == 0 {
@@ -44,8 +48,8 @@ pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
     at(&sizes, 1.0 - alpha)
 }
 
-/// Returns how many pairs there must be at least: with fewer, all of them lie on one side of the true
-/// median more often than `alpha` allows.
+/// Returns the minimum number of pairs. With fewer, the probability that all of them fall on the
+/// same side of the true median exceeds `alpha`.
 pub(crate) fn pairs_min(alpha: f64) -> usize {
     let mut pairs = 1;
     let mut both_sides = 1.0;
@@ -56,7 +60,8 @@ pub(crate) fn pairs_min(alpha: f64) -> usize {
     pairs
 }
 
-/// Draws `count` values, with repetition, again and again; returns the medians in order.
+/// Repeatedly samples `count` values with replacement, and returns the sorted medians of the
+/// samples.
 fn medians_of_draws(
     values: &[f64],
     count: usize,
@@ -80,7 +85,7 @@ fn medians_of_draws(
     Some(medians)
 }
 
-/// Returns the value behind which a share of all stands.
+/// Returns the value below which the fraction `share` of all values lies.
 fn at(sorted: &[f64], share: f64) -> Option<f64> {
     let last = sorted.len().checked_sub(1)?;
     #[expect(
@@ -101,17 +106,16 @@ fn middle(sorted: &[f64]) -> Option<f64> {
     Some(f64::midpoint(*sorted.get(lower)?, *sorted.get(upper)?))
 }
 
-/// Returns a count as a real number.
+/// Converts a count to `f64`, saturating at `u32::MAX`.
 pub(crate) fn real(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// SplitMix64: repeatable numbers, so that the same runs give the same verdict.
+/// SplitMix64. A fixed seed ensures that the same measurements always give the same verdict.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    /// Returns the next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -120,7 +124,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a number below `end`, which is not zero.
+    /// Returns a number in `0..end`. `end` must not be zero.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         let end = u128::try_from(end).expect("memory is addressed with 64 bits");
         let wide = u128::from(self.next()) * end;
@@ -135,7 +139,7 @@ impl Random {
         f64::from(u32::try_from(self.next() >> 32).unwrap()) / 4_294_967_296.0
     }
 
-    /// Returns a normally distributed number (Box and Muller).
+    /// Returns a standard normal sample, using the Box-Muller transform.
     pub(crate) fn normal(&mut self) -> f64 {
         let radius = (-2.0 * (1.0 - self.uniform()).ln()).sqrt();
         radius * (std::f64::consts::TAU * self.uniform()).cos()
@@ -159,7 +163,7 @@ mod tests {
 
     #[test]
     fn pairs_are_enough_when_all_on_one_side_is_rare() {
-        // All of n lie on one side with probability 2 / 2^n.
+        // All n values fall on the same side with probability 2 / 2^n.
         assert_eq!(pairs_min(0.05), 6);
         assert_eq!(pairs_min(0.01), 8);
         assert_eq!(pairs_min(0.01 / 4.0), 10);
@@ -196,8 +200,8 @@ mod tests {
         let mut random = Random(3);
         let noise: Vec<f64> = (0..2000).map(|_| random.normal() * 0.05).collect();
         let [few, many] = [10, 40].map(|count| visible(&noise, count, 0.05).unwrap());
-        // The median of 10 normal values has 0.372 of their standard deviation, that of 40 has 0.197; 95 %
-        // lie within 1.96 of it.
+        // The median of 10 normal values has a standard deviation of 0.372 sigma, and the median of
+        // 40 has 0.197 sigma. 95 % of the medians lie within 1.96 times that.
         assert!((few / (0.05 * 0.372 * 1.96) - 1.0).abs() < 0.08, "{few}");
         assert!((many / (0.05 * 0.197 * 1.96) - 1.0).abs() < 0.08, "{many}");
     }

@@ -1,4 +1,4 @@
-//! All runs of one scenario: in turns, with runs that do not count repeated.
+//! Collects the paired runs of one scenario, retrying runs that were disturbed.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,12 @@ use crate::error::Error;
 use crate::load::{Disturbance, Loaded};
 use crate::pairs::{Pairs, Side, order};
 
-/// How often a run is tried that other programs disturb.
+/// The maximum number of attempts per run.
 const ATTEMPTS: usize = 3;
 
-/// How many pairs may have no run that counts, until the machine is too busy to go on.
+/// After this many dropped pairs, the machine is considered too busy to continue.
 const DROPPED_MAX: usize = 3;
 
-/// The result of one run.
 #[derive(Debug)]
 pub(crate) enum Run {
     Load(Loaded),
@@ -28,7 +27,7 @@ impl Run {
         }
     }
 
-    /// Finds a figure by its place.
+    /// Looks up a figure by JSON pointer. A count run has only one figure and ignores the pointer.
     pub(crate) fn figure(&self, place: &str) -> Option<f64> {
         match self {
             Self::Load(loaded) => loaded.figure(place),
@@ -37,27 +36,27 @@ impl Run {
     }
 }
 
-/// Everything that was measured of one scenario.
+/// All runs of one scenario.
 #[derive(Debug, Default)]
 pub(crate) struct Takes {
-    /// Both runs of each pair that counts.
+    /// The base and head runs of each valid pair.
     runs: BTreeMap<usize, (Run, Run)>,
-    /// Runs that were repeated, by reason.
+    /// The number of discarded runs, by reason.
     pub(crate) repeated: BTreeMap<Disturbance, usize>,
-    /// Pairs without a run that counts.
+    /// The number of pairs in which one side had no valid run.
     pub(crate) dropped: usize,
 }
 
-/// What became of the runs of one scenario.
+/// The outcome of measuring one scenario.
 pub(crate) enum Taken {
     Both(Takes),
-    /// Only the head can do it; what the base said.
+    /// Only the head can run the scenario. Holds the base's error message.
     OnlyHead(String),
 }
 
 impl Takes {
-    /// Measures until so many pairs count. `measure` takes a side and the number of the pair; its inner error says what
-    /// the revision could not do.
+    /// Measures until there are `pairs` valid pairs. `measure` takes a side and the pair number,
+    /// and its inner error describes a failure of that revision.
     pub(crate) fn take(
         pairs: usize,
         mut measure: impl FnMut(Side, usize) -> Result<Result<Run, String>, Error>,
@@ -94,7 +93,7 @@ impl Takes {
         Ok(Taken::Both(takes))
     }
 
-    /// Runs until a run counts; `None` if none of a few does.
+    /// Retries until a run is undisturbed. Returns `None` if all attempts are disturbed.
     fn attempt(
         &mut self,
         side: Side,
@@ -114,7 +113,7 @@ impl Takes {
         Ok(Ok(None))
     }
 
-    /// Returns one figure of all runs.
+    /// Extracts one figure from all pairs.
     pub(crate) fn figure(&self, place: &str) -> Pairs {
         let mut pairs = Pairs::default();
         for (&pair, (base, head)) in &self.runs {
@@ -125,7 +124,7 @@ impl Takes {
         pairs
     }
 
-    /// Returns the instructions of each function, of base and head, over all runs.
+    /// Returns each function's instruction counts for base and head, summed over all runs.
     pub(crate) fn functions(&self) -> BTreeMap<&str, (f64, f64)> {
         let mut functions = BTreeMap::new();
         for (base, head) in self.runs.values() {
@@ -190,7 +189,7 @@ mod tests {
         let mut calls = 0;
         let measure = |_, pair| {
             calls += 1;
-            // The first pair needs a second attempt; the second pair has no quiet time.
+            // The first pair needs one retry. Every run of the second pair is disturbed.
             let disturbed = (calls == 1 || pair == 1).then_some(Disturbance::Steal);
             Ok(Ok(Run::Load(Loaded::of(
                 serde_json::json!({"cost": 2}),

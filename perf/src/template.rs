@@ -1,17 +1,18 @@
-//! Arguments with placeholders, such as `{listen}`.
+//! Command arguments with placeholders such as `{listen}`.
 //!
-//! An argument stays one argument whatever is put in: no shell takes part.
+//! No shell is involved, so a substituted value never splits an argument.
 
 use serde::de::{Deserialize, Deserializer, Error as _};
 
-/// What can be put into the arguments of a build.
+/// The placeholders allowed in a build command.
 pub(crate) const OF_BUILD: &[&str] = &["source"];
-/// What can be put into the start command of a broker.
+/// The placeholders allowed in a broker's start command.
 pub(crate) const OF_START: &[&str] = &["binary", "build", "listen", "port", "data"];
-/// What can be put into a command whose instructions are counted.
+/// The placeholders allowed in the command of a count scenario.
 pub(crate) const OF_COUNT: &[&str] = &["binary", "build", "run", "data"];
 
-/// Puts values into one argument. Braces around anything but a name that is given stay.
+/// Substitutes `values` into one argument. Unknown placeholders and other braces are left
+/// unchanged.
 pub(crate) fn fill(argument: &str, values: &[(&str, &str)]) -> String {
     let mut filled = String::new();
     let mut rest = argument;
@@ -26,7 +27,7 @@ pub(crate) fn fill(argument: &str, values: &[(&str, &str)]) -> String {
     filled + rest
 }
 
-/// Finds the next placeholder: a word of lower-case letters in braces.
+/// Splits `text` around its first placeholder, which is a lowercase word in braces.
 fn next(text: &str) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     while let Some(open) = text[from..].find('{').map(|at| from + at) {
@@ -42,7 +43,8 @@ fn next(text: &str) -> Option<(&str, &str, &str)> {
     None
 }
 
-/// Reads a command; an unknown placeholder is an error at its place in the file.
+/// Deserializes a command. Placeholders are validated here so that the error includes the position
+/// in the file.
 fn command<'de, D: Deserializer<'de>>(
     deserializer: D,
     known: &[&str],

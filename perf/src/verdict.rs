@@ -1,10 +1,10 @@
-//! The verdict about one scenario, from the ratios of its pairs.
+//! Derives the verdict for one scenario from the ratios of its pairs.
 //!
 //! ```text
-//!   better   the interval lies below 1, and the median is further away than what noise shows
-//!   worse    the same above 1
-//!   same     the whole interval is within the margin
-//!   inconclusive   anything else: more pairs or a quieter machine would tell
+//!   better        the interval is below 1, and the median exceeds the detection threshold
+//!   worse         the interval is above 1, and the median exceeds the detection threshold
+//!   same          the whole interval is within the margin
+//!   inconclusive  anything else; more pairs or a quieter machine would help
 //! ```
 
 use std::fmt;
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::statistics::{Interval, interval, median, pairs_min, visible};
 
-/// How often all verdicts of a comparison together may be wrong about revisions that cost the same.
+/// The probability that a comparison of equally fast revisions has any false verdict.
 pub(crate) const ALPHA: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -25,26 +25,26 @@ pub(crate) enum Verdict {
     Inconclusive,
 }
 
-/// How a kind of scenario is judged.
+/// The thresholds for one kind of scenario.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rule {
-    /// No smaller change is called one, whatever the noise was.
+    /// The lowest detection threshold, which applies even if no noise was measured.
     pub(crate) visible_min: f64,
-    /// Changes within this margin are none.
+    /// The margin within which two revisions count as the same.
     pub(crate) same_within: f64,
-    /// Whether chance alone could put all pairs on one side.
+    /// Whether noise alone could put all pairs on the same side.
     pub(crate) is_noisy: bool,
 }
 
 impl Rule {
-    /// Processor time of real processes.
+    /// For the CPU time of real processes.
     pub(crate) const LOAD: Self = Self {
         visible_min: 0.01,
         same_within: 0.05,
         is_noisy: true,
     };
 
-    /// Instructions of repeatable work.
+    /// For instruction counts of deterministic workloads.
     pub(crate) const COUNT: Self = Self {
         visible_min: 0.002,
         same_within: 0.005,
@@ -52,23 +52,24 @@ impl Rule {
     };
 }
 
-/// A verdict with what it rests on: ratios of head by base.
+/// A verdict and its supporting statistics. Ratios are head divided by base.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Judgement {
     pub(crate) verdict: Verdict,
     pub(crate) ratio: f64,
     pub(crate) low: f64,
     pub(crate) high: f64,
-    /// The smallest change that can be told from noise here, as a ratio.
+    /// The smallest change that is distinguishable from noise, as a ratio.
     pub(crate) visible: f64,
     pub(crate) pairs: usize,
 }
 
 impl Judgement {
-    /// Judges log-ratios; `None` without any.
+    /// Assesses log-ratios, or returns `None` if there are none.
     ///
-    /// `noise` has the log-ratios of runs of one and the same build, in sets; each must be exceeded.
-    /// `scenarios` is how many are judged in the same comparison: the error is divided among them.
+    /// `noise` holds sets of log-ratios between runs of the same build, and a change must exceed
+    /// the threshold of every set. The error probability is divided among the `scenarios` of the
+    /// comparison (Bonferroni correction).
     pub(crate) fn of(
         ratios: &[f64],
         noise: &[&[f64]],
@@ -121,8 +122,8 @@ mod tests {
     use crate::pairs::Pairs;
     use crate::statistics::Random;
 
-    /// Log-ratios of the processor time of runs of one build, taken on a machine with ten busy processes on two
-    /// cores.
+    /// Log-ratios of CPU time between runs of one build, recorded on a machine with ten busy
+    /// processes on two cores.
     const RECORDED: &[f64] = &[
         0.336, 0.809, 0.031, -0.017, -0.109, -0.101, 0.029, 0.285, 0.088, -0.208, 0.548, 0.028,
         -0.056, 0.010, 0.008, 0.009, 0.237, -0.090, -0.127, 0.109, -0.358, 0.151, 0.150, -0.067,
@@ -130,7 +131,7 @@ mod tests {
         0.056, 0.087,
     ];
 
-    /// Judges runs whose logarithms differ by chance, with a head that costs more by `change`.
+    /// Returns the verdict for noisy runs in which the head costs more by the log-ratio `change`.
     fn judged(change: f64, pairs: usize, mut noise: impl FnMut() -> f64) -> Verdict {
         let mut taken = Pairs::default();
         for pair in 0..pairs {
@@ -149,12 +150,13 @@ mod tests {
     fn a_revision_is_hardly_ever_better_or_worse_than_itself() {
         let wrong = [Verdict::Better, Verdict::Worse];
         let mut random = Random(11);
-        // On a quiet machine, processor time of equal runs differs by 4 %.
+        // On a quiet machine, the CPU time of identical runs varies by 4 %.
         let quiet = count(400, &wrong, || judged(0.0, 10, || random.normal() * 0.04));
         let busy = count(400, &wrong, || {
             judged(0.0, 10, || RECORDED[random.below(RECORDED.len())])
         });
-        // 20 comparisons have more than one wrong verdict in 2 % of all cases if 1 % are wrong.
+        // At an error rate of 1 %, there is a 2 % probability of more than one false verdict in 20
+        // comparisons.
         assert!(quiet <= 6 && busy <= 6, "{quiet} and {busy} of 400");
     }
 

@@ -1,20 +1,21 @@
-//! Where the level of a series changes: the cut into stretches of one level each that explains the values best,
-//! with a price for every further cut.
+//! Change-point detection. A series is split into constant segments so that the squared error plus
+//! a penalty per split is minimal.
 //!
-//! *Source*: B. Jackson and others, "An algorithm for optimal partitioning of data on an interval", 2005.
+//! See B. Jackson et al., "An algorithm for optimal partitioning of data on an interval", 2005.
 
 use crate::statistics::{median, real};
 
-/// What a cut costs, in squares of the noise: so much and this much more for each factor e of the length. Chosen
-/// so that a series without a change has a cut in less than one of 50 cases.
+/// The penalty for a split is `PENALTY + PENALTY_PER_LOG * ln(length)`, in units of the noise
+/// variance. It is tuned so that fewer than 1 in 50 constant series are split.
 const CUT: f64 = 8.0;
 const CUT_PER_LOG: f64 = 3.0;
 
-/// The standard deviation of a normal value by the median distance of two of them.
+/// Converts the median distance between two normally distributed values to their standard
+/// deviation.
 const BY_DISTANCE: f64 = 1.0484;
 
-/// Returns the first index of each new level. `noise` is the least standard deviation that values have, `length`
-/// how many values a level has at least.
+/// Returns the first index of each new segment. `noise` is a lower bound for the standard
+/// deviation, and `length` is the minimum length of a segment.
 pub(super) fn changes(values: &[f64], noise: f64, length: usize) -> Vec<usize> {
     let count = values.len();
     let distances = values.windows(2).map(|pair| (pair[1] - pair[0]).abs());
@@ -25,7 +26,7 @@ pub(super) fn changes(values: &[f64], noise: f64, length: usize) -> Vec<usize> {
     }
     let cut = CUT + CUT_PER_LOG * real(count.max(1)).ln();
     let sums = Sums::of(values);
-    // The least price of everything before an index, and where its last level begins.
+    // For each prefix: its lowest total cost, and the start of its last segment.
     let mut best = vec![(0.0, 0)];
     for end in 1..=count {
         let starts = (0..end).filter(|start| end - start >= length || *start == 0);
@@ -47,13 +48,13 @@ pub(super) fn changes(values: &[f64], noise: f64, length: usize) -> Vec<usize> {
     changes
 }
 
-/// Sums of all values before an index, and of their squares.
+/// Prefix sums of the values and of their squares.
 struct Sums(Vec<(f64, f64)>);
 
 impl Sums {
     fn of(values: &[f64]) -> Self {
         let mut sums = vec![(0.0, 0.0)];
-        // Small numbers lose no digits.
+        // Shift the values towards zero to avoid losing precision.
         let origin = values.first().copied().unwrap_or(0.0);
         let (mut sum, mut squares) = (0.0, 0.0);
         for value in values {
@@ -65,7 +66,7 @@ impl Sums {
         Self(sums)
     }
 
-    /// Returns the squared distances of a stretch from its mean.
+    /// Returns the sum of a segment's squared deviations from its mean.
     fn squares(&self, start: usize, end: usize) -> f64 {
         let ((sum_before, squares_before), (sum, squares)) = (self.0[start], self.0[end]);
         let sum = sum - sum_before;

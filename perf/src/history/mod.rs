@@ -1,4 +1,4 @@
-//! Results of many comparisons: where a cost changed for good, and a page that shows it.
+//! Finds lasting cost changes in a history of comparisons and renders them as HTML.
 
 mod changes;
 mod page;

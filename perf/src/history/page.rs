@@ -1,13 +1,13 @@
-//! The history as one page that needs nothing else: no script, no font, no network.
+//! Renders the history as a self-contained HTML page without scripts or external resources.
 
 use super::series::{Change, Point, Series};
 use crate::report::{number, percent, title};
 use crate::statistics::real;
 
-/// The size of a chart in its own units; it is stretched to the width of the page.
+/// The size of a chart in SVG units. The chart is stretched to the width of the page.
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 200.0;
-/// What stays free above and below the points.
+/// The padding above and below the points.
 const MARGIN: f64 = 15.0;
 
 const STYLE: &str = "\
@@ -27,7 +27,6 @@ ul { padding-left: 1.2rem; } li { overflow-wrap: anywhere; }
 code { font-size: .9em; }
 ";
 
-/// Writes the page.
 pub(crate) fn page(all: &[Series]) -> String {
     let sections: String = all.iter().map(section).collect();
     let sections = if sections.is_empty() {
@@ -89,7 +88,7 @@ fn told(change: &Change, point: &Point) -> String {
 
 fn chart(series: &Series, least: f64, most: f64) -> String {
     let count = real(series.points.len());
-    // At least 2 % from top to bottom: a line that is level looks level.
+    // Span at least 2 %, so that a flat series also looks flat.
     let span = (most - least).max(least * 0.02);
     let x = |index: usize| (real(index) + 0.5) * WIDTH / count;
     let y = |cost: f64| {
@@ -124,7 +123,7 @@ fn chart(series: &Series, least: f64, most: f64) -> String {
     )
 }
 
-/// Makes a text mean itself in HTML, in attributes too.
+/// Escapes text for HTML content and attribute values.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {

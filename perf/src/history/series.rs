@@ -1,4 +1,4 @@
-//! The costs of one scenario on one machine, in the order in which they were measured.
+//! Groups the results in a history file into one time series per scenario, figure and CPU model.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,43 +10,41 @@ use crate::report::{Comparison, Kind};
 use crate::repository::Revision;
 use crate::statistics::{median, real};
 
-/// How many results a new level of a noisy cost needs.
+/// The minimum number of results that establish a new level in a load scenario.
 const LEVEL_MIN: usize = 3;
 
-/// Of the normal distribution: 99 of 100 values are within so many standard deviations.
+/// 99 % of normally distributed values lie within this many standard deviations of the mean.
 const WITHIN_99: f64 = 2.576;
 
-/// The costs of one scenario.
+/// The cost of one scenario over time.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) scenario: String,
     pub(crate) figure: String,
     pub(crate) processor: String,
     pub(crate) points: Vec<Point>,
-    /// Where the cost changed.
     pub(crate) changes: Vec<Change>,
 }
 
-/// One result.
 #[derive(Clone, Debug)]
 pub(crate) struct Point {
     pub(crate) revision: String,
     pub(crate) subject: String,
     pub(crate) cost: f64,
-    /// The smallest change that was visible, as a log-ratio.
+    /// The smallest detectable change in this result, as a log-ratio.
     visible: f64,
 }
 
-/// A change for good.
+/// A lasting change in cost.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Change {
-    /// The first point behind it.
+    /// The index of the first point after the change.
     pub(crate) at: usize,
-    /// The median behind it by the median before.
+    /// The median after the change divided by the median before it.
     pub(crate) ratio: f64,
 }
 
-/// Reads a file of results, one in each line.
+/// Reads a history file, which has one JSON result per line.
 pub(crate) fn read(file: &Path) -> Result<Vec<Series>, Error> {
     let text = fs::read_to_string(file).map_err(Error::file(file))?;
     let mut comparisons = Vec::new();
@@ -95,7 +93,7 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
     series
 }
 
-/// Finds changes that are larger than what was visible.
+/// Finds the changes that exceed the average detection threshold of the points.
 fn found(kind: Kind, points: &[Point]) -> Vec<Change> {
     let costs: Vec<f64> = points.iter().map(|point| point.cost.ln()).collect();
     let visible: f64 = points.iter().map(|point| point.visible).sum();

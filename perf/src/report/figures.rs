@@ -1,23 +1,23 @@
-//! Figures as people read them.
+//! Formats a comparison as plain text. The Markdown and HTML reports share the number formatting.
 
 use super::result::{Change, Cost, Scenario, Told};
 
-/// Returns a ratio as a change in percent, such as `+3.1 %`.
+/// Formats a ratio as a percentage change, such as `+3.1 %`.
 pub(crate) fn percent(ratio: f64) -> String {
     let change = (ratio - 1.0) * 100.0;
-    // No "-0.0".
+    // Avoid printing a negative zero.
     let change = if change.abs() < 0.005 { 0.0 } else { change };
     let digits = if change.abs() < 0.995 { 2 } else { 1 };
     format!("{change:+.digits$} %")
 }
 
-/// Returns a change with its interval.
+/// Formats a change with its confidence interval.
 pub(super) fn change(told: &Told) -> String {
     let [ratio, low, high] = [told.ratio, told.low, told.high].map(percent);
     format!("{ratio} ({low} to {high})")
 }
 
-/// Returns a number with three digits or a few more, and with a suffix if it is large.
+/// Formats a number with about three significant digits and, if it is large, an SI prefix.
 pub(crate) fn number(value: f64) -> String {
     let (value, suffix) = match value.abs() {
         size if size >= 1e9 => (value / 1e9, " G"),
@@ -33,7 +33,7 @@ pub(crate) fn number(value: f64) -> String {
     format!("{value:.digits$}{suffix}")
 }
 
-/// Returns the name of a figure and its unit.
+/// Returns the display name of a figure, including its unit.
 pub(crate) fn title(figure: &str) -> &str {
     match figure {
         "/broker/cpu_s_per_gib" => "CPU s/GiB",
@@ -47,20 +47,20 @@ pub(crate) fn title(figure: &str) -> &str {
     }
 }
 
-/// Returns both sides of a figure.
+/// Formats the base and head values of a figure.
 pub(super) fn sides(told: &Told) -> String {
     let title = title(&told.figure);
     format!("{title} {} -> {}", number(told.base), number(told.head))
 }
 
-/// Says how a verdict was reached, and what limits it.
+/// Formats the sample size and the detection threshold of a verdict.
 pub(super) fn evidence(cost: &Cost) -> String {
     let visible = percent(cost.visible);
     let visible = visible.trim_start_matches('+');
     format!("{} pairs, visible from {visible}", cost.pairs)
 }
 
-/// Returns the functions that changed, the largest difference first.
+/// Formats the changed functions, largest change first.
 pub(super) fn functions(scenario: &Scenario) -> Vec<String> {
     let line = |it: &Change| format!("{} {}", percent(1.0 + it.share), it.function);
     scenario.functions.iter().map(line).collect()

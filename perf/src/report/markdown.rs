@@ -1,9 +1,9 @@
-//! The result as a comment of a pull request.
+//! Formats a comparison as a pull request comment.
 
 use super::figures::{change, evidence, functions, sides};
 use super::result::{Comparison, Ruling, Scenario};
 
-/// Writes a comparison as GitHub's Markdown.
+/// Renders a comparison as GitHub-flavored Markdown.
 pub(crate) fn markdown(comparison: &Comparison) -> String {
     let count = |ruling| {
         let all = comparison.scenarios.iter();
@@ -59,7 +59,7 @@ fn details(scenario: &Scenario) -> String {
     lines.map(line).collect()
 }
 
-/// Makes a text mean itself in a cell of a table.
+/// Escapes text for a Markdown table cell.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {

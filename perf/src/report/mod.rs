@@ -1,4 +1,4 @@
-//! The result of a comparison, for people, pull requests and machines.
+//! The result of a comparison and its text, Markdown and JSON forms.
 
 mod figures;
 mod markdown;

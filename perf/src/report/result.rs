@@ -1,4 +1,5 @@
-//! What a comparison found. Its JSON form is what `--format json` prints and what a history consists of.
+//! The result of a comparison. Its JSON form is printed by `--format json` and stored in history
+//! files.
 
 use std::fs;
 
@@ -7,10 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::repository::Revision;
 use crate::verdict::Verdict;
 
-/// The result of a comparison.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Comparison {
-    /// When it ended, in seconds since 1970.
+    /// The completion time, in seconds since the Unix epoch.
     pub(crate) time: u64,
     pub(crate) base: Revision,
     pub(crate) head: Revision,
@@ -18,7 +18,7 @@ pub(crate) struct Comparison {
     pub(crate) scenarios: Vec<Scenario>,
 }
 
-/// Where it was measured.
+/// The machine that ran the comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) processor: String,
@@ -27,7 +27,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Looks around.
+    /// Describes the local machine.
     pub(crate) fn here() -> Self {
         let text = |path| fs::read_to_string(path).unwrap_or_default();
         let cpuinfo = text("/proc/cpuinfo");
@@ -43,13 +43,13 @@ impl Machine {
     }
 }
 
-/// What decides about a scenario.
+/// The type of cost that a scenario measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// The broker's processor time under load.
+    /// The broker's CPU time under load.
     Load,
-    /// Instructions of repeatable work.
+    /// The instruction count of a deterministic workload.
     Count,
 }
 
@@ -88,40 +88,41 @@ impl Ruling {
     }
 }
 
-/// What was found about one scenario.
+/// The result of one scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     pub(crate) verdict: Ruling,
-    /// What decided; absent if nothing could be compared.
+    /// Absent if nothing could be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cost: Option<Cost>,
-    /// Figures that do not decide.
+    /// Figures that do not affect the verdict.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) told: Vec<Told>,
-    /// The functions whose instructions changed most.
+    /// The functions whose instruction counts changed most.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) functions: Vec<Change>,
-    /// What else there is to know: runs that did not count, or why there is no verdict.
+    /// Remarks for the reader, such as discarded runs or the reason for a missing verdict.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) notes: Vec<String>,
 }
 
-/// The figure that decides.
+/// The figure that determines the verdict.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Cost {
     #[serde(flatten)]
     pub(crate) told: Told,
-    /// The smallest change that could be told from noise, as a ratio.
+    /// The smallest change that is distinguishable from noise, as a ratio.
     pub(crate) visible: f64,
     pub(crate) pairs: usize,
 }
 
-/// A figure of both sides: medians, and the median of the pairs' ratios with its interval.
+/// One figure compared between revisions: the median of each side, and the median of the per-pair
+/// ratios with its confidence interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Told {
-    /// Its place in the load generator's result, or `instructions`.
+    /// A JSON pointer into the load generator's result, or `instructions`.
     pub(crate) figure: String,
     pub(crate) base: f64,
     pub(crate) head: f64,
@@ -130,16 +131,17 @@ pub(crate) struct Told {
     pub(crate) high: f64,
 }
 
-/// A function that takes more or fewer instructions than before.
+/// A function whose instruction count changed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub(crate) function: String,
-    /// The difference, as a share of all instructions of the base.
+    /// The difference as a fraction of the base's total instruction count.
     pub(crate) share: f64,
 }
 
 impl Scenario {
-    /// Returns whether it costs more than the base by more than an allowed share.
+    /// Returns whether the verdict is `worse` and the cost rose by more than the fraction
+    /// `allowed`.
     pub(crate) fn is_worse_by(&self, allowed: f64) -> bool {
         let ratio = self.cost.as_ref().map_or(1.0, |cost| cost.told.ratio);
         self.verdict == Ruling::Worse && ratio > 1.0 + allowed

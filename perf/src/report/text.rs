@@ -4,7 +4,7 @@ use super::figures::{change, evidence, functions, sides};
 use super::result::{Comparison, Scenario};
 use crate::repository::Revision;
 
-/// Writes a comparison for people.
+/// Renders a comparison for a terminal.
 pub(crate) fn text(comparison: &Comparison) -> String {
     let mut lines = vec![
         format!("base  {}", name(&comparison.base)),

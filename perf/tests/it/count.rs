@@ -18,7 +18,7 @@ fn three_percent_more_instructions_are_worse_and_the_function_is_named() {
 #[test]
 fn work_that_only_the_head_can_do_is_new() {
     let lab = Lab::new("new");
-    // What the first commit has there is no program.
+    // The first commit lacks the script that the scenario runs.
     lab.write(
         "perf.toml",
         &Lab::config().replace("{build}/work.sh", "{build}/work.sh2"),
@@ -35,7 +35,7 @@ fn work_that_only_the_head_can_do_is_new() {
     let scenario = told.scenario();
     assert_eq!(scenario["verdict"], "new");
     assert!(scenario["notes"][0].as_str().unwrap().contains("new.sh"));
-    // A head that cannot do what the base could is a failure.
+    // It is an error if the head cannot run a scenario that the base can.
     let told = lab.compare("HEAD", "HEAD~1", COUNT);
     assert_eq!(told.code, Some(2), "{told:?}");
 }

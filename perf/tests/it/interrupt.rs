@@ -1,11 +1,12 @@
-//! Ctrl-C ends everything that was started, and leaves nothing.
+//! Ctrl-C stops all child processes and leaves no temporary files.
 
 use std::fs;
 use std::process::{Command, Stdio};
 
 use crate::support::Lab;
 
-/// Interrupts a comparison while a program of it runs, which writes its number into a pipe first.
+/// Interrupts a comparison while one of its children is running. The child first writes its PID to
+/// a FIFO.
 fn interrupted_in(name: &str, config: &str) {
     let lab = Lab::new(name);
     let pipe = lab.folder.join("pipe");
@@ -21,7 +22,7 @@ fn interrupted_in(name: &str, config: &str) {
     let mut command = lab.command("compare");
     command.args(["--base", "HEAD", "--head", "HEAD"]);
     let comparison = command.stderr(Stdio::piped()).spawn().unwrap();
-    // Blocks until the program is there.
+    // Blocks until the child has started.
     let started = fs::read_to_string(&pipe).unwrap();
     let started = started.trim().to_owned();
     let id = comparison.id().to_string();

@@ -1,4 +1,4 @@
-//! Brokers under load.
+//! The `compare` subcommand, with load and count scenarios.
 
 use crate::support::Lab;
 
@@ -15,7 +15,7 @@ fn a_broker_that_costs_more_is_worse() {
     assert_eq!(scenario["cost"]["pairs"], 10);
     let ratio = scenario["cost"]["ratio"].as_f64().unwrap();
     assert!((ratio - 1.1).abs() < 1e-9, "{ratio}");
-    // The other way round it is better, and that is no failure.
+    // The reverse comparison is an improvement, which exits with 0.
     let told = lab.compare("HEAD", "HEAD~1", LOAD);
     assert!(
         told.code == Some(0) && told.stdout.contains("better"),
@@ -44,7 +44,7 @@ fn a_revision_is_the_same_as_itself() {
         told.code == Some(0) && told.stdout.contains("same"),
         "{told:?}"
     );
-    // Built once.
+    // The revision is built only once.
     assert_eq!(told.stderr.matches("building").count(), 1, "{told:?}");
 }
 
@@ -69,7 +69,7 @@ fn a_working_copy_is_judged_as_it_is_and_left_as_it_was() {
     assert!(told.stdout.contains("better"), "{told:?}");
     assert_eq!(lab.git(["status", "--porcelain"]), before);
     assert_eq!(lab.git(["worktree", "list"]).lines().count(), 1);
-    // The next change is seen too.
+    // A further edit is picked up too.
     lab.write("cost", "200");
     let told = lab.compare("HEAD", ".", LOAD);
     assert!(told.stdout.contains("worse"), "{told:?}");

@@ -1,7 +1,7 @@
-//! The program as a user calls it, on repositories made for each test.
+//! End-to-end tests of the binary. Each test creates its own repository.
 //!
-//! Brokers, load generators and valgrind are stand-ins that cost what a file of the repository says, so that the
-//! right verdict is known.
+//! The broker, the load generator and valgrind are stubs that report the cost stored in a file of
+//! the repository, so the correct verdict is known.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Wrong usage, and names that would be dangerous in a shell.
+//! Invalid usage, and names that would be dangerous in a shell.
 
 use crate::support::Lab;
 
@@ -50,7 +50,7 @@ fn names_of_branches_and_files_are_no_commands() {
     assert_eq!(found, Vec::<std::path::PathBuf>::new());
 }
 
-/// Finds files by their whole name.
+/// Recursively finds the files with exactly this name.
 fn find(folder: &std::path::Path, name: &str) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {

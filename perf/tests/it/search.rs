@@ -1,4 +1,4 @@
-//! Finding the commit that changed a cost, and the history of costs.
+//! The `bisect` and `history` subcommands.
 
 use crate::support::{Lab, Told};
 
@@ -8,7 +8,7 @@ fn the_commit_that_made_work_dearer_is_found_beside_one_that_does_not_build() {
     for cost in ["100", "100", "103", "103", "103", "103"] {
         lab.commit(cost);
     }
-    // Between the good revision and the change: what cannot be built is passed over.
+    // The third of these commits is the first with the higher cost.
     let guilty = lab.git(["rev-parse", "HEAD~3"]);
     let mut command = lab.command("bisect");
     command.args(["--good", "HEAD~6", "--scenarios", "work"]);

@@ -1,4 +1,5 @@
-//! A repository whose broker costs what its file `cost` says, and stand-ins for everything around it.
+//! A test repository whose cost is the number in its file `cost`, and stubs for the external
+//! programs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -8,10 +9,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Set for the process that is to be a broker.
+/// The environment variable that makes the test binary act as a broker.
 const PORT: &str = "STAND_IN_PORT";
 
-/// Takes the place of riverrun-bench: tells the cost that the broker's environment names.
+/// A stub for riverrun-bench. It reports the cost from the file named in the broker's environment.
 const GENERATOR: &str = r#"#!/bin/sh
 while [ $# -gt 0 ]; do
     if [ "$1" = --pid ]; then pid=$2; fi
@@ -22,7 +23,7 @@ cost=$(cat "$file")
 printf '{"broker":{"cpu_s":2,"cpu_s_per_gib":%s},"latency":{"p50_us":100}}\n' "$cost"
 "#;
 
-/// Takes the place of valgrind: the program's own output is what it counts.
+/// A stub for valgrind. It reports the program's output as the instruction count.
 const VALGRIND: &str = r#"#!/bin/sh
 for argument; do
     shift
@@ -35,13 +36,13 @@ count=$("$@") || exit
 printf 'fn=(1) work\n1 %s\ntotals: %s\n' "$count" "$count" > "$out"
 "#;
 
-/// A repository and the programs around it, removed in the end.
+/// A repository and the stub programs. They are removed on drop unless the test failed.
 pub(crate) struct Lab {
     pub(crate) folder: PathBuf,
 }
 
 impl Lab {
-    /// Makes a repository whose first commit costs 100.
+    /// Creates a repository whose first commit costs 100.
     pub(crate) fn new(name: &str) -> Self {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("perf {name}"));
         if folder.exists() {
@@ -58,7 +59,7 @@ impl Lab {
         lab
     }
 
-    /// One scenario of each kind.
+    /// Returns a scenario file with one scenario of each kind.
     pub(crate) fn config() -> String {
         let broker = std::env::current_exe().unwrap();
         let broker = broker.to_str().unwrap();
@@ -83,12 +84,12 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
         self.folder.join("the repository")
     }
 
-    /// Writes a file of the repository.
+    /// Writes a file in the repository.
     pub(crate) fn write(&self, file: &str, text: &str) {
         fs::write(self.repository().join(file), text).unwrap();
     }
 
-    /// Commits everything, with a cost.
+    /// Sets the cost and commits all files.
     pub(crate) fn commit(&self, cost: &str) {
         self.write("cost", cost);
         self.write("work.sh", "cat \"$1\"");
@@ -113,7 +114,7 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// Returns the program with stand-ins around it.
+    /// Returns a `riverrun-perf` command that uses the stubs.
     pub(crate) fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
         let path = std::env::var("PATH").unwrap();
@@ -129,7 +130,7 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
         command
     }
 
-    /// Compares two revisions; returns the exit code and everything that was written.
+    /// Runs `compare` with the additional arguments `more`.
     pub(crate) fn compare(&self, base: &str, head: &str, more: &[&str]) -> Told {
         let mut command = self.command("compare");
         command.args(["--base", base, "--head", head]).args(more);
@@ -145,7 +146,7 @@ impl Drop for Lab {
     }
 }
 
-/// What a call told.
+/// The exit code and output of one invocation.
 #[derive(Debug)]
 pub(crate) struct Told {
     pub(crate) code: Option<i32>,
@@ -163,7 +164,7 @@ impl Told {
         }
     }
 
-    /// Returns the only scenario of a result in JSON.
+    /// Parses the JSON output and returns its single scenario.
     pub(crate) fn scenario(&self) -> serde_json::Value {
         let result: serde_json::Value = serde_json::from_str(&self.stdout).unwrap();
         let scenarios = result["scenarios"].as_array().unwrap();
@@ -172,7 +173,8 @@ impl Told {
     }
 }
 
-/// Called by the program under test with a port, this process is a broker until it is ended.
+/// The stub broker. When `riverrun-perf` runs this test with a port, it accepts connections until
+/// it is killed.
 #[test]
 fn a_broker_for_the_other_tests() {
     let Ok(port) = std::env::var(PORT) else {

@@ -6,35 +6,30 @@ use crate::record::RecordBytes;
 use crate::request::Token;
 use crate::response::Response;
 
-/// The present, by both clocks.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// For timers.
+    /// Used for timers.
     pub monotonic: Monotonic,
-    /// For records.
+    /// Used for timestamps in records.
     pub wall: TimestampMs,
 }
 
-/// Names an append until it has succeeded or failed; counts up.
+/// Identifies an append until it succeeds or fails. IDs increase with each append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// One thing to do.
+/// An action for the caller to execute. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Append the records as one batch, all or none; when they are durable call `committed`, when
-    /// they are not and never will be, `failed`.
+    /// Append the records atomically as one batch. Call `committed` once they are durable, or
+    /// `failed` if they never will be.
     Append {
-        /// To be given back.
+        /// The ID to pass to `committed` or `failed`.
         ticket: Ticket,
-        /// At least one.
+        /// Never empty.
         records: Vec<RecordBytes>,
     },
-    /// Answer a request. A token whose client is gone is dropped.
-    Reply {
-        /// The request's.
-        token: Token,
-        /// The answer.
-        response: Response,
-    },
+    /// Send a response, or drop it if the client has disconnected.
+    Reply { token: Token, response: Response },
 }

@@ -1,4 +1,5 @@
-//! The machine: one group at a time comes under its rules, and what they write comes back in order.
+//! The coordinator's state machine. It dispatches requests and timers to the rules, and applies
+//! their writes in order once they are durable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,13 +21,14 @@ use crate::snapshot::{self, SnapshotError};
 use crate::text::GroupId;
 use crate::timers::{TimerKey, Timers};
 
-/// The coordinator of the groups whose records lie in one partition of `__consumer_offsets`.
+/// The coordinator for the groups stored in one partition of `__consumer_offsets`.
 ///
 /// Invariants:
-/// 1. Once loaded, the groups that run are those of the logged state.
-/// 2. Writes arrive, or fail, in the order in which they were given out.
-/// 3. Every token is answered once.
-/// 4. `members_bytes` is what the members of all groups take, `taken` what the writes on their way do.
+/// 1. After loading, `groups` has exactly the groups of the persistent state.
+/// 2. Writes complete or fail in the order in which they were issued.
+/// 3. Every request gets exactly one response.
+/// 4. `members_bytes` is the memory used by the members of all groups, and `reserved` is the
+///    capacity reserved by the writes in flight.
 pub struct Coordinator {
     settings: Settings,
     logged: Logged,
@@ -38,20 +40,21 @@ pub struct Coordinator {
     lanes: Lanes,
     writes: VecDeque<(Ticket, GroupId, Write)>,
     next_ticket: u64,
-    /// The last group whose offsets were looked at for their age, while they are.
+    /// The last group checked by the current retention pass, if one is in progress.
     expired_to: Option<GroupId>,
 }
 
 impl Coordinator {
-    /// Makes a coordinator whose log is empty, as far as it knows.
+    /// Creates a coordinator with an empty state, ready to replay a log.
     pub fn new(settings: Settings) -> Self {
         Self::with_logged(settings, Logged::default())
     }
 
-    /// Makes a coordinator of a snapshot that release 0.1.0 wrote; the log from the returned offset on is
-    /// to be applied.
+    /// Creates a coordinator from a snapshot written by release 0.1.0. The caller must replay the
+    /// log from the returned offset.
     ///
-    /// *Errors*: an unknown version asks for a newer riverrun; every other means damage.
+    /// [`SnapshotError::UnknownVersion`] means that a newer riverrun is required. Any other error
+    /// means corruption.
     pub fn from_snapshot(
         settings: Settings,
         snapshot: &[u8],
@@ -76,24 +79,24 @@ impl Coordinator {
         }
     }
 
-    /// Returns what the log says of all groups.
+    /// Returns the durable state of all groups.
     pub fn logged(&self) -> &Logged {
         &self.logged
     }
 
     /// Replays a record of the log.
     ///
-    /// *Panics*: after [`Self::load_next`] was done; from then on the log is written here, and `committed`
-    /// applies it.
+    /// Panics once [`Self::load_next`] has returned `None`. From then on this coordinator writes
+    /// the log, and `committed` applies the records.
     pub fn apply(&mut self, record: Record) {
         assert!(!self.is_loaded, "replay comes before service");
         self.logged.apply(record);
     }
 
-    /// Lets one more group run of those that the log has, once it is replayed: the members of its last
-    /// generation have their sessions' time to be heard of. `None`: all run, and requests are served.
+    /// Activates the next group after the log has been replayed, and starts the session timers of
+    /// its members. Returns `None` once all groups are active, after which requests are served.
     ///
-    /// *Panics*: when all run.
+    /// Panics if called again after that.
     pub fn load_next(&mut self, now: Now) -> Option<Vec<Action>> {
         assert!(!self.is_loaded, "a log is loaded once");
         let last = self.groups.last_key_value().map(|(id, _)| id);
@@ -117,9 +120,11 @@ impl Coordinator {
         Some(actions)
     }
 
-    /// Takes a request. `token` comes back with its answer, now or later.
+    /// Handles a request. Its response is an [`Action::Reply`] with the same `request_id`, returned
+    /// by this call or a later one.
     ///
-    /// *Cost*: logarithmic in the number of groups and members; a rebalance is linear in its group.
+    /// The cost is logarithmic in the number of groups and members. A rebalance is linear in the
+    /// size of its group.
     pub fn request(&mut self, now: Now, token: Token, request: Request) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(response) = self.answer_at_once(&request) {
@@ -137,9 +142,9 @@ impl Coordinator {
         actions
     }
 
-    /// Says that the records of a ticket are durable.
+    /// Reports that the records of an append are durable.
     ///
-    /// *Panics*: unless tickets come in the order in which they were given out (invariant 2).
+    /// Panics if appends are not reported in the order in which they were issued (invariant 2).
     pub fn committed(&mut self, now: Now, ticket: Ticket) -> Vec<Action> {
         let (group, write) = self.take_write(ticket);
         let mut actions = Vec::new();
@@ -173,9 +178,9 @@ impl Coordinator {
         actions
     }
 
-    /// Says that the records of a ticket are not durable, and never will be.
+    /// Reports that the records of an append will never be durable.
     ///
-    /// *Panics*: unless tickets come in the order in which they were given out (invariant 2).
+    /// Panics if appends are not reported in the order in which they were issued (invariant 2).
     pub fn failed(&mut self, now: Now, ticket: Ticket, failure: AppendFailure) -> Vec<Action> {
         let (group, write) = self.take_write(ticket);
         let error = GroupError::from(failure);
@@ -206,20 +211,21 @@ impl Coordinator {
         actions
     }
 
-    /// Returns whether records are on their way to the log.
+    /// Returns whether any append is in flight.
     pub fn is_writing(&self) -> bool {
         !self.writes.is_empty()
     }
 
-    /// Returns when [`Self::expire`] has something to do.
+    /// Returns the time at which [`Self::expire`] must be called next.
     pub fn deadline(&self) -> Option<types::Monotonic> {
         self.timers.next()
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn expire(&mut self, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
-        // What is due at once again waits for the next call: no rule keeps this from coming back.
+        // Collect the timers first. One that is set again for the current time then waits for the
+        // next call, so this call always terminates.
         let mut due = Vec::new();
         while let Some(key) = self.timers.take_due(now.monotonic) {
             due.push(key);
@@ -236,9 +242,9 @@ impl Coordinator {
         actions
     }
 
-    /// Ends the service, because the log is another's now: everything that waits is sent away.
+    /// Fails all pending requests with `NOT_COORDINATOR`, because the partition has a new leader.
     ///
-    /// What is on its way may become durable all the same; whoever serves next will find it.
+    /// Appends in flight may still become durable. The next coordinator finds them in the log.
     pub fn resign(&mut self) -> Vec<Action> {
         let error = GroupError::NotCoordinator;
         let mut outbox = Outbox::default();
@@ -277,8 +283,8 @@ impl Coordinator {
         actions.collect()
     }
 
-    /// Answers what needs no rule: nothing is served before the log has been read, and what is
-    /// durable is read without waiting.
+    /// Returns the response to a request that bypasses the group's queue: any request during
+    /// loading, a read of durable state, or an invalid request.
     fn answer_at_once(&self, request: &Request) -> Option<Response> {
         if !self.is_loaded {
             return Some(Response::refusal(request, GroupError::Loading));
@@ -307,9 +313,10 @@ impl Coordinator {
         }
     }
 
-    /// Judges what concerns no group: whoever names one, named it; and sessions are within bounds.
+    /// Runs the checks that need no group state: the group ID is not empty, and the session timeout
+    /// is in range.
     fn judge(&self, request: &Request) -> Option<GroupError> {
-        // Offsets may have a group without a name, members may not.
+        // A group with an empty ID may have offsets, but no members.
         if request.group().is_some_and(GroupId::is_empty) {
             return Some(GroupError::InvalidGroupId);
         }
@@ -331,7 +338,7 @@ impl Coordinator {
     fn forget_topics(&mut self, now: Now, deleted: &TopicsDeleted, actions: &mut Vec<Action>) {
         let groups = self.logged.groups();
         let concerned = groups.filter(|(_, group)| deleted.concerns(&group.offsets));
-        // What is on its way, or waits, may be for them too.
+        // Commits that are in flight or queued may also be for these topics.
         let busy = self.lanes.groups();
         let ids: BTreeSet<GroupId> = concerned.map(|(id, _)| id).chain(busy).cloned().collect();
         for id in ids {
@@ -339,8 +346,8 @@ impl Coordinator {
         }
     }
 
-    /// Looks for expired offsets of the next group, and comes back for the one behind it: all of them would
-    /// take long.
+    /// Expires the offsets of one group and schedules the next group. Checking all groups in one
+    /// call would take too long.
     fn expire_offsets(&mut self, now: Now, actions: &mut Vec<Action>) {
         let behind = self.expired_to.take();
         let Some(id) = self.logged.group_behind(behind.as_ref()).cloned() else {
@@ -357,12 +364,12 @@ impl Coordinator {
         self.timers.set(TimerKey::Retention, deadline);
     }
 
-    /// Runs a task, or lets it wait for its turn.
+    /// Runs a task now if possible, and queues it otherwise.
     fn admit(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
         if self.lanes.is_open_for(group, &task) {
             return self.run(now, group, task, actions);
         }
-        // Timers and the like are bounded by what they are about.
+        // Only requests are limited. Other tasks are bounded by the state that they refer to.
         let is_full = self.lanes.waiting_count(group) >= self.settings.group_waiting_max;
         match task {
             Task::Request(token, request) if is_full => {
@@ -373,7 +380,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs what has waited for a write, as far as it can.
+    /// Runs the group's queued tasks until one is blocked.
     fn proceed(&mut self, now: Now, group: &GroupId, actions: &mut Vec<Action>) {
         while let Some(task) = self.lanes.next(group) {
             self.run(now, group, task, actions);
@@ -400,7 +407,7 @@ impl Coordinator {
             Task::Request(token, request) => {
                 self.in_scope(now, group, actions, |scope| scope.request(token, request));
             }
-            // A timer that was set anew while this waited goes off later.
+            // The timer was reset while this task was queued, so it fires later.
             Task::Timer(key) if self.timers.is_set(&key) => {}
             Task::Timer(key) => self.in_scope(now, group, actions, |scope| scope.timer(&key)),
             Task::Expire => self.in_scope(now, group, actions, |scope| {
@@ -430,7 +437,8 @@ impl Coordinator {
         }
     }
 
-    /// Lets a rule work on a group, and carries out what it leaves. A group that is gone has none.
+    /// Runs a rule on a group and turns its outbox into actions. Does nothing if the group no
+    /// longer exists.
     fn in_scope(
         &mut self,
         now: Now,
@@ -483,7 +491,7 @@ impl Coordinator {
         (group, write)
     }
 
-    /// Lets a group run that the log has, and none that it does not have.
+    /// Creates or removes the in-memory group to match the persistent state.
     fn wake(&mut self, id: &GroupId) {
         if let Some(logged) = self.logged.group(id) {
             if !self.groups.contains_key(id) {

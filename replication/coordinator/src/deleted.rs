@@ -1,4 +1,4 @@
-//! Topics that are gone, for the offsets that go with them.
+//! Deleted topics, and the committed offsets that must be deleted with them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use crate::record::CommittedOffset;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDeleted {
     pub topic: TopicName,
-    /// Its id: offsets that were committed for another topic of the name stay.
+    /// Offsets committed for another topic with the same name are kept.
     pub topic_id: TopicId,
-    /// Whether another topic has the name by now: what was committed without an id stays for it.
+    /// Whether a new topic already has the same name. If so, offsets committed without a topic ID
+    /// are kept.
     pub is_replaced: bool,
 }
 
@@ -24,7 +25,7 @@ impl TopicDeleted {
     }
 }
 
-/// Topics that were deleted, in the order of their names. Cheap to clone.
+/// A set of deleted topics, sorted by name. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicsDeleted(Arc<[TopicDeleted]>);
 
@@ -37,24 +38,23 @@ impl FromIterator<TopicDeleted> for TopicsDeleted {
 }
 
 impl TopicsDeleted {
-    /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns whether an offset of a topic goes.
+    /// Returns whether this committed offset must be deleted.
     pub(crate) fn takes(&self, topic: &TopicName, committed: &CommittedOffset) -> bool {
         self.named(topic).iter().any(|it| it.takes(committed))
     }
 
-    /// Returns whether a group has offsets of a topic of one of the names.
+    /// Returns whether `offsets` contains the name of any deleted topic.
     pub(crate) fn concerns(&self, offsets: &Offsets) -> bool {
         self.concerned(offsets).next().is_some()
     }
 
-    /// Returns a group's offsets of the topics that have one of the names.
+    /// Returns the entries of `offsets` that have the name of a deleted topic.
     ///
-    /// *Cost*: linear in the topics of the group or in these, whichever are fewer, and logarithmic in the others.
+    /// The cost is linear in the smaller of the two collections and logarithmic in the larger one.
     pub(crate) fn concerned<'a>(
         &'a self,
         offsets: &'a Offsets,
@@ -67,7 +67,7 @@ impl TopicsDeleted {
         looked_up.chain(all.filter(|(topic, _)| !self.named(topic).is_empty()))
     }
 
-    /// Returns those that had a name.
+    /// Returns the deleted topics with this name.
     fn named(&self, topic: &TopicName) -> &[TopicDeleted] {
         let first = self.0.partition_point(|it| it.topic < *topic);
         let rest = self.0.get(first..).unwrap_or_default();

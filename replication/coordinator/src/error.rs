@@ -1,78 +1,78 @@
-//! Why a request to a group is refused, and why an append was not made.
+//! Errors for group requests and for appends.
 
-/// Why a request, or one item of it, is refused. Each variant is one of Kafka's error codes.
+/// The error for a request or for one of its items. Each variant maps to a Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum GroupError {
-    /// `COORDINATOR_LOAD_IN_PROGRESS`: the log is still being read. Kafka answers a heartbeat
-    /// without an error then.
+    /// `COORDINATOR_LOAD_IN_PROGRESS`: the log is still being replayed. In this state Kafka returns
+    /// no error for heartbeats.
     #[error("the coordinator is reading its log")]
     Loading,
-    /// `COORDINATOR_NOT_AVAILABLE`: the log did not take a record, or too much waits for it.
+    /// `COORDINATOR_NOT_AVAILABLE`: an append failed, or the group's queue is full.
     #[error("the coordinator is not available")]
     NotAvailable,
-    /// `NOT_COORDINATOR`: the log is another's now.
+    /// `NOT_COORDINATOR`: the partition has another leader.
     #[error("this broker is no longer the coordinator of the group")]
     NotCoordinator,
-    /// `UNKNOWN_SERVER_ERROR`: the record would be larger than the log takes.
+    /// `UNKNOWN_SERVER_ERROR`: the records exceed the log's batch size limit.
     #[error("the group's record is too large")]
     RecordTooLarge,
-    /// `INVALID_GROUP_ID`: the empty name.
+    /// `INVALID_GROUP_ID`.
     #[error("the group ID is empty")]
     InvalidGroupId,
-    /// `INVALID_SESSION_TIMEOUT`: out of bounds.
+    /// `INVALID_SESSION_TIMEOUT`.
     #[error("the session timeout is out of range")]
     InvalidSessionTimeout,
-    /// `MEMBER_ID_REQUIRED`: join again with the id that is given.
+    /// `MEMBER_ID_REQUIRED`: the client must rejoin with the ID in the response.
     #[error("the member must join with the ID that it was given")]
     MemberIdRequired,
-    /// `UNKNOWN_MEMBER_ID`: no such member, or no such group.
+    /// `UNKNOWN_MEMBER_ID`: the member or its group does not exist.
     #[error("unknown member")]
     UnknownMember,
-    /// `FENCED_INSTANCE_ID`: another process has taken the static member's name.
+    /// `FENCED_INSTANCE_ID`: another process has taken over the instance ID.
     #[error("another member uses this instance ID")]
     FencedInstance,
-    /// `ILLEGAL_GENERATION`: not the present one.
+    /// `ILLEGAL_GENERATION`.
     #[error("the generation is not the current one")]
     IllegalGeneration,
-    /// `INCONSISTENT_GROUP_PROTOCOL`: nothing that all members support.
+    /// `INCONSISTENT_GROUP_PROTOCOL`: no protocol is supported by all members.
     #[error("the group uses another protocol")]
     InconsistentProtocol,
-    /// `REBALANCE_IN_PROGRESS`: join again.
+    /// `REBALANCE_IN_PROGRESS`: the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// `GROUP_MAX_SIZE_REACHED`: too many members, or too much said by them.
+    /// `GROUP_MAX_SIZE_REACHED`: the group has too many members or too much member metadata.
     #[error("the group is full")]
     GroupFull,
-    /// `POLICY_VIOLATION`: a bound of this coordinator, over all groups.
+    /// `POLICY_VIOLATION`: a limit across all groups of this coordinator has been reached.
     #[error("the coordinator has reached its limit of groups or offsets")]
     CoordinatorFull,
-    /// `OFFSET_METADATA_TOO_LARGE`: the note beside the offset.
+    /// `OFFSET_METADATA_TOO_LARGE`.
     #[error("the metadata of the offset is too large")]
     MetadataTooLarge,
-    /// `GROUP_ID_NOT_FOUND`: no such group.
+    /// `GROUP_ID_NOT_FOUND`.
     #[error("unknown group")]
     GroupNotFound,
-    /// `NON_EMPTY_GROUP`: it has members.
+    /// `NON_EMPTY_GROUP`.
     #[error("the group has members")]
     GroupNotEmpty,
-    /// `GROUP_SUBSCRIBED_TO_TOPIC`: members read it.
+    /// `GROUP_SUBSCRIBED_TO_TOPIC`.
     #[error("the group is subscribed to the topic")]
     SubscribedToTopic,
 }
 
-/// Why records did not become durable.
+/// The reason why an append failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendFailure {
-    /// Not now: too few replicas in sync, or too slow.
+    /// The ISR is too small, or the append timed out.
     Unavailable,
-    /// Not here: the log has another leader, or its disk failed.
+    /// The partition has another leader, or its disk failed.
     NotOwner,
-    /// Never: larger than the log takes.
+    /// The batch exceeds the log's size limit.
     TooLarge,
 }
 
 impl From<AppendFailure> for GroupError {
-    /// *Source*: `GroupMetadataManager.appendGroupMetadataErrorToResponseError`.
+    /// Follows Kafka's `GroupMetadataManager.appendGroupMetadataErrorToResponseError`.
     fn from(failure: AppendFailure) -> Self {
         match failure {
             AppendFailure::Unavailable => Self::NotAvailable,

@@ -1,13 +1,13 @@
-//! The order of things within one group: what waits for the log, and what waits for that.
+//! Per-group queues that order tasks behind writes in flight.
 //!
-//! A lane exists while something of its group is on its way to the log or waits. Tasks wait in the
-//! order in which they came; none overtakes another.
+//! A queue exists only while its group has a write in flight or a waiting task. Tasks run in
+//! arrival order.
 //!
-//! | on its way | a request or timer | a task that must see every offset |
+//! | in flight | ordinary request or timer | task that needs stable offsets |
 //! |---|---|---|
 //! | nothing | runs | runs |
-//! | commits | runs | waits |
-//! | a record of the group, or a deletion | waits | waits |
+//! | offset commits | runs | waits |
+//! | a group record or a deletion | waits | waits |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,30 +16,29 @@ use crate::request::{OffsetFetch, Request, Stability, Token};
 use crate::text::GroupId;
 use crate::timers::TimerKey;
 
-/// What waits while a write is on its way.
+/// The tasks that a write blocks while it is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
-    /// All else that concerns the group.
+    /// All tasks of the group.
     Group,
-    /// Only what must see every offset.
+    /// Only tasks that need stable offsets.
     Offsets,
 }
 
-/// Something to be done with one group.
+/// A unit of work for one group.
 #[derive(Debug)]
 pub(crate) enum Task {
-    /// A request is to be answered.
     Request(Token, Request),
-    /// A timer of the group went off.
+    /// One of the group's timers fired.
     Timer(TimerKey),
-    /// Offsets that nobody uses are looked for.
+    /// Delete expired offsets.
     Expire,
-    /// Topics are gone.
+    /// Delete the offsets of deleted topics.
     Forget(TopicsDeleted),
 }
 
 impl Task {
-    /// Returns whether the task must see every offset that is on its way.
+    /// Returns whether the task must wait for all offset commits in flight.
     fn needs_every_offset(&self) -> bool {
         match self {
             Self::Request(_, request) => matches!(
@@ -57,7 +56,6 @@ impl Task {
     }
 }
 
-/// One group's lane.
 #[derive(Debug, Default)]
 struct Lane {
     commits: usize,
@@ -75,42 +73,39 @@ impl Lane {
     }
 }
 
-/// The lanes of all groups.
+/// The queues of all busy groups.
 #[derive(Debug, Default)]
 pub(crate) struct Lanes {
     lanes: BTreeMap<GroupId, Lane>,
 }
 
 impl Lanes {
-    /// Returns whether a task may run now.
+    /// Returns whether a new task can run without being queued.
     pub(crate) fn is_open_for(&self, group: &GroupId, task: &Task) -> bool {
         let lane = self.lanes.get(group);
         lane.is_none_or(|lane| lane.waiting.is_empty() && lane.is_open_for(task))
     }
 
-    /// Returns the groups that have a lane.
+    /// Returns the groups that have a write in flight or a waiting task.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupId> {
         self.lanes.keys()
     }
 
-    /// Returns how many tasks wait in a lane.
     pub(crate) fn waiting_count(&self, group: &GroupId) -> usize {
         self.lanes.get(group).map_or(0, |lane| lane.waiting.len())
     }
 
-    /// Lets a task wait behind the others.
     pub(crate) fn wait(&mut self, group: &GroupId, task: Task) {
         let lane = self.lanes.entry(group.clone()).or_default();
         lane.waiting.push_back(task);
     }
 
-    /// Lets a task run before the others.
     pub(crate) fn put_first(&mut self, group: &GroupId, task: Task) {
         let lane = self.lanes.entry(group.clone()).or_default();
         lane.waiting.push_front(task);
     }
 
-    /// Takes the next task if it may run now; a lane that nobody needs is gone.
+    /// Takes the next task unless it is blocked. Removes the queue if it is idle.
     pub(crate) fn next(&mut self, group: &GroupId) -> Option<Task> {
         let lane = self.lanes.get_mut(group)?;
         if lane.is_idle() {
@@ -123,7 +118,7 @@ impl Lanes {
         lane.waiting.pop_front()
     }
 
-    /// Says that a write is on its way.
+    /// Records that a write is in flight.
     pub(crate) fn enter(&mut self, group: &GroupId, hold: Hold) {
         let lane = self.lanes.entry(group.clone()).or_default();
         assert!(!lane.is_held, "nothing runs while a group is held");
@@ -133,7 +128,7 @@ impl Lanes {
         }
     }
 
-    /// Says that a write has arrived, or failed.
+    /// Records that a write has completed or failed.
     pub(crate) fn leave(&mut self, group: &GroupId, hold: Hold) {
         let lane = self.lanes.get_mut(group);
         let lane = lane.expect("a write holds its group's lane");
@@ -143,7 +138,7 @@ impl Lanes {
         }
     }
 
-    /// Takes everything that waits.
+    /// Removes all queues and returns their waiting tasks.
     pub(crate) fn take_all(&mut self) -> Vec<Task> {
         let lanes = std::mem::take(&mut self.lanes);
         lanes.into_values().flat_map(|lane| lane.waiting).collect()

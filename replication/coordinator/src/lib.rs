@@ -1,48 +1,42 @@
-//! Coordinates consumer groups: who is a member, who reads what, and how far each group has read.
+//! The consumer group coordinator: membership, assignments and committed offsets.
 //!
-//! A log-backed machine without I/O, clock or randomness: one [`Coordinator`] for each partition of
-//! `__consumer_offsets`. Its state has two parts. The *logged* state is what the records of that
-//! partition add up to: the last generation of every group, and its offsets. The *soft* state is who
-//! is joining, waiting and silent; it is lost with the process, and members join again.
+//! Each partition of `__consumer_offsets` has one [`Coordinator`], a log-backed state machine
+//! without I/O, clock or randomness. Its *persistent* state is the result of applying the
+//! partition's records: the last generation and the offsets of every group. Its *in-memory* state
+//! tracks rebalances, parked requests and sessions. That part is lost on restart, after which
+//! members rejoin.
 //!
 //! ```text
-//! request(token) ─┐                  ┌─► Reply(token)
-//! expire()       ─┼─► rules ─────────┤
-//!                 │   soft state     └─► Append(ticket) ──► __consumer_offsets, durable
-//!                 │      ▲                                        │
-//!                 │      │ effect                                 │
-//!                 └── committed(ticket) ◄─────────────────────────┘
-//!                        │
-//!                      apply(record) ──► logged state ◄── apply(record), replay
+//! request() ─┐                       ┌─► Reply
+//! expire()  ─┼─► rules ──────────────┤
+//!            │   in-memory state     └─► Append ──► __consumer_offsets
+//!            │      ▲                                     │
+//!            │      │ effect                              │ durable
+//!            └── committed() ◄────────────────────────────┘
+//!                   │
+//!                apply(record) ──► persistent state ◄── apply(record) during replay
 //! ```
 //!
-//! What the caller does: it appends what it is told to, in order, each append all or nothing; calls
-//! `committed` or `failed` for each ticket, in order; calls `expire` when the `deadline` has come;
-//! and hands answers to whom they are for. After a restart it applies every record that the log has,
-//! calls `load_next` until all groups run, and only then has requests answered. The log may be compacted at any time.
+//! The caller executes each [`Action`] in order. It appends each batch atomically, and reports the
+//! outcomes in the same order with `committed` or `failed`. It calls `expire` when the `deadline`
+//! is reached. After a restart it passes every record of the log to `apply`, and calls `load_next`
+//! until all groups are active. Requests are served only after that. The log may be compacted at
+//! any time.
 //!
 //! Invariants:
-//! 1. `apply` is the only writer of the logged state; equal records make equal states.
-//! 2. What a client is told was done is durable: commits, deletions, assignments, a last member's
-//!    leaving.
-//! 3. While a record of a group is on its way, whatever else concerns the group waits its turn.
-//! 4. Every token is answered once.
-//! 5. What clients make the coordinator remember is bounded by [`Settings`].
+//! 1. Only `apply` changes the persistent state, and the same records always produce the same
+//!    state.
+//! 2. Commits, deletions, assignments and the departure of the last member are durable before they
+//!    are acknowledged.
+//! 3. While a group record is in flight, all other work for that group is queued.
+//! 4. Every request gets exactly one response.
+//! 5. [`Settings`] bounds the memory that clients can make the coordinator use.
 //!
-//! Where Kafka leaves a request without an answer for ever, because a later one of the same member
-//! took its place, the earlier one is told that a rebalance is going on.
+//! Kafka never responds to a parked request that is superseded by a later one from the same member.
+//! This coordinator responds with `REBALANCE_IN_PROGRESS`.
 //!
-//! | module | what |
-//! |---|---|
-//! | [`Coordinator`] | the machine |
-//! | `request`, `response`, `action` | what may be asked, what is answered, what is to be done |
-//! | `rules` | one file for each kind of request |
-//! | `group` | a group as it runs: the soft state |
-//! | `logged` | what the log says: the logged state |
-//! | [`record`] | the records and their bytes: Kafka's |
-//! | `snapshot` | the logged state as release 0.1.0 kept it |
-//! | `lanes`, `timers` | the order within a group, and deadlines |
-//! | `placement` | which coordinator is a group's |
+//! Start reading at [`Coordinator`]. The `rules` module handles each request type, and [`record`]
+//! has the log format, which is Kafka's.
 
 mod action;
 mod coordinator;

@@ -1,7 +1,7 @@
-//! The logged state: of all records with one key the last one. `apply` is its only writer.
+//! The persistent state, which consists of the latest record for each key. Only `apply` changes it.
 //!
-//! Nothing else counts: whoever replays the log has what this coordinator had, also when compaction has
-//! removed earlier records and tombstones.
+//! Replaying the log therefore always restores the same state, even after compaction has removed
+//! older records and tombstones.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,27 +12,26 @@ use crate::mutants::{self, Mutant};
 use crate::record::{CommittedOffset, GroupMetadata, Record};
 use crate::text::GroupId;
 
-/// The offsets of one group.
+/// The committed offsets of one group.
 pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>>;
 
-/// What the log says of one group.
+/// The persistent state of one group.
 ///
-/// Invariant: it has metadata or offsets. A group with neither would have no record but tombstones.
+/// Invariant: the group has metadata or offsets. Otherwise the log would contain only tombstones
+/// for it, and replay could not restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggedGroup {
-    /// The last generation; `None`: a simple group, which only ever had offsets.
+    /// The last generation, or `None` for a simple group, which has only offsets.
     pub metadata: Option<GroupMetadata>,
-    /// How far it has read.
     pub offsets: Offsets,
 }
 
 impl LoggedGroup {
-    /// Returns how many offsets the group has.
     pub fn offset_count(&self) -> usize {
         self.offsets.values().map(BTreeMap::len).sum()
     }
 
-    /// Returns for how many they count.
+    /// Returns the total weight of the group's offsets.
     fn places(&self) -> usize {
         let partitions = self.offsets.values().flat_map(BTreeMap::values);
         partitions.map(CommittedOffset::places).sum()
@@ -43,7 +42,7 @@ impl LoggedGroup {
     }
 }
 
-/// What the log says of all groups.
+/// The persistent state of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Logged {
     groups: BTreeMap<GroupId, LoggedGroup>,
@@ -55,34 +54,33 @@ impl Logged {
         self.groups.get(id)
     }
 
-    /// Returns all groups in the order of their names.
+    /// Returns all groups, sorted by ID.
     pub fn groups(&self) -> impl Iterator<Item = (&GroupId, &LoggedGroup)> {
         self.groups.iter()
     }
 
-    /// Returns the first group behind one, or the first of all.
+    /// Returns the group that follows `id`, or the first group if `id` is `None`.
     pub(crate) fn group_behind(&self, id: Option<&GroupId>) -> Option<&GroupId> {
         let behind = id.map_or(Bound::Unbounded, Bound::Excluded);
         let mut groups = self.groups.range::<GroupId, _>((behind, Bound::Unbounded));
         groups.next().map(|(id, _)| id)
     }
 
-    /// Returns how many groups there are.
     pub fn group_count(&self) -> usize {
         self.groups.len()
     }
 
-    /// Returns how many offsets there are, over all groups.
+    /// Returns the number of offsets in all groups.
     pub fn offset_count(&self) -> usize {
         self.groups.values().map(LoggedGroup::offset_count).sum()
     }
 
-    /// Returns for how many the offsets of all groups count: one each, and more for long notes.
+    /// Returns the total weight of all offsets, which is limited by `Settings::offsets_max`.
     pub(crate) fn places(&self) -> usize {
         self.places
     }
 
-    /// Returns one record for each key that has a value: together they make this state.
+    /// Returns one record per live key. Applying these records reproduces the state.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.groups.iter().flat_map(|(id, group)| {
             let metadata = group.metadata.iter().map(|value| Record::Group {
@@ -102,7 +100,7 @@ impl Logged {
         })
     }
 
-    /// Changes the state as one durable record says. Every record applies to every state.
+    /// Applies a durable record. Any record is valid in any state.
     pub(crate) fn apply(&mut self, record: Record) {
         match record {
             Record::Offset {
@@ -150,7 +148,7 @@ impl Logged {
         }
     }
 
-    /// Offsets that outlive their group make it a simple one.
+    /// Removes the group's metadata. If offsets remain, it becomes a simple group.
     fn forget_group(&mut self, id: &GroupId) {
         let Some(group) = self.groups.get_mut(id) else {
             return;
@@ -166,7 +164,7 @@ impl Logged {
         }
     }
 
-    /// Puts a group into its place, as a snapshot has it; `false` if the place is taken.
+    /// Inserts a group from a snapshot. Returns `false` if the ID is a duplicate.
     pub(crate) fn restore(&mut self, id: &GroupId, group: LoggedGroup) -> bool {
         self.places += group.places();
         let is_new = self.groups.insert(id.clone(), group).is_none();

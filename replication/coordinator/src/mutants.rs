@@ -1,25 +1,25 @@
-//! Deliberate faults of the coordinator, each of which the tests must catch.
+//! Deliberate bugs in the coordinator, each of which the tests must catch.
 
 types::mutants! {
-    /// A rule of the coordinator that can be broken on purpose.
+    /// A bug that can be switched on for a test.
     pub enum Mutant {
-        /// Commits are answered before they are durable.
+        /// Commits are acknowledged before they are durable.
         AcknowledgeBeforeDurable,
-        /// Commits of earlier generations are taken.
+        /// Commits from earlier generations are accepted.
         OldGenerationCommits,
-        /// Assignments are given out before the generation is durable.
+        /// Assignments are sent before the generation is durable.
         SyncBeforeDurable,
         /// A static member is not fenced by its successor.
         StaticMemberNotFenced,
         /// Members of a loaded group have no session timeout.
         SessionsForgottenAtLoad,
-        /// A commit is applied only where no other stands yet.
+        /// A commit never overwrites an existing offset.
         FirstCommitStays,
-        /// A group stays that no record says anything of.
+        /// A group stays in memory although the log has no live record for it.
         GroupWithoutRecord,
         /// The offsets of a group with members expire.
         ActiveOffsetsExpire,
-        /// A rebalance does not count the generation up.
+        /// A rebalance does not increment the generation.
         GenerationStays,
     }
 }

@@ -5,18 +5,18 @@ use types::PartitionIndex;
 use crate::text::GroupId;
 
 impl GroupId {
-    /// Returns the group's partition, of so many that the topic has.
+    /// Returns the partition of `__consumer_offsets` that stores this group, which also determines
+    /// its coordinator.
     ///
-    /// *Source*: Kafka's `GroupCoordinatorService.partitionFor`: Java's hash of the name, without its
-    /// sign, modulo the count.
-    /// *Panics*: if there are no partitions.
+    /// As in Kafka's `GroupCoordinatorService.partitionFor`, this is the absolute value of Java's
+    /// string hash, modulo the partition count. Panics if the count is not positive.
     pub fn partition(&self, partition_count: i32) -> PartitionIndex {
         assert!(partition_count > 0, "a topic has partitions");
         let units = self.as_str().encode_utf16();
         let hash = units.fold(0_i32, |hash, unit| {
             hash.wrapping_mul(31).wrapping_add(i32::from(unit))
         });
-        // The lowest number has no positive counterpart; Kafka takes 0 for it.
+        // `i32::MIN` has no absolute value, and Kafka maps it to 0.
         let index = hash.checked_abs().unwrap_or(0) % partition_count;
         PartitionIndex::new(index).expect("it is not negative")
     }
@@ -33,7 +33,7 @@ mod tests {
             ("billing", 9),
             ("console-consumer-12345", 6),
             ("größe-日本-😀", 29),
-            // Its hash is the lowest number.
+            // This name hashes to `i32::MIN`.
             ("polygenelubricants", 0),
         ] {
             let group: GroupId = group.parse().expect("short");

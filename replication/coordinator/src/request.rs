@@ -1,19 +1,18 @@
-//! What may be asked of the coordinator.
+//! Requests to the coordinator.
 //!
-//! Numbers that a client chose arrive as the client sent them, to be judged here; texts and names are
-//! parsed before. A request that names several groups is split by the caller: each group has its own
-//! coordinator.
+//! The caller parses names and other strings, but passes numbers on unvalidated. It must also split
+//! a request that names several groups, because each group may have a different coordinator.
 
 use types::{LeaderEpoch, PartitionIndex, TopicId, TopicName};
 
 use crate::deleted::TopicsDeleted;
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
-/// Whom an answer is for: the caller chooses it, and gets it back with the answer exactly once.
+/// Identifies a request. The caller chooses it, and it is returned with exactly one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// A request. Each kind is answered by the [`Response`](crate::Response) of the same name.
+/// A request. Its response is the [`Response`](crate::Response) variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// JoinGroup.
@@ -24,214 +23,203 @@ pub enum Request {
     /// LeaveGroup.
     Leave(Leave),
     OffsetCommit(OffsetCommit),
-    /// OffsetFetch of one group.
+    /// OffsetFetch for one group.
     OffsetFetch(OffsetFetch),
     OffsetDelete(OffsetDelete),
     DeleteGroup(GroupId),
     Describe(GroupId),
     /// ListGroups.
     List(List),
-    /// The partitions of some topics are gone, and so are the offsets in them.
+    /// Deletes the offsets of topics that have been deleted.
     TopicsDeleted(TopicsDeleted),
 }
 
-/// How a client's version of JoinGroup treats a member without an id.
+/// Whether the JoinGroup version requires a member ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KnownMember {
-    /// It is given an id and has to join again with it: version 4 and up (KIP-394).
+    /// Version 4 and later: a new member receives an ID and must rejoin with it (KIP-394).
     Required,
-    /// It joins at once.
+    /// Earlier versions: a new member joins immediately.
     Optional,
 }
 
-/// Whether a client's version of JoinGroup lets a leader be told not to assign anew.
+/// Whether the JoinGroup version can instruct a leader to skip computing the assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipAssignment {
-    /// It does: version 9 and up.
+    /// Version 9 and later.
     Supported,
-    /// It does not.
     Unsupported,
 }
 
-/// A way to assign partitions that a member supports.
+/// An assignment strategy that a member supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     pub name: Text,
-    /// What the member says to it.
+    /// For consumers, the encoded subscription.
     pub metadata: Blob,
 }
 
-/// A member joins a group.
+/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
     pub group: GroupId,
-    /// The member; empty before it was given an id.
+    /// Empty if the client has no member ID yet.
     pub member: MemberId,
-    /// Its name, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// What its client calls itself.
     pub client_id: Text,
-    /// Where its client connects from.
     pub client_host: Text,
-    /// How long it may be silent, in milliseconds.
     pub session_timeout_ms: i32,
-    /// How long it may take to join again, in milliseconds; the session's before version 1.
+    /// The time that the member may take to rejoin. In version 0 it equals the session timeout.
     pub rebalance_timeout_ms: i32,
-    /// What the members have in common.
+    /// For example `consumer`. It must be the same for all members.
     pub protocol_type: Text,
-    /// What it supports, what it likes best first; the first one of a name counts.
+    /// The supported protocols in order of preference. Later duplicates of a name are ignored.
     pub protocols: Vec<Protocol>,
-    /// Depends on the request's version.
     pub known_member: KnownMember,
-    /// Depends on the request's version.
     pub skip_assignment: SkipAssignment,
-    /// Random bits, used up if the member needs an id.
+    /// Random bytes for generating a member ID, if one is needed.
     pub random: [u8; 16],
 }
 
-/// A member of a generation, as it introduces itself.
+/// The identity and generation that the sender of a request claims to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub member: MemberId,
-    /// Its name, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// The generation that it knows; negative if none.
+    /// Negative if the sender is not part of a generation.
     pub generation: i32,
 }
 
-/// A member asks for its assignment; the leader brings all of them.
+/// A SyncGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sync {
     pub group: GroupId,
-    /// Who asks.
     pub claim: Claim,
-    /// What the members have in common, if the version says so (5 and up).
+    /// Present in version 5 and later.
     pub protocol_type: Option<Text>,
-    /// The protocol that was chosen, if the version says so (5 and up).
+    /// Present in version 5 and later.
     pub protocol: Option<Text>,
-    /// The leader's assignments.
+    /// The assignments of all members. Only the leader sends them.
     pub assignments: Vec<(MemberId, Blob)>,
 }
 
-/// A member says that it is alive.
+/// A Heartbeat request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     pub group: GroupId,
-    /// Who is alive.
     pub claim: Claim,
 }
 
-/// Members leave, or are made to.
+/// A LeaveGroup request, sent by a member or an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leave {
     pub group: GroupId,
     pub members: Vec<LeavingMember>,
 }
 
-/// A member that leaves: by its id, or by its name alone.
+/// A member to remove, identified by member ID or only by instance ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// The member; empty: whoever has the name.
+    /// If empty, the current owner of `instance` is removed.
     pub member: MemberId,
-    /// Its name, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
 }
 
-/// Offsets are committed.
+/// An OffsetCommit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
     pub group: GroupId,
-    /// Who commits; a consumer that is no member has no id and a negative generation.
+    /// A consumer that is not a member sends an empty ID and a negative generation.
     pub claim: Claim,
-    /// Whether a missing group is "not found" (version 9 and up) or an "illegal generation".
     pub missing_group: MissingGroup,
-    /// How long the offsets are kept, in milliseconds, if the client says so (versions 2 to 4).
+    /// The client's retention time for these offsets (versions 2 to 4).
     pub retention_ms: Option<i64>,
-    /// The offsets; their topics exist.
+    /// The caller has checked that the topics exist.
     pub offsets: Vec<NewOffset>,
 }
 
-/// What a commit of a member is told when its group does not exist.
+/// The error for a member's commit to a group that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingGroup {
-    /// `GROUP_ID_NOT_FOUND`: version 9 and up.
+    /// `GROUP_ID_NOT_FOUND`, in version 9 and later.
     NotFound,
-    /// `ILLEGAL_GENERATION`: before.
+    /// `ILLEGAL_GENERATION`, in earlier versions.
     IllegalGeneration,
 }
 
-/// One offset to be committed.
+/// One offset to commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewOffset {
     pub topic: TopicName,
-    /// Its id, if the request named it by that (version 10 and up); else [`TopicId::ZERO`].
+    /// [`TopicId::ZERO`] unless the request identified the topic by ID (version 10 and later).
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     /// The next offset to read.
     pub offset: i64,
-    /// The leader epoch of the last record read, if the client knows it.
+    /// The leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What the client notes.
+    /// An arbitrary string supplied by the client.
     pub metadata: Text,
 }
 
-/// Which offsets are fetched.
+/// The offsets to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// All that the group has.
+    /// All offsets of the group.
     All,
-    /// Those of some partitions.
+    /// The offsets of specific partitions.
     Topics(Vec<WantedTopic>),
 }
 
-/// Some partitions of a topic.
+/// The requested partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedTopic {
     pub topic: TopicName,
-    /// Its id, if the request named it by that (version 10 and up): offsets that were committed for
-    /// another topic of the name do not count. Else [`TopicId::ZERO`].
+    /// [`TopicId::ZERO`] unless the request identified the topic by ID (version 10 and later). If
+    /// set, offsets committed for another topic with the same name are ignored.
     pub topic_id: TopicId,
     pub partitions: Vec<PartitionIndex>,
 }
 
-/// Whether a fetch waits for commits that are not durable yet.
+/// Whether OffsetFetch waits for commits in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stability {
-    /// It waits: `require_stable`.
+    /// Wait for them (`require_stable`).
     Required,
-    /// It answers at once, with what is durable.
+    /// Return the durable offsets immediately.
     Optional,
 }
 
-/// A group's offsets are read.
+/// An OffsetFetch request for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetFetch {
     pub group: GroupId,
-    /// Which offsets.
     pub wanted: Wanted,
-    /// Whether to wait.
     pub stability: Stability,
 }
 
-/// Some offsets of a group are deleted.
+/// An OffsetDelete request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetDelete {
     pub group: GroupId,
-    /// The partitions; their topics exist.
+    /// The caller has checked that the topics exist.
     pub partitions: Vec<(TopicName, PartitionIndex)>,
 }
 
-/// Groups are listed. Filters are compared without regard to case; none lets all pass.
+/// A ListGroups request. Filters are case-insensitive, and an empty filter matches every group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
-    /// Names of states, `Stable` for instance.
+    /// State names, such as `Stable`.
     pub states: Vec<String>,
-    /// Names of types; all groups here are `classic`.
+    /// Group types. All groups of this coordinator are `classic`.
     pub types: Vec<String>,
 }
 
 impl Request {
-    /// Returns the group that the request is about; `None`: all of them.
+    /// Returns the request's group, or `None` if the request applies to all groups.
     pub(crate) fn group(&self) -> Option<&GroupId> {
         match self {
             Self::Join(join) => Some(&join.group),

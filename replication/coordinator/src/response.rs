@@ -1,4 +1,4 @@
-//! What the coordinator answers.
+//! The coordinator's output: actions for the caller, and responses for clients.
 
 use types::{PartitionIndex, TopicName};
 
@@ -7,100 +7,97 @@ use crate::record::CommittedOffset;
 use crate::request::Request;
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
-/// The answer to the [`Request`] of the same name. Lists stand in the request's order.
+/// The response to the [`Request`] variant of the same name. Lists are in request order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// To JoinGroup.
     Join(Result<Joined, JoinRefusal>),
     Sync(Result<Synced, GroupError>),
     Heartbeat(Result<(), GroupError>),
-    /// To LeaveGroup: for the whole request, and for each member.
+    /// A top-level error, or one result per member.
     Leave(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To OffsetCommit: for the whole request, and for each offset.
+    /// A top-level error, or one result per offset.
     OffsetCommit(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To OffsetFetch. Groups and partitions without an offset are no error.
+    /// An unknown group or a partition without an offset is not an error.
     OffsetFetch(Result<Vec<FetchedTopic>, GroupError>),
-    /// To OffsetDelete: for the whole request, and for each partition.
+    /// A top-level error, or one result per partition.
     OffsetDelete(Result<Vec<Result<(), GroupError>>, GroupError>),
     DeleteGroup(Result<(), GroupError>),
-    /// To DescribeGroups; [`GroupError::GroupNotFound`] is Kafka's `Dead`.
+    /// [`GroupError::GroupNotFound`] corresponds to Kafka's state `Dead`.
     Describe(Result<Described, GroupError>),
-    /// To ListGroups, in the order of the groups' names.
+    /// Sorted by group ID.
     List(Result<Vec<Listed>, GroupError>),
-    /// To the news of a topic's end: the tombstones are on their way.
+    /// Sent as soon as the deletions are queued. The tombstones may not be durable yet.
     TopicsDeleted(Result<(), GroupError>),
 }
 
-/// The member belongs to a new generation.
+/// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub member: MemberId,
     pub generation: i32,
-    /// What the members have in common.
     pub protocol_type: Option<Text>,
-    /// The protocol that was chosen.
+    /// The protocol that the members elected.
     pub protocol: Option<Text>,
-    /// The member that assigns.
+    /// The member that computes the assignments.
     pub leader: Option<MemberId>,
-    /// Whether the leader need not assign: the assignment of the generation stands.
+    /// If set, the generation's assignments are still valid, and the leader must not compute new
+    /// ones.
     pub skip_assignment: bool,
-    /// For the leader: all members, and what they said to the chosen protocol.
+    /// All members and their metadata. Empty unless the recipient is the leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member as its leader sees it.
+/// A member's entry in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     pub member: MemberId,
-    /// Its name, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// What it said to the chosen protocol.
+    /// The member's metadata for the elected protocol.
     pub metadata: Blob,
 }
 
-/// The member does not belong to a generation.
+/// A failed JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRefusal {
-    /// The id that the answer carries: with [`GroupError::MemberIdRequired`] the one to join with.
+    /// The member ID in the response. With [`GroupError::MemberIdRequired`], the client must rejoin
+    /// with it.
     pub member: MemberId,
-    /// Why.
     pub error: GroupError,
 }
 
-/// A member's assignment.
+/// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// What the members have in common.
     pub protocol_type: Option<Text>,
-    /// The protocol that was chosen.
+    /// The protocol that the members elected.
     pub protocol: Option<Text>,
-    /// What the leader assigned to the member.
     pub assignment: Blob,
 }
 
-/// The offsets of one topic.
+/// The fetched offsets of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedTopic {
     pub topic: TopicName,
-    /// Its partitions, and their offsets if they have any.
+    /// `None` for a partition without a committed offset.
     pub partitions: Vec<(PartitionIndex, Option<CommittedOffset>)>,
 }
 
-/// What a group is doing.
+/// The state of a group as reported to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Its members are joining.
+    /// Waiting for members to join.
     PreparingRebalance,
-    /// Its members have joined and wait for the leader's assignments.
+    /// Waiting for the leader's assignments.
     CompletingRebalance,
-    /// Its members have their assignments.
+    /// The assignments are durable.
     Stable,
 }
 
 impl GroupState {
-    /// Returns the name that Kafka uses.
+    /// Returns Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -111,46 +108,42 @@ impl GroupState {
     }
 }
 
-/// A group as a whole.
+/// A group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// What it is doing.
     pub state: GroupState,
-    /// What its members have in common; empty if it never had any.
+    /// Empty if the group has never had a member.
     pub protocol_type: Text,
-    /// The protocol that was chosen; empty unless the group is stable.
+    /// The elected protocol. Empty unless the group is stable.
     pub protocol: Text,
     pub members: Vec<DescribedMember>,
 }
 
-/// A member as an administrator sees it.
+/// A member in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
     pub member: MemberId,
-    /// Its name, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// What its client calls itself.
     pub client_id: Text,
-    /// Where its client connects from.
     pub client_host: Text,
-    /// What it said to the chosen protocol; empty unless the group is stable.
+    /// The member's metadata for the elected protocol. Empty unless the group is stable.
     pub metadata: Blob,
-    /// What the leader assigned to it last.
+    /// The member's most recent assignment.
     pub assignment: Blob,
 }
 
-/// A group in a list.
+/// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub group: GroupId,
-    /// What its members have in common; empty if it never had any.
+    /// Empty if the group has never had a member.
     pub protocol_type: Text,
-    /// What it is doing.
     pub state: GroupState,
 }
 
 impl Response {
-    /// Refuses a request as a whole.
+    /// Builds a response to `request` with a top-level error.
     pub(crate) fn refusal(request: &Request, error: GroupError) -> Self {
         match request {
             Request::Join(join) => Self::refused_join(join.member.clone(), error),
@@ -171,7 +164,7 @@ impl Response {
         Self::Join(Err(JoinRefusal { member, error }))
     }
 
-    /// Turns an answer that waited for the log into one that says that the log did not take it.
+    /// Converts a response that was waiting for an append into an error, because the append failed.
     pub(crate) fn failed(self, error: GroupError) -> Self {
         match self {
             Self::Join(_) => Self::refused_join(MemberId::default(), error),

@@ -1,45 +1,45 @@
-//! What the coordinator is told at start. Names are Kafka's where Kafka has one.
+//! The coordinator's settings. They use Kafka's names where Kafka has an equivalent.
 
 use std::time::Duration;
 
 use types::ByteCount;
 
-/// Rules and bounds of one coordinator. Replay looks at none of them, so they may differ between
-/// runs.
+/// The timeouts and limits of one coordinator. They do not affect replay, so they may change across
+/// restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The most members of a group: `group.max.size`.
+    /// `group.max.size`: the maximum number of members in a group.
     pub group_max_size: usize,
-    /// The shortest session: `group.min.session.timeout.ms`.
+    /// `group.min.session.timeout.ms`.
     pub group_min_session_timeout: Duration,
-    /// The longest session: `group.max.session.timeout.ms`.
+    /// `group.max.session.timeout.ms`.
     pub group_max_session_timeout: Duration,
-    /// How long an empty group waits for more members: `group.initial.rebalance.delay.ms`.
+    /// `group.initial.rebalance.delay.ms`: the time that an empty group waits for more members.
     pub group_initial_rebalance_delay: Duration,
-    /// The longest note beside an offset, in characters: `offset.metadata.max.bytes`.
+    /// `offset.metadata.max.bytes`. As in Kafka, the unit is actually UTF-16 code units.
     pub offset_metadata_max_bytes: usize,
-    /// How long offsets are kept that nobody uses: `offsets.retention.minutes`.
+    /// `offsets.retention.minutes`: the time for which unused offsets are kept.
     pub offsets_retention: Duration,
-    /// How often they are looked for: `offsets.retention.check.interval.ms`.
+    /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,
-    /// The most groups of this coordinator.
+    /// The maximum number of groups.
     pub groups_max: usize,
-    /// The most offsets of this coordinator; one with a long note counts for several.
+    /// The maximum number of offsets. An offset with long metadata counts as several.
     pub offsets_max: usize,
-    /// The most that the members of one group may say in joining, names and all.
+    /// The memory limit for the members of one group, including their IDs and protocol metadata.
     pub group_members_bytes_max: ByteCount,
-    /// The same for the members of all groups of this coordinator, and what they are assigned.
+    /// The memory limit for the members of all groups, which also includes their assignments.
     pub members_bytes_max: ByteCount,
-    /// The most members of one group that were given an id and have not joined with it yet.
+    /// The maximum number of pending members in a group.
     pub group_pending_max: usize,
-    /// The most requests that wait for one group's record.
+    /// The maximum number of requests queued behind a group's writes.
     pub group_waiting_max: usize,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            // Kafka has no bound; this one keeps a generation's record within a batch.
+            // Kafka has no limit by default. This one keeps a group record within one batch.
             group_max_size: 5_000,
             group_min_session_timeout: Duration::from_secs(6),
             group_max_session_timeout: Duration::from_mins(30),

@@ -1,7 +1,7 @@
-//! The snapshots that release 0.1.0 kept beside a log, whose beginning it then deleted.
+//! Reads the snapshots of release 0.1.0, which deleted the start of the log after writing one.
 //!
-//! *Layout*: docs/formats/coordinator_record.md. 32 bytes of head (magic, version, checksum, length,
-//! end), then an rkyv archive. Everything is checked, as if the bytes came from a stranger.
+//! A snapshot is a 32-byte header (magic, version, checksum, length and end offset) followed by an
+//! rkyv archive. All of it is treated as untrusted input. See docs/formats/coordinator_record.md.
 
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize};
@@ -11,42 +11,38 @@ use crate::logged::{Logged, LoggedGroup};
 use crate::record::{CommittedOffset, GroupMetadata, Malformed, MemberMetadata};
 use crate::text::Blob;
 
-/// The first bytes of a snapshot.
 const MAGIC: [u8; 8] = *b"rr-group";
-/// The only version there is.
+/// The only version ever written.
 const VERSION: u32 = 1;
-/// Bytes before the archive: a multiple of its alignment.
+/// The header size, which is a multiple of the archive's alignment.
 const HEAD_SIZE: usize = 32;
 
-/// Why bytes are not a snapshot that this code reads.
+/// A snapshot could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The first bytes are not a snapshot's.
     #[error("not a coordinator snapshot: the magic number is wrong")]
     NotASnapshot,
-    /// A newer riverrun wrote it.
+    /// The snapshot was written by a newer release.
     #[error("coordinator snapshot version {version} is not supported")]
     UnknownVersion { version: u32 },
-    /// More or fewer bytes than its head says.
     #[error("a coordinator snapshot has {got} bytes instead of {want}")]
     Length {
-        /// How many its head says.
+        /// The length in the header.
         want: u64,
-        /// How many there are.
+        /// The actual length.
         got: usize,
     },
-    /// The bytes are not those that were written.
     #[error("the checksum of a coordinator snapshot is {got:08x}, not {want:08x}")]
     Checksum {
-        /// What its head says.
+        /// The checksum in the header.
         want: u32,
-        /// What its bytes have.
+        /// The computed checksum.
         got: u32,
     },
-    /// The archive does not hold together.
+    /// The archive failed rkyv's validation.
     #[error("the coordinator snapshot is damaged")]
     Damaged(#[source] rkyv::rancor::Error),
-    /// A field has a value that it cannot have.
+    /// A field has an invalid value.
     #[error("the coordinator snapshot is inconsistent")]
     Field(#[from] Malformed),
 }
@@ -97,7 +93,7 @@ struct OffsetV1 {
     topic_id: [u8; 16],
 }
 
-/// Reads a state, and the first offset that is not in it, from bytes that nobody vouches for.
+/// Decodes an untrusted snapshot. Returns the state and the first offset that it does not cover.
 pub(crate) fn decode(bytes: &[u8]) -> Result<(Logged, Offset), SnapshotError> {
     let Some((head, archive)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
         return Err(SnapshotError::NotASnapshot);
@@ -127,7 +123,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Logged, Offset), SnapshotError> {
     if want != got {
         return Err(SnapshotError::Checksum { want, got });
     }
-    // An archive is read in place and must be aligned.
+    // rkyv reads the archive in place, so it must be aligned.
     let mut aligned: AlignedVec = AlignedVec::with_capacity(archive.len());
     aligned.extend_from_slice(archive);
     let state = rkyv::from_bytes::<StateV1, rkyv::rancor::Error>(&aligned)
@@ -142,14 +138,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Logged, Offset), SnapshotError> {
     Ok((logged, end))
 }
 
-/// Covers all that is not a constant.
+/// The checksum covers everything except the magic number and the version.
 fn checksum(length: u64, end: Offset, archive: &[u8]) -> u32 {
     let sum = crc32c::crc32c(&length.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &end.get().to_le_bytes());
     crc32c::crc32c_append(sum, archive)
 }
 
-/// Splits a head whose size is known to suffice.
+/// Splits a field off the header, which must be long enough.
 fn split<const N: usize>(head: &[u8]) -> ([u8; N], &[u8]) {
     let (field, rest) = head
         .split_first_chunk::<N>()
@@ -161,7 +157,7 @@ fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, Malformed> {
     text.parse().map_err(|_| Malformed { what: "text" })
 }
 
-/// Returns a time that records can hold: there -1 means that it is not known.
+/// Maps -1 to `None`, because records use it for an unknown time.
 fn known(ms: i64) -> Option<TimestampMs> {
     Some(TimestampMs(ms)).filter(|&at| at != TimestampMs::NONE)
 }

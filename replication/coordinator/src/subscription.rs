@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use crate::record::{Malformed, Reader};
 
-/// Adds the topics of one subscription.
+/// Adds the topics of a consumer's subscription to `topics`, or fails if it is malformed.
 ///
-/// *Errors*: the bytes are no subscription.
+/// Kafka's `ConsumerProtocolSubscription.json` defines an int16 version followed by an array of
+/// topic names. Like Kafka, this function ignores the fields that later versions add.
 pub(crate) fn collect_topics(
     subscription: &[u8],
     topics: &mut BTreeSet<String>,
@@ -21,7 +22,7 @@ pub(crate) fn collect_topics(
     for _ in 0..reader.array_length()? {
         topics.insert(reader.string()?.to_owned());
     }
-    // Version 0 ends with user data, and is the beginning of every later version.
+    // Version 0 ends with the user data, and is a prefix of every later version.
     reader.nullable_bytes().map(drop)
 }
 

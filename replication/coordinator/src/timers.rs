@@ -1,11 +1,10 @@
-//! Deadlines, each under a key: set, moved, cancelled and taken in the order of time.
+//! Keyed timers that fire in deadline order. Each operation is logarithmic in the number of timers.
 //!
-//! Most are moved away again and again, by every heartbeat, before they come. Such a one keeps its
-//! place in the order, and goes to its new one when the old time has come.
+//! Most timers are postponed by every heartbeat and never fire. A postponed timer therefore keeps
+//! its position in the queue, and is moved only when its old deadline is reached.
 //!
-//! *Cost*: logarithmic in the number of timers, whatever is done.
-//!
-//! Invariant: both maps hold the same timers, each placed at its deadline or before.
+//! Invariant: `timers` and `order` contain the same timers, and each is queued at or before its
+//! deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +12,19 @@ use types::Monotonic;
 
 use crate::text::{GroupId, MemberId};
 
-/// What a deadline is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerKey {
-    /// Offsets and groups that nobody uses are looked for.
+    /// The periodic check for expired offsets and groups.
     Retention,
-    /// Members have had their time to join.
+    /// The end of a group's join phase.
     Join(GroupId),
-    /// Members have had their time to ask for their assignment.
+    /// The deadline for a group's members to send SyncGroup.
     Sync(GroupId),
-    /// A member has been silent, or has not joined with the id that it was given.
+    /// The session timeout of a member or pending member.
     Session(GroupId, MemberId),
 }
 
-/// All deadlines of a coordinator.
+/// All timers of a coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     timers: BTreeMap<TimerKey, Timer>,
@@ -36,12 +34,12 @@ pub(crate) struct Timers {
 #[derive(Clone, Copy, Debug)]
 struct Timer {
     deadline: Monotonic,
-    /// Its place in the order.
+    /// The time under which the timer is stored in `order`.
     placed: Monotonic,
 }
 
 impl Timers {
-    /// Sets a deadline; an earlier one under the same key is gone.
+    /// Sets a timer, replacing any existing deadline for the key.
     pub(crate) fn set(&mut self, key: TimerKey, deadline: Monotonic) {
         if let Some(timer) = self.timers.get_mut(&key) {
             timer.deadline = deadline;
@@ -70,12 +68,13 @@ impl Timers {
         self.timers.contains_key(key)
     }
 
-    /// Returns when [`Self::take_due`] is to be called next: no later than the next deadline.
+    /// Returns the time of the next call to [`Self::take_due`], which is at or before the next
+    /// deadline.
     pub(crate) fn next(&self) -> Option<Monotonic> {
         self.order.first().map(|(placed, _)| *placed)
     }
 
-    /// Takes the first timer that is due.
+    /// Removes and returns the first timer that is due.
     pub(crate) fn take_due(&mut self, now: Monotonic) -> Option<TimerKey> {
         while self.next()? <= now {
             let (_, key) = self.order.pop_first()?;
@@ -88,7 +87,7 @@ impl Timers {
         None
     }
 
-    /// Cancels all deadlines of a group.
+    /// Cancels all timers of a group.
     pub(crate) fn cancel_group(&mut self, group: &GroupId) {
         self.cancel(&TimerKey::Join(group.clone()));
         self.cancel(&TimerKey::Sync(group.clone()));

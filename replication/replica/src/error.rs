@@ -4,20 +4,20 @@ use types::{BrokerEpoch, LeaderEpoch, NodeId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// `FENCED_LEADER_EPOCH`: the follower has not heard of this leader yet.
+    /// `FENCED_LEADER_EPOCH`: the follower's metadata is older than the leader's.
     #[error("leader epoch {got} has ended; the current one is {current}")]
     LeaderEpochEnded {
         current: LeaderEpoch,
         got: LeaderEpoch,
     },
-    /// `UNKNOWN_LEADER_EPOCH`: this leader has not heard of its successor yet.
+    /// `UNKNOWN_LEADER_EPOCH`: the follower's metadata is newer than the leader's.
     #[error("leader epoch {got} is unknown; the current one is {current}")]
     LeaderEpochUnknown {
         current: LeaderEpoch,
         got: LeaderEpoch,
     },
-    /// `STALE_BROKER_EPOCH`: a request from an earlier process, or a registration that this leader has
-    /// not heard of yet.
+    /// `STALE_BROKER_EPOCH`: the request is from an earlier process, or from a registration that
+    /// this leader has not seen yet.
     #[error("broker epoch {} is not the current one, {}", got.0, current.0)]
     BrokerEpochMismatch {
         current: BrokerEpoch,
@@ -25,11 +25,11 @@ pub enum Error {
     },
     #[error("broker {node} has no replica of the partition")]
     NotReplica { node: NodeId },
-    /// It contradicts itself, or names an epoch that no log of the partition can have.
+    /// The fetch is inconsistent, or has an epoch that no log of the partition can contain.
     #[error("the fetch is invalid")]
     InvalidFetch,
-    /// The log has records of leaders that committed metadata does not know: the metadata is older
-    /// than the log. The partition must stay offline.
+    /// The log contains an epoch that is not older than the new one, so the metadata is behind the
+    /// log. The partition must stay offline.
     #[error("the log has reached leader epoch {reached}, but epoch {epoch} is to begin")]
     EpochInLog {
         epoch: LeaderEpoch,

@@ -1,50 +1,52 @@
-//! What a follower asks, and what its leader answers. The records travel beside it.
+//! The inputs and outputs of leaders and followers: fetches, log offsets, partition metadata and
+//! ISR proposals.
 
 use types::{LeaderEpoch, Offset};
 
 use crate::log::EpochEnd;
 
-/// A follower's request for one partition.
+/// A follower's fetch request for one partition.
 ///
-/// The driver keeps it until the answer comes, and hands both back.
+/// The driver keeps it until the response arrives, and then passes both to the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Counts the fetches of this process that ask for records.
+    /// A sequence number, incremented for each fetch that requests records.
     pub number: u64,
-    /// The epoch of the leader that is asked.
+    /// The current leader epoch in the follower's metadata.
     pub leader_epoch: LeaderEpoch,
-    /// The end of the follower's log.
+    /// The follower's log end offset.
     pub offset: Offset,
-    /// The epoch of the record before `offset`; `None` if there never was one.
+    /// The epoch of the record before `offset`, or `None` if the log has never had a record.
     pub last_epoch: Option<LeaderEpoch>,
     pub promised_end: Offset,
     pub log_start: Offset,
-    /// `false`: an earlier fetch waits for records already, this one only says what is promised.
+    /// If `false`, this fetch only reports progress, because an earlier one is still waiting for
+    /// records.
     pub wants_records: bool,
 }
 
-/// How the log of a follower relates to that of its leader.
+/// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// The follower has what the leader has up to the fetch offset; records follow from there.
+    /// The logs are identical up to the fetch offset.
     Matches,
-    /// The last epoch of the follower ended earlier, or is unknown to the leader.
+    /// The follower's last epoch ends earlier in the leader's log, or is missing from it.
     Diverges(EpochEnd),
-    /// The leader's log starts above the fetch offset.
+    /// The leader's log start offset is above the fetch offset.
     StartsLater,
 }
 
-/// A leader's answer for one partition. It says the leader's marks as of sending.
+/// The leader's response for one partition. The records are passed separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub relation: Relation,
     pub leader: LeaderMarks,
 }
 
-/// What followers learn about their leader.
+/// The leader's offsets at the time that it sends a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderMarks {
-    /// Where the leader's epoch starts.
+    /// The start offset of the leader's epoch.
     pub epoch_start: Offset,
     pub high_watermark: Offset,
     pub log_start: Offset,

@@ -1,4 +1,4 @@
-//! A follower of one partition: what to fetch, and what becomes of its log.
+//! The follower of one partition. It decides when to fetch, append and truncate.
 
 use std::time::Duration;
 
@@ -9,37 +9,39 @@ use crate::log::{EpochEnd, EpochStart, LogMarks};
 use crate::mutants::{self, Mutant};
 use crate::partition::{Durability, Partition};
 
-/// A follower that was refused, or answered what cannot be, asks again after this time.
+/// The maximum backoff after a failed fetch, and the backoff after an inconsistent response.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// How long a follower waits for its leader.
+/// A follower's timeouts for fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// For an answer: longer than the leader may hold a fetch back.
+    /// The time to wait for a response. It must exceed the time for which the leader may delay a
+    /// fetch.
     pub answer: Duration,
-    /// Before it asks again after the first refusal in an epoch: most often the leader does not know yet that
-    /// it is one. Doubled each time, up to 50 ms.
+    /// The backoff after the first failed fetch in an epoch. It is short because the usual cause is
+    /// that the new leader has not applied its metadata yet. It doubles with each failure, up to 50
+    /// ms.
     pub refusal: Duration,
 }
 
-/// What the caller does with its log now. Until it has called [`Follower::carried_out`], the follower
-/// neither fetches nor has anything else to do.
+/// A log operation for the caller to execute. The follower is paused until the caller calls
+/// [`Follower::step_completed`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Copy the records of the answer to the end of the log; there may be none.
+    /// Append the records of the response, if there are any.
     Append,
     /// Truncate the log to `to`.
     Truncate {
         to: Offset,
-        /// Committed records are cut, after an unclean election lost them elsewhere: keep them beside
-        /// the log.
+        /// An unclean election may have lost committed records, so save a copy of the truncated
+        /// data.
         keeps_copy: bool,
     },
-    /// Empty the log and begin it anew at `at`.
+    /// Delete all records and restart the log at `at`.
     Restart { at: Offset, keeps_copy: bool },
 }
 
-/// Committed records would have been cut off.
+/// The follower stopped because following the leader would truncate committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the leader's log ends at {to}, below the high watermark {high_watermark}")]
 pub struct Halted {
@@ -47,38 +49,41 @@ pub struct Halted {
     pub high_watermark: Offset,
 }
 
-/// What a log takes over from that of its leader, besides records.
+/// The state that a follower's log copies from the leader in addition to records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inheritance {
-    /// Records below it are to be deleted.
+    /// Records below this offset must be deleted.
     pub log_start: Offset,
-    /// To be remembered before records are appended: the copy lacks the same tombstones.
+    /// Must be stored before records are appended, because the copy lacks the same tombstones as
+    /// the leader.
     pub tombstones_removed_to: Offset,
-    /// To be written to the log, so that it shows a leader without records too.
+    /// An epoch to write to the log, so that the log also records epochs that have no records.
     pub epoch: Option<EpochStart>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Fetches at this time.
+    /// The next fetch is due at this time.
     Idle(Monotonic),
-    /// A fetch is under way; another one follows at this time if no answer comes.
+    /// A fetch is in flight, and times out at this time.
     Fetching(Monotonic),
-    /// The caller carries out a step.
+    /// The caller is executing a step.
     Writing,
-    /// Takes part in nothing until there is another leader.
+    /// Stopped until the leader epoch changes.
     Halted,
 }
 
-/// A follower of one partition, under one leader after another.
+/// The follower of one partition. It persists across leader changes.
 ///
 /// Invariants:
-/// 1. The high watermark rises up to what the log promises, and falls with a truncation only.
-/// 2. Within an epoch, a log that matched its leader's once matches it for ever.
-/// 3. A log that does not match is cut by the answer to its latest fetch only, and only if nothing was
-///    written since.
-/// 4. A log that matches is emptied only if it lacks committed records, or if nobody relies on it: it is not
-///    electable, and has promised nothing by which its leader could add it to the ISR.
+/// 1. The high watermark advances no further than the persisted end, and only a truncation lowers
+///    it.
+/// 2. Once the log has matched the leader's, it matches for the rest of the epoch.
+/// 3. A diverging log is truncated only by the response to the latest fetch, and only if nothing
+///    has been written since that fetch.
+/// 4. A matching log is emptied only if it lacks committed records or nothing depends on it.
+///    Nothing does if the replica is not electable and has reported no progress that could add it
+///    to the ISR.
 #[derive(Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
@@ -87,24 +92,24 @@ pub struct Follower {
     unclean_epoch: Option<LeaderEpoch>,
     log: LogMarks,
     high_watermark: Offset,
-    /// What the leader said last; `None` until the log was found to match in this epoch.
+    /// The leader's latest offsets. `None` until the log has matched in this epoch.
     told: Option<LeaderMarks>,
     is_electable: bool,
-    /// Whether the leader of this epoch was promised anything.
+    /// Whether a nonzero persisted end has been sent to the leader of this epoch.
     has_promised: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
     fetch_count: u64,
-    /// The start and the promised end that the leader was told last.
+    /// The log start offset and persisted end that were last sent to the leader.
     reported: (Offset, Offset),
-    /// How long the next refusal is waited out.
+    /// The backoff for the next failed fetch.
     retry_after: Duration,
     state: State,
     patience: Patience,
 }
 
 impl Follower {
-    /// Makes a follower of a log with the high watermark that was known for it.
+    /// Creates a follower for a log, starting from its last known high watermark.
     pub fn new(
         partition: &Partition<'_>,
         log: LogMarks,
@@ -132,9 +137,9 @@ impl Follower {
         }
     }
 
-    /// Takes over the partition as some committed record left it, in the order of the records.
+    /// Applies committed partition metadata. Updates must arrive in the order of the metadata log.
     ///
-    /// *Panics*: if the leader epoch falls.
+    /// Panics if the leader epoch decreases.
     pub fn commit(&mut self, partition: &Partition<'_>, now: Monotonic) {
         assert!(partition.leader_epoch >= self.epoch, "epochs rise");
         self.durability = partition.durability;
@@ -151,9 +156,9 @@ impl Follower {
         }
     }
 
-    /// Returns the fetch that is to be sent to [`Self::leader`] now, if there is one.
+    /// Returns the fetch to send to [`Self::leader`] now, if any.
     ///
-    /// To be called after every other method, and at the [`Self::deadline`].
+    /// Call this after every other method, and at the [`Self::deadline`].
     pub fn poll(&mut self, now: Monotonic) -> Option<Fetch> {
         self.leader?;
         let promised_end = if mutants::is_on(Mutant::FollowerPromisesWritten) {
@@ -185,7 +190,7 @@ impl Follower {
         })
     }
 
-    /// Returns when [`Self::poll`] is to be called again, if nothing else happens.
+    /// Returns the time of the next call to [`Self::poll`], unless another event occurs first.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.leader?;
         match self.state {
@@ -194,7 +199,7 @@ impl Follower {
         }
     }
 
-    /// The leader answered that the log matches its own up to the fetch offset.
+    /// Handles a response with [`Relation::Matches`].
     pub fn matched(&mut self, fetch: &Fetch, leader: &LeaderMarks, now: Monotonic) -> Option<Step> {
         if fetch.leader_epoch != self.epoch || self.state == State::Halted {
             return None;
@@ -212,7 +217,7 @@ impl Follower {
             return None;
         }
         if fetch.offset != self.log.end {
-            // Another answer came first. Only that to the latest fetch leaves nothing under way.
+            // Another response arrived first. Fetch again unless a later fetch is still in flight.
             if self.is_latest(fetch) {
                 self.state = State::Idle(now);
             }
@@ -233,10 +238,12 @@ impl Follower {
         Some(step)
     }
 
-    /// Returns whether the log must be copied from the leader's start although it matches.
+    /// Returns whether a matching log must nevertheless be copied again from the leader's log start
+    /// offset.
     ///
-    /// A log that ends below removed tombstones would keep the records that they deleted. Records that were copied
-    /// from this leader after the removal are safe, because the leader had removed the deleted records before.
+    /// A log that ends below removed tombstones would keep the records that they deleted. Records
+    /// copied from this leader after the removal are safe, because the leader had already removed
+    /// the deleted records by then.
     fn is_outdated(&self, leader: &LeaderMarks) -> bool {
         if self.log.is_empty() {
             let may = self.may_start_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
@@ -246,19 +253,21 @@ impl Follower {
         let is_new = self.copied_with.is_none_or(|known| {
             known < removed_to && !mutants::is_on(Mutant::MissedTombstoneIgnored)
         });
-        // The limit of the high watermark keeps invariant 4.
+        // Capping at the high watermark maintains invariant 4.
         is_new && self.log.end < removed_to.min(leader.high_watermark)
     }
 
-    /// Returns whether the log is empty and may give up its end for the lower log start of a leader (invariant 4).
+    /// Returns whether the log is empty and may restart at a lower offset to match the leader's log
+    /// start offset (invariant 4).
     fn may_start_lower(&self) -> bool {
         self.log.is_empty() && !self.is_electable && !self.has_promised
     }
 
-    /// The leader answered that the follower's last epoch ends at `theirs` in its log; in the log of the
-    /// follower, that epoch or the one before it ends at `ours`.
+    /// Handles a response with [`Relation::Diverges`]. `theirs` is the diverging epoch from the
+    /// response, and `ours` is the end of that epoch, or of the one before it, in the local log.
     ///
-    /// *Errors*: [`Halted`], until there is another leader.
+    /// Fails with [`Halted`] if committed records would be truncated. The follower then stops until
+    /// the leader epoch changes.
     pub fn diverged(
         &mut self,
         fetch: &Fetch,
@@ -272,7 +281,8 @@ impl Follower {
         }
         let to = theirs.end.min(ours);
         if to >= self.log.end {
-            // Nothing would change: the same question would get the same answer at once.
+            // There is nothing to truncate. Back off, because an immediate retry would get the same
+            // response.
             self.state = State::Idle(now.after(RETRY_AFTER));
             return Ok(None);
         }
@@ -284,7 +294,8 @@ impl Follower {
             return Err(Halted { to, high_watermark });
         }
         self.state = State::Writing;
-        // The log may not know yet that they were committed.
+        // Save the records even above the high watermark, which may lag behind the committed
+        // offset.
         let keeps_copy = is_new_loss;
         Ok(Some(if to < self.log.start {
             let at = leader.log_start;
@@ -299,7 +310,7 @@ impl Follower {
         is_on && fetch.leader_epoch == self.epoch && self.state != State::Writing
     }
 
-    /// The leader answered that its log starts above the fetch offset.
+    /// Handles a response with [`Relation::StartsLater`].
     pub fn outrun(&mut self, fetch: &Fetch, leader: &LeaderMarks, now: Monotonic) -> Option<Step> {
         if !self.is_latest(fetch) {
             return None;
@@ -314,7 +325,7 @@ impl Follower {
         Some(Step::Restart { at, keeps_copy })
     }
 
-    /// The leader refused a fetch, or the connection was lost.
+    /// Handles an error response or a lost connection by backing off.
     pub fn refused(&mut self, fetch: &Fetch, now: Monotonic) {
         if self.is_latest(fetch) {
             self.state = State::Idle(now.after(self.retry_after));
@@ -327,7 +338,8 @@ impl Follower {
         is_waited_for && (fetch.leader_epoch, fetch.number) == (self.epoch, self.fetch_count)
     }
 
-    /// A step was carried out, as far as the log could; the follower goes on from where it stands.
+    /// Reports that a step has finished, possibly only in part. The follower continues from the
+    /// state in `log`.
     pub fn carried_out(&mut self, log: LogMarks, now: Monotonic) {
         self.high_watermark = self.high_watermark.min(log.end).max(log.start);
         self.moved(log);
@@ -336,7 +348,8 @@ impl Follower {
         }
     }
 
-    /// More of the log is promised, or it took over what [`Self::inheritance`] says.
+    /// Reports that the persisted end has advanced, or that [`Self::inherited_state`] has been
+    /// applied to the log.
     pub fn moved(&mut self, log: LogMarks) {
         log.check();
         self.log = log;
@@ -350,7 +363,7 @@ impl Follower {
         }
     }
 
-    /// Returns the leader that is followed; `None` while there is none.
+    /// Returns the current leader, or `None` if the partition has none.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
@@ -359,12 +372,13 @@ impl Follower {
         self.epoch
     }
 
-    /// Returns the offset below which the log has the committed records, as far as it knows.
+    /// Returns the offset below which the local records are known to be committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Returns what the log is to take over now. It says so until [`Self::moved`] shows it done.
+    /// Returns the state that the log must copy from the leader. It is returned until
+    /// [`Self::update_log`] shows that it has been applied.
     pub fn inheritance(&self) -> Inheritance {
         let log = &self.log;
         let mut inheritance = Inheritance {

@@ -1,4 +1,5 @@
-//! The replicas of a leader's partition: who is in sync, and who should be.
+//! The leader's view of the ISR: its members, proposals to change it, and the check for a newer
+//! leader.
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ pub(crate) struct InSyncReplicas {
     leader_epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
     min_isr: usize,
-    /// The leader among them, as committed.
+    /// The size of the committed ISR, including the leader.
     in_sync_count: usize,
     followers: Vec<RemoteReplica>,
     pending: Option<Box<Pending>>,
-    /// How long the leader takes to promise its own records.
+    /// The time that the leader takes to persist its own appends.
     leader_lag: Lag,
     lag_time_max: Duration,
 }
@@ -100,11 +101,10 @@ impl InSyncReplicas {
         self.in_sync_count >= self.min_isr
     }
 
-    /// Returns who has to be asked whether somebody else leads.
     pub(crate) fn rivals(&self) -> Rivals {
         let has_proposal = self.pending.is_some();
         let all = || self.followers.iter();
-        // Below the minimum, those who have left can be elected too.
+        // Below `min.insync.replicas`, replicas that have left the ISR are electable too.
         let electable = self.has_minimum().then(|| {
             let counting = all().filter(|it| it.counts(has_proposal));
             counting.map(|it| it.broker.node).collect()
@@ -121,7 +121,8 @@ impl InSyncReplicas {
         &self.followers
     }
 
-    /// The leader's log has grown from `log_end`, or promises more.
+    /// Updates the lag measurements after an append or sync on the leader. `log_end` is the
+    /// previous log end offset.
     pub(crate) fn moved(&mut self, log_end: Offset, log: &LogMarks, now: Monotonic) {
         if self.followers.is_empty() {
             return;
@@ -136,14 +137,14 @@ impl InSyncReplicas {
         lag.promised(log.promised_end, log.end, SLOW_LEAST, now);
     }
 
-    /// The follower at `index` has fetched with a log that matches.
+    /// Records a fetch from the follower at `index`, whose log matches.
     pub(crate) fn fetched(&mut self, index: usize, fetch: &Fetch, log_end: Offset, now: Monotonic) {
         let slow = self.slow_limit(index, now);
         self.followers[index].report(fetch, log_end, slow, now);
     }
 
-    /// Returns the least end that the maximal in-sync set and the followers about to join it promise, the leader
-    /// `own`; `None` if a member was not heard of.
+    /// Returns the lowest persisted end of the maximal ISR and of the followers about to join it.
+    /// `own` is the leader's. Returns `None` if one of them has not fetched yet.
     pub(crate) fn promised_end(&self, own: Offset) -> Option<Offset> {
         let has_proposal = self.pending.is_some();
         let mut least = own;
@@ -158,7 +159,8 @@ impl InSyncReplicas {
         Some(least)
     }
 
-    /// Stops waiting for followers that have not joined in time; returns whether there were any.
+    /// Stops waiting for followers that have not joined the ISR in time. Returns whether there were
+    /// any.
     pub(crate) fn stop_awaiting(&mut self, now: Monotonic) -> bool {
         let mut is_any = false;
         for follower in &mut self.followers {
@@ -167,7 +169,8 @@ impl InSyncReplicas {
         is_any
     }
 
-    /// Returns the least end of the followers that are catching up: outside the ISR, and still fetching.
+    /// Returns the lowest persisted end of the followers that are outside the ISR but still
+    /// fetching.
     pub(crate) fn catching_up_from(&self, now: Monotonic) -> Option<Offset> {
         let live = self.followers.iter().filter(|it| it.may_join);
         let outside = live.filter(|it| !it.is_in_sync);
@@ -176,7 +179,8 @@ impl InSyncReplicas {
         recent.map(|it| it.promised_end).min()
     }
 
-    /// Returns the proposal that is to be sent now. A replica joins if it promises `joins_from`.
+    /// Returns the proposal to send now, if any. A replica can join once it has persisted up to
+    /// `join_offset`.
     pub(crate) fn poll(&mut self, joins_from: Offset, now: Monotonic) -> Option<&Proposal> {
         if self.followers.is_empty() {
             return None;
@@ -187,7 +191,8 @@ impl InSyncReplicas {
         self.pending.as_mut()?.send(now)
     }
 
-    /// Proposes that all who may join do, and that the slowest of those who are too slow leaves.
+    /// Proposes to add every follower that has caught up, and to remove the slowest of those that
+    /// lag.
     fn propose(&mut self, joins_from: Offset, now: Monotonic) -> Option<Pending> {
         let leaves = self.leaves(now);
         let needs_more = !self.has_minimum();
@@ -217,7 +222,7 @@ impl InSyncReplicas {
         Some(Pending::new(proposal, now))
     }
 
-    /// Returns the slowest of the followers that have been behind for too long.
+    /// Returns the slowest of the followers that have lagged for too long.
     fn leaves(&self, now: Monotonic) -> Option<usize> {
         let indexes = 0..self.followers.len();
         let is_due = |index: &usize| self.leaves_at(*index, now).is_some_and(|at| at <= now);
@@ -225,9 +230,10 @@ impl InSyncReplicas {
         indexes.filter(is_due).max_by_key(lag)
     }
 
-    /// Returns when a follower will have been behind for too long, if it promises nothing until then.
+    /// Returns the time at which a follower is due for removal from the ISR if it makes no
+    /// progress.
     ///
-    /// One that is merely slow stays if the minimum needs it.
+    /// A follower that is only slow stays if it is needed for `min.insync.replicas`.
     fn leaves_at(&self, index: usize, now: Monotonic) -> Option<Monotonic> {
         let follower = &self.followers[index];
         if !follower.is_in_sync {
@@ -241,8 +247,9 @@ impl InSyncReplicas {
         Some(behind_at.min(slow_at))
     }
 
-    /// Returns the latency above which a follower is slow beside the others in sync, the leader among
-    /// them: where every disk is slow, none is.
+    /// Returns the latency above which a follower counts as slow. The limit is relative to the
+    /// other ISR members, including the leader, so that no follower is removed if all disks are
+    /// slow.
     fn slow_limit(&self, index: usize, now: Monotonic) -> Duration {
         if self.followers[index].lag.latency(now) <= SLOW_LEAST {
             return SLOW_LEAST;
@@ -262,7 +269,7 @@ impl InSyncReplicas {
         }
     }
 
-    /// Drops a proposal that is due again: what [`Mutant::ProposalForgotten`] does.
+    /// Drops a proposal that is due for a retry. Used only by [`Mutant::ProposalForgotten`].
     pub(crate) fn forget_proposal(&mut self, now: Monotonic) {
         self.pending.take_if(|pending| pending.due <= now);
     }
@@ -278,7 +285,8 @@ impl InSyncReplicas {
         }
         let indexes = 0..self.followers.len();
         let leaves = indexes.filter_map(|index| self.leaves_at(index, now));
-        // No append or fetch may come to an idle partition for a long time.
+        // An idle partition may see no append or fetch for a long time, so joining needs a deadline
+        // too.
         let outside = self
             .followers
             .iter()

@@ -1,37 +1,39 @@
-//! How long a follower takes to hold what its leader has appended.
+//! Measures the time that a follower takes to persist the leader's appends.
 //!
-//! One append is measured at a time, as TCP measures a round trip: from when the leader has it until
-//! the follower promises it. That costs 64 bytes a follower, whatever is under way.
+//! As with TCP's round-trip time, one append is timed at a time, from the leader's write until the
+//! follower reports it as persisted. This takes 64 bytes per follower, regardless of the number of
+//! appends in flight.
 
 use std::time::Duration;
 
 use types::{Monotonic, Offset};
 
-/// A follower is not slow below this, however fast its peers are.
+/// A follower below this latency never counts as slow, however fast its peers are.
 pub(crate) const SLOW_LEAST: Duration = Duration::from_millis(250);
 
-/// A follower is slow that takes so many times as long as its peers.
+/// A follower is slow if its latency exceeds the median of its peers by this factor.
 pub(crate) const SLOW_FACTOR: u32 = 4;
 
-/// How long a follower must be slow to be removed, and have nothing to do to count as fast again.
+/// A follower must be slow for this long to be removed, and idle for this long to count as fast
+/// again.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
-    /// The end of the leader's log that is waited for; `None` while the follower has everything.
+    /// The leader's log end offset that is being timed. `None` while the follower is caught up.
     target: Option<Offset>,
-    /// When the measurement under way began, or the last one ended.
+    /// The start of the current measurement, or the end of the last one.
     since: Monotonic,
-    /// What the last measurement gave.
+    /// The result of the last measurement.
     last: Duration,
-    /// Since when every measurement was slow.
+    /// The start of the current streak of slow measurements.
     slow_since: Option<Monotonic>,
     /// Whether the follower has requested records since the measurement began.
     has_fetched: bool,
 }
 
 impl Lag {
-    /// Waits for a follower that has not been heard of.
+    /// Starts timing a follower that has not fetched yet.
     pub(crate) fn new(log_end: Offset, now: Monotonic) -> Self {
         Self {
             target: Some(log_end),
@@ -42,7 +44,7 @@ impl Lag {
         }
     }
 
-    /// Waits for a follower anew, as if it had not been heard of.
+    /// Starts a new measurement, as if the follower had not fetched yet.
     pub(crate) fn wait(&mut self, log_end: Offset, now: Monotonic) {
         self.begin(Some(log_end), now);
     }
@@ -51,15 +53,16 @@ impl Lag {
         (self.target, self.since, self.has_fetched) = (target, now, false);
     }
 
-    /// Measures anew, from what the follower promises now.
+    /// Starts a new measurement unless the follower has persisted the whole log.
     pub(crate) fn heard(&mut self, promised_end: Offset, log_end: Offset, now: Monotonic) {
         self.begin((promised_end < log_end).then_some(log_end), now);
     }
 
-    /// The follower requests the records from `offset` on.
+    /// Records that the follower requested records from `offset`.
     ///
-    /// A record waits up to one round trip for the next fetch, and then takes another to be promised. The wait is
-    /// not measured, up to [`SLOW_LEAST`], so that distance counts once.
+    /// A record waits up to one round trip for the next fetch, and its acknowledgement takes
+    /// another. Up to [`SLOW_LATENCY_MIN`] of the wait is excluded, so that network latency counts
+    /// only once.
     pub(crate) fn fetched(&mut self, offset: Offset, now: Monotonic) {
         let is_first = !std::mem::replace(&mut self.has_fetched, true);
         if is_first && self.target.is_some_and(|target| offset < target) {
@@ -67,7 +70,7 @@ impl Lag {
         }
     }
 
-    /// The leader's log has grown.
+    /// Starts timing an append unless a measurement is already in progress.
     pub(crate) fn appended(&mut self, log_end: Offset, now: Monotonic) {
         if self.target.is_some() {
             return;
@@ -78,7 +81,8 @@ impl Lag {
         self.begin(Some(log_end), now);
     }
 
-    /// The follower promises more. Returns whether that ends a measurement within `limit`; above it, it was slow.
+    /// Records the follower's persisted end. Returns whether this completes a measurement within
+    /// `limit`. A longer one counts as slow.
     pub(crate) fn promised(
         &mut self,
         promised_end: Offset,
@@ -100,7 +104,7 @@ impl Lag {
         self.slow_since.is_none()
     }
 
-    /// Returns how long the follower takes at present.
+    /// Returns the follower's current latency.
     pub(crate) fn latency(&self, now: Monotonic) -> Duration {
         match self.target {
             Some(_) => self.last.max(now.since(self.since)),
@@ -112,13 +116,13 @@ impl Lag {
         self.slow_since.is_some() && self.fast_at().is_none_or(|at| now < at)
     }
 
-    /// Returns when a slow follower will count as fast again, unless it has something to do until then.
+    /// Returns the time at which a slow follower counts as fast again if it stays idle.
     pub(crate) fn fast_at(&self) -> Option<Monotonic> {
         let is_idle = self.slow_since.is_some() && self.target.is_none();
         is_idle.then(|| self.since.after(SLOW_FOR))
     }
 
-    /// Returns when the follower will have been slow for long enough, unless it promises more.
+    /// Returns the time at which the follower is due for removal as slow, if it makes no progress.
     pub(crate) fn slow_at(&self, limit: Duration) -> Option<Monotonic> {
         self.target?;
         let over = self.since.after(limit);
@@ -126,7 +130,7 @@ impl Lag {
         Some(over.max(slow_since.after(SLOW_FOR)))
     }
 
-    /// Returns when the follower will have been behind for `time`, unless it promises more.
+    /// Returns the time at which the follower will have lagged for `time`, if it makes no progress.
     pub(crate) fn behind_at(&self, time: Duration) -> Option<Monotonic> {
         self.target.map(|_| self.since.after(time))
     }
@@ -144,7 +148,7 @@ mod tests {
         Offset::new(offset).unwrap()
     }
 
-    /// A follower that has everything at 0 ms.
+    /// Returns a follower that is caught up at 0 ms.
     fn idle() -> Lag {
         let mut lag = Lag::new(offset(0), at(0));
         promise(&mut lag, 0, 0);

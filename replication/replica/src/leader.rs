@@ -1,4 +1,4 @@
-//! The leader of one partition in one epoch: what is committed, and who is in sync.
+//! The leader of one partition for one epoch. It advances the high watermark and maintains the ISR.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use crate::partition::{Broker, Partition};
 use crate::proposal::Proposal;
 use crate::rivals::Rivals;
 
-/// Whether an append is committed.
+/// The status of an append with `acks=all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// Every in-sync replica has it.
+    /// Every in-sync replica has persisted the append.
     Committed,
-    /// Some in-sync replica does not have it yet.
+    /// At least one in-sync replica has not persisted the append yet.
     Pending,
-    /// `NOT_ENOUGH_REPLICAS_AFTER_APPEND`: the high watermark stands still until replicas join.
+    /// `NOT_ENOUGH_REPLICAS_AFTER_APPEND`: the high watermark cannot advance until the ISR grows.
     NotEnoughReplicas,
 }
 
-/// The leader of one partition in one epoch.
+/// The leader of one partition for one epoch.
 ///
 /// Invariants:
-/// 1. The high watermark never falls, and never passes the promised end of a member of the *maximal*
-///    in-sync set: the committed one and those whom a proposal of unknown outcome adds.
-/// 2. It moves only while the committed set has `min.insync.replicas` members, and each of them has
-///    fetched in this epoch with a log that matches.
-/// 3. There is one proposal in flight at most, and it does not change.
+/// 1. The high watermark never decreases, and never advances past the persisted end of a member of
+///    the *maximal* ISR. That is the committed ISR plus the replicas that a pending proposal adds.
+/// 2. The high watermark advances only while the committed ISR has at least `min.insync.replicas`
+///    members, all of which have fetched in this epoch with a matching log.
+/// 3. At most one proposal is in flight, and it is never modified.
 #[derive(Debug)]
 pub struct Leader {
     epoch_start: Offset,
@@ -41,12 +41,13 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Begins the epoch in which `node` leads, with the high watermark that it knew as a follower.
+    /// Starts an epoch with `node` as the leader, using the high watermark that it had as a
+    /// follower. `lag_time_max` is `replica.lag.time.max.ms`.
     ///
-    /// The caller writes [`Self::epoch_start`] to the log before the first append.
-    /// `lag_time_max`: `replica.lag.time.max.ms`.
+    /// The caller must write [`Self::epoch_start`] to the log before the first append.
     ///
-    /// *Errors*: [`Error::EpochInLog`]. *Panics*: if `node` has no replica of the partition.
+    /// Fails with [`Error::EpochInLog`] if the log has already reached the epoch. Panics if `node`
+    /// has no replica of the partition.
     pub fn new(
         node: NodeId,
         partition: &Partition<'_>,
@@ -57,8 +58,9 @@ impl Leader {
     ) -> Result<Self, Error> {
         log.check();
         let epoch = partition.leader_epoch;
-        // A process must never append in an epoch in which an earlier one did: the same offset and
-        // epoch would name two records, and no follower could see that they differ.
+        // A process must never append in an epoch that an earlier process has used. Two different
+        // records could get the same offset and epoch, and followers could not detect the
+        // divergence.
         if let Some(reached) = log.position().last_epoch.filter(|&last| last >= epoch) {
             return Err(Error::EpochInLog { epoch, reached });
         }
@@ -67,10 +69,10 @@ impl Leader {
         Ok(Self::begin(epoch_start, log, high_watermark, replicas))
     }
 
-    /// The same for a leader that was the only replica until now: its epoch, which started at
-    /// `epoch_start`, goes on, since nobody else has anything of it.
+    /// Creates the leader for a replica that was the partition's only one until now. Its epoch,
+    /// which started at `epoch_start`, can continue because no other replica has records from it.
     ///
-    /// *Panics*: as [`Self::new`].
+    /// Panics if `node` has no replica of the partition.
     pub fn joined_by_others(
         node: NodeId,
         partition: &Partition<'_>,
@@ -101,18 +103,18 @@ impl Leader {
         leader
     }
 
-    /// Takes over the partition as some committed record left it, in the order of the records.
+    /// Applies committed partition metadata. Updates must arrive in the order of the metadata log.
     ///
-    /// *Panics*: in another leader epoch, which begins with another leader or follower; and if the
-    /// partition epoch falls.
+    /// Panics if the partition epoch decreases or the leader epoch changes. A new leader epoch
+    /// needs a new `Leader` or `Follower`.
     pub fn commit(&mut self, partition: &Partition<'_>, now: Monotonic) {
         self.replicas.commit(partition, self.log.end, now);
         self.advance();
     }
 
-    /// The log has grown, or promises more.
+    /// Reports that the log end offset or the persisted end has advanced.
     ///
-    /// *Cost*: linear in the number of followers; no allocation.
+    /// The cost is linear in the number of followers, and nothing is allocated.
     pub fn moved(&mut self, log: LogMarks, now: Monotonic) {
         log.check();
         assert!(log.end >= self.log.end, "a leader does not truncate");
@@ -121,11 +123,11 @@ impl Leader {
         self.advance();
     }
 
-    /// A follower has fetched. `known` is what the log answers for [`Fetch::last_epoch`].
+    /// Handles a follower's fetch. `known` is the result of looking up [`Fetch::last_epoch`] in the
+    /// local log.
     ///
-    /// Returns how its log relates to this one. Only a log that matches counts for anything else.
-    ///
-    /// *Errors*: all but [`Error::EpochInLog`]; the follower asks again later.
+    /// The follower's progress is recorded only if its log matches. Any error except
+    /// [`Error::EpochInLog`] can be returned, and the follower retries later.
     pub fn fetched(
         &mut self,
         from: Broker,
@@ -142,7 +144,7 @@ impl Leader {
         Ok(relation)
     }
 
-    /// Only the present registration of a replica counts, and only if it knows this leader.
+    /// Checks the leader epoch and the broker epoch of a fetch, and returns the follower's index.
     fn admit(&self, from: Broker, fetch: &Fetch) -> Result<usize, Error> {
         let (current, got) = (self.epoch(), fetch.leader_epoch);
         if got < current {
@@ -169,12 +171,13 @@ impl Leader {
             return Ok(Relation::StartsLater);
         }
         let known = match fetch.last_epoch {
-            // Without a record any place in the log will do.
+            // A log that has never had a record matches at any offset within the leader's log.
             None => EpochEnd {
                 epoch: self.epoch(),
                 end: self.log.end,
             },
-            // The log has reached this epoch, so it knows an answer for every earlier one.
+            // The leader's log has reached the current epoch, so the lookup succeeds for every
+            // valid epoch.
             Some(_) => known.ok_or(Error::InvalidFetch)?,
         };
         let is_same = fetch.last_epoch.is_none_or(|epoch| epoch == known.epoch);
@@ -185,7 +188,7 @@ impl Leader {
         }
     }
 
-    /// Moves the high watermark to the least end that the maximal in-sync set promises.
+    /// Advances the high watermark to the lowest persisted end in the maximal ISR.
     fn advance(&mut self) {
         if !self.replicas.has_minimum() && !mutants::is_on(Mutant::WatermarkBelowMinimum) {
             return;
@@ -200,9 +203,10 @@ impl Leader {
         }
     }
 
-    /// Returns the proposal that is to be sent to the controller now, if there is one.
+    /// Returns the proposal to send to the controller now, if any.
     ///
-    /// To be called after [`Self::fetched`] and [`Self::commit`], and at the [`Self::deadline`].
+    /// Call this after [`Self::fetched`] and [`Self::update_metadata`], and at the
+    /// [`Self::deadline`].
     pub fn poll(&mut self, now: Monotonic) -> Option<&Proposal> {
         if mutants::is_on(Mutant::ProposalForgotten) {
             self.replicas.forget_proposal(now);
@@ -214,8 +218,8 @@ impl Leader {
         self.replicas.poll(self.joins_from(), now)
     }
 
-    /// Returns what a replica must promise to join: all that is committed, and all that was when this
-    /// epoch began, which the high watermark may not have reached yet.
+    /// Returns the offset that a replica must persist to join the ISR. It must have all committed
+    /// records, including those of earlier epochs, which the high watermark may not cover yet.
     fn joins_from(&self) -> Offset {
         if mutants::is_on(Mutant::JoinBelowWatermark) {
             self.epoch_start
@@ -226,12 +230,13 @@ impl Leader {
         }
     }
 
-    /// The proposal in flight was not delivered, or the controller has changed: it is due at once.
+    /// Makes the pending proposal due immediately, because it was not delivered or the controller
+    /// has changed.
     pub fn resend(&mut self, now: Monotonic) {
         self.replicas.resend(now);
     }
 
-    /// Returns when [`Self::poll`] is to be called again, if nothing else happens.
+    /// Returns the time of the next call to [`Self::poll`], unless another event occurs first.
     pub fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
         self.replicas.deadline(now)
     }
@@ -252,18 +257,20 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Returns the latest offset for clients; `None` until this leader knows all that earlier ones
-    /// committed (`OFFSET_NOT_AVAILABLE`, and `COORDINATOR_LOAD_IN_PROGRESS` for a coordinator).
+    /// Returns the latest offset to report to clients, or `None` until the high watermark covers
+    /// everything that earlier leaders committed. Clients then get `OFFSET_NOT_AVAILABLE`, or
+    /// `COORDINATOR_LOAD_IN_PROGRESS` from a coordinator.
     pub fn latest_offset(&self) -> Option<Offset> {
         (self.high_watermark >= self.epoch_start).then_some(self.high_watermark)
     }
 
-    /// Returns whether an append with acks=all may be taken; `NOT_ENOUGH_REPLICAS` if not.
+    /// Returns whether appends with `acks=all` are accepted. If not, they fail with
+    /// `NOT_ENOUGH_REPLICAS`.
     pub fn has_enough_replicas(&self) -> bool {
         self.replicas.has_minimum()
     }
 
-    /// Returns whether an append that ends at `end` can be acknowledged with acks=all.
+    /// Returns the `acks=all` status of an append that ends at `end`.
     pub fn acknowledgement(&self, end: Offset) -> Acknowledgement {
         if end <= self.high_watermark {
             Acknowledgement::Committed
@@ -274,16 +281,16 @@ impl Leader {
         }
     }
 
-    /// Returns who has to be asked before this leader can be sure that there is no newer one.
+    /// Returns the replicas to query in order to confirm that there is no newer leader.
     pub fn rivals(&self) -> Rivals {
         self.replicas.rivals()
     }
 
-    /// Returns the offset below which no replica of a live broker has records: the low watermark that
-    /// DeleteRecords waits for. Zero until all were heard of.
+    /// Returns the low watermark that DeleteRecords waits for, which is the lowest log start offset
+    /// of any live replica. It is zero until all of them have fetched.
     ///
-    /// Below `min.insync.replicas` every replica counts. One that is down stays electable then, and as the next
-    /// leader it would serve the deleted records again.
+    /// Below `min.insync.replicas`, replicas that are down count too. They remain electable, and
+    /// would serve the deleted records again as the next leader.
     pub fn low_watermark(&self) -> Offset {
         let followers = self.replicas.followers().iter();
         let live = followers.filter(|it| it.may_join || !self.has_enough_replicas());
@@ -291,20 +298,22 @@ impl Leader {
         starts.fold(self.log.start, Offset::min)
     }
 
-    /// Returns the offset from which compaction has to keep tombstones for followers that are catching up. A
-    /// follower that misses one starts again, so without this a long copy might never end.
+    /// Returns the offset from which compaction must keep tombstones for followers that are
+    /// catching up. A follower that misses a tombstone starts over, so a long copy might otherwise
+    /// never finish.
     pub fn tombstones_needed_from(&self, now: Monotonic) -> Option<Offset> {
         self.replicas.catching_up_from(now)
     }
 
-    /// Returns whether a follower has to fetch again before it counts. Whoever holds a fetch of it back answers
-    /// it now: without new records it would not ask.
+    /// Returns whether a follower must fetch again before its progress counts. The caller must then
+    /// complete any delayed fetch from it, because the follower would otherwise wait for new
+    /// records.
     pub fn awaits(&self, node: NodeId) -> bool {
         let mut followers = self.replicas.followers().iter();
         followers.any(|it| it.broker.node == node && it.reported.is_none())
     }
 
-    /// Returns what goes with every answer to a follower.
+    /// Returns the offsets to include in every fetch response.
     pub fn marks(&self) -> LeaderMarks {
         LeaderMarks {
             epoch_start: self.epoch_start,

@@ -1,53 +1,46 @@
-//! Decides what the replicas of one partition do: what is committed, who is in sync, what a follower
-//! copies, and where it truncates its log.
+//! The replication logic for one partition: the high watermark, the ISR, and a follower's fetches
+//! and truncations.
 //!
-//! Machines without I/O, clock, randomness or async code. A node has one for each partition that it
-//! holds: a [`Leader`] for one leader epoch, or a [`Follower`] under one leader after another. The log is
-//! storage's, and the controller decides who leads.
+//! The state machines here have no I/O, clock, randomness or async code. A node has one for each of
+//! its replicas: a [`Leader`] for a single leader epoch, or a [`Follower`], which persists across
+//! leader changes. The log belongs to the storage crate, and the controller elects leaders.
 //!
 //! ```text
-//!        committed records                                  committed records
-//!                │ commit                                           │ commit
-//!                ▼                                                  ▼
-//!  poll      ┌────────┐  fetched ◄──── Fetch ◄──── poll       ┌──────────┐
-//!  ◄─────────│ Leader │                                       │ Follower │
-//!  Proposal  └────────┘  Answer, records ────► matched, ...   └──────────┘
-//!                ▲                                              ▲      │ Step
-//!                │ moved                     carried_out, moved │      ▼
-//!               log                                             └──── log
+//!        committed metadata                                   committed metadata
+//!                │ update_metadata                                    │ update_metadata
+//!                ▼                                                    ▼
+//!  poll      ┌────────┐  fetched ◄────── Fetch ◄────── poll     ┌──────────┐
+//!  ◄─────────│ Leader │                                         │ Follower │
+//!  Proposal  └────────┘  FetchResponse, records ─► matched, ... └──────────┘
+//!                ▲                                                ▲      │ Step
+//!                │ update_log          step_completed, update_log │      ▼
+//!               log                                               └──── log
 //! ```
 //!
-//! # How they are driven
+//! # Driving the state machines
 //!
-//! **Start.** A node calls [`keeps_place`] for every log and registers with what it finds. It obeys
-//! committed records from its registration on.
+//! **Startup.** The node calls [`check_recovered_log`] for every log and reports the results when
+//! it registers. It acts only on metadata from its registration onwards.
 //!
-//! **Role.** Each committed record that concerns the partition, the registration of one of its brokers or
-//! its configuration becomes a [`Partition`]. If this node leads and the leader epoch is new, make a
-//! [`Leader`], and write [`Leader::epoch_start`] to the log before the first append; else call `commit`.
-//! The role changes when no [`Step`] is under way.
+//! **Role.** Build a [`Partition`] whenever a committed record changes the partition, its
+//! configuration or the registration of one of its brokers. If this node is the leader in a new
+//! epoch, create a [`Leader`] and write [`Leader::epoch_start`] to the log before the first append.
+//! Otherwise call `update_metadata`. Do not change the role while a [`Step`] is in progress.
 //!
-//! **Leader.** Call [`Leader::moved`] after appends and syncs. For a [`Fetch`], ask the log where its last
-//! epoch ends and call [`Leader::fetched`]. If the logs match, answer with [`Leader::marks`] and the records
-//! from the fetch offset on. Hold the answer back while there are none and the marks are those that this
-//! follower was told last. A fetch that wants no records needs an answer only if the logs do not match.
-//! After each of these, look at [`Leader::high_watermark`], and send what [`Leader::poll`] returns.
+//! **Leader.** Call [`Leader::update_log`] after appends and syncs. For each [`Fetch`], look up the
+//! end of its last epoch in the log and call [`Leader::fetched`]. If the logs match, respond with
+//! [`Leader::marks`] and the records from the fetch offset. Delay the response while there are no
+//! records and the marks are the same as in the previous response to that follower. A fetch that
+//! requests no records needs a response only if the logs do not match. After each of these calls,
+//! check [`Leader::high_watermark`] and send any proposal from [`Leader::poll`].
 //!
-//! **Follower.** Send what [`Follower::poll`] returns. Hand each answer to [`Follower::matched`],
-//! [`Follower::diverged`] or [`Follower::outrun`], by its [`Relation`], carry out the [`Step`], and call
-//! [`Follower::carried_out`]. Have the log take over [`Follower::inheritance`] before records are appended
-//! and after. Call [`Follower::moved`] after syncs.
+//! **Follower.** Send any fetch from [`Follower::poll`]. Depending on its [`Relation`], pass each
+//! response to [`Follower::matched`], [`Follower::diverged`] or [`Follower::out_of_range`]. Execute
+//! the resulting [`Step`], and then call [`Follower::step_completed`]. Apply
+//! [`Follower::inherited_state`] to the log before and after appending. Call
+//! [`Follower::update_log`] after syncs.
 //!
-//! **Time.** Call `poll` when the `deadline` has come.
-//!
-//! | module | what |
-//! |---|---|
-//! | `leader` | what is committed; how a follower's log relates to the leader's |
-//! | `in_sync`, `remote`, `lag` | who is in sync and who should be; what a leader knows of a follower |
-//! | `rivals` | whether somebody else leads by now |
-//! | `follower` | what to fetch, and what becomes of the log |
-//! | `standing` | whether a replica keeps its place when its node starts |
-//! | `partition`, `log`, `fetch`, `proposal` | what goes in and out |
+//! **Time.** Call `poll` when the `deadline` is reached.
 
 mod error;
 mod fetch;

@@ -4,26 +4,29 @@ use types::{LeaderEpoch, Offset};
 
 use crate::mutants::{self, Mutant};
 
-/// Where a log stands.
+/// The offsets and epochs of the local log.
 ///
-/// Invariant: `start <= end` and `promised_end <= end`.
+/// Invariant: `start <= end` and `persisted_end <= end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogMarks {
     pub start: Offset,
     pub end: Offset,
-    /// Below it every record is as safe as the topic's durability asks: synced, or only written. A
-    /// log that was recovered after a kill is synced anew first; the page cache passes for disk.
+    /// The offset below which all records meet the topic's [`Durability`]. A log recovered after a
+    /// process crash must be synced first, because recovery may have read unsynced data from the
+    /// page cache.
     pub promised_end: Offset,
-    /// The epoch of the last record; `None` if the log never had one.
+    /// The epoch of the last record, or `None` if the log has never had a record.
     pub record_epoch: Option<LeaderEpoch>,
-    /// The last leader epoch whose start the log has reached, with or without a record in it.
+    /// The latest leader epoch whose start offset the log has reached, even if the epoch has no
+    /// records.
     pub reached_epoch: Option<LeaderEpoch>,
-    /// Below it, compaction may have removed tombstones.
+    /// Compaction may have removed tombstones below this offset.
     pub tombstones_removed_to: Offset,
 }
 
 impl LogMarks {
-    /// Returns what the controller compares if committed records may be lost: the greatest wins.
+    /// Returns the position that the controller compares when committed records may have been lost.
+    /// The replica with the greatest one is elected.
     pub fn position(&self) -> LogPosition {
         let last_epoch = if mutants::is_on(Mutant::EmptyEpochIgnored) {
             self.record_epoch
@@ -44,24 +47,22 @@ impl LogMarks {
     }
 }
 
-/// How much history a log has, in the order of history.
+/// The end of a log, ordered first by epoch and then by offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     pub last_epoch: Option<LeaderEpoch>,
     pub end: Offset,
 }
 
-/// Where a leader epoch starts.
+/// The start offset of a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
     pub epoch: LeaderEpoch,
     pub start: Offset,
 }
 
-/// A log's answer to the question where an epoch ends: its greatest epoch at or below that one, and
-/// where the next starts or the log ends.
-///
-/// *Source*: KIP-101, KIP-279.
+/// The result of an epoch lookup (KIP-101, KIP-279): the log's greatest epoch at or below the
+/// requested one, and the offset at which the next epoch starts or the log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     pub epoch: LeaderEpoch,

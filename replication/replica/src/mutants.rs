@@ -1,39 +1,39 @@
-//! Deliberate faults of leaders, followers and registrations, each of which the tests must catch.
+//! Deliberate bugs in leaders, followers and recovery checks, each of which the tests must catch.
 
 types::mutants! {
-    /// A rule of replication that can be broken on purpose.
+    /// A bug that can be switched on for a test.
     pub enum Mutant {
-        /// A replica that is proposed as in sync does not count for the high watermark yet.
+        /// The high watermark ignores a replica that a pending proposal adds to the ISR.
         PendingJoinIgnored,
-        /// A replica that is proposed for removal does not count for the high watermark any more.
+        /// The high watermark ignores a replica that a pending proposal removes from the ISR.
         PendingRemovalTaken,
-        /// A proposal without an answer is forgotten.
+        /// An unresolved proposal is dropped instead of being retried.
         ProposalForgotten,
-        /// A replica joins that lacks records below the high watermark.
+        /// A replica joins the ISR before it has reached the high watermark.
         JoinBelowWatermark,
-        /// A replica joins that has not reached the leader's epoch.
+        /// A replica joins the ISR before it has reached the start of the leader's epoch.
         JoinBelowEpochStart,
-        /// The high watermark moves before every in-sync replica was heard of in the epoch.
+        /// The high watermark advances before every in-sync replica has fetched in this epoch.
         SilentReplicaIgnored,
-        /// What a follower promises counts although its log is another one.
+        /// A follower's progress counts although its log diverges.
         DivergingFetchCounts,
-        /// The high watermark moves with fewer in-sync replicas than the minimum.
+        /// The high watermark advances while the ISR is below `min.insync.replicas`.
         WatermarkBelowMinimum,
-        /// The leader counts records that it has only written.
+        /// The leader counts its own unsynced records as persisted.
         LeaderCountsWritten,
-        /// A follower promises records that it has only written.
+        /// A follower reports unsynced records as persisted.
         FollowerPromisesWritten,
         /// A follower truncates to its high watermark when the leader changes.
         TruncatedToWatermark,
-        /// A follower truncates by an answer that is out of date.
+        /// A follower truncates its log because of a stale response.
         TruncatedByLateAnswer,
-        /// Logs are compared by their last records alone.
+        /// Log positions ignore epochs that have no records.
         EmptyEpochIgnored,
-        /// A log that ends below its high watermark keeps its place.
+        /// A log that ends below its high watermark passes the recovery check.
         ShortLogKeepsPlace,
-        /// What a power failure may have taken keeps its place.
+        /// A log that may have lost unsynced records in a power failure passes the recovery check.
         PowerFailureIgnored,
-        /// A leader does not ask whether somebody else leads by now.
+        /// A leader does not check for a newer leader.
         NewerLeaderIgnored,
         /// A loss that could not be reported is forgotten at the next start.
         LossForgotten,

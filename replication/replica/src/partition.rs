@@ -2,39 +2,40 @@
 
 use types::{BrokerEpoch, Incarnation, LeaderEpoch, NodeId, PartitionEpoch};
 
-/// A broker in one of its registrations.
+/// A broker and the epoch of its registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub node: NodeId,
     pub epoch: BrokerEpoch,
 }
 
-/// What an acknowledged record has survived on every in-sync replica.
+/// The point at which a replica counts a record as persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// A sync: topics of durability `group` and `strict`.
+    /// After a sync. Used by topics with durability `group` or `strict`.
     Synced,
-    /// A write to the page cache, which a power failure may take back: `os`.
+    /// After a write to the page cache, which a power failure can undo. Used by topics with
+    /// durability `os`.
     Written,
 }
 
-/// One partition after some record of the metadata log.
+/// The state of a partition at some offset of the metadata log.
 ///
-/// It changes with the partition, with a registration of one of its replicas, and with the topic's
-/// configuration. Brokers take it from committed records only, never from an answer.
+/// It changes with the partition itself, the registrations of its brokers and the topic's
+/// configuration. Brokers build it only from committed records, never from a response.
 #[derive(Clone, Copy, Debug)]
 pub struct Partition<'a> {
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// How large the in-sync set must be for records to be committed. That is `min.insync.replicas`,
-    /// or fewer where the partition has fewer replicas; the controller counts with the same number.
+    /// The ISR size required to commit records: `min.insync.replicas`, capped at the number of
+    /// replicas. The controller uses the same value.
     pub min_isr: usize,
     pub durability: Durability,
-    /// The last leader epoch that began with an unclean election: committed records may be missing
-    /// since.
+    /// The latest leader epoch that began with an unclean election, which may have lost committed
+    /// records.
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// Whether an election may count on the replica of this node to have every committed record.
+    /// Whether an election may assume that the local replica has all committed records.
     pub is_electable: bool,
     pub replicas: &'a [Replica],
 }
@@ -42,12 +43,12 @@ pub struct Partition<'a> {
 /// One replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// Its broker as registered last.
+    /// The latest registration of the replica's broker.
     pub broker: Broker,
-    /// Identifies its log. A replica that is removed and added again has another one.
+    /// Identifies the replica's log. It changes if the replica is removed and added again.
     pub incarnation: Incarnation,
     pub is_in_sync: bool,
-    /// Its broker is active and its data directory online. The controller refuses others, and a leader
-    /// that proposed them would do so again and again.
+    /// Whether the broker is active and its data directory is online. The controller rejects any
+    /// other replica, so the leader would keep proposing it in vain.
     pub may_join: bool,
 }

@@ -6,23 +6,24 @@ use types::{LeaderEpoch, Monotonic, PartitionEpoch};
 
 use crate::partition::Broker;
 
-/// A proposal without an answer is sent again after this time.
+/// The retry interval for an unresolved proposal.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 
-/// The content of an AlterPartition request for one partition.
+/// A proposed ISR change, which is sent in an AlterPartition request.
 ///
-/// The controller accepts it if both epochs are the current ones and every broker of `isr` is
-/// registered with its epoch, neither fenced nor shutting down. It raises the partition epoch whether
-/// it accepts the proposal or refuses it: only that tells the leader that it is resolved.
+/// The controller accepts it if both epochs are current and every broker in `isr` is registered
+/// with the given epoch and is neither fenced nor shutting down. The controller increments the
+/// partition epoch even if it rejects the proposal, because that is the leader's only signal that
+/// the proposal is resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// All in-sync replicas, the leader first.
+    /// The complete new ISR, with the leader first.
     pub isr: Vec<Broker>,
 }
 
-/// A proposal that may or may not have been accepted.
+/// A proposal whose outcome is not known yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     proposal: Proposal,
@@ -34,7 +35,7 @@ impl Pending {
         Self { proposal, due: now }
     }
 
-    /// Returns the proposal if it is to be sent, unchanged every time.
+    /// Returns the proposal if it is due, and schedules the next retry.
     pub(crate) fn send(&mut self, now: Monotonic) -> Option<&Proposal> {
         if now < self.due {
             return None;

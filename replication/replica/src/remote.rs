@@ -1,4 +1,4 @@
-//! What a leader knows of one follower.
+//! The leader's state for one follower.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::lag::Lag;
 use crate::mutants::{self, Mutant};
 use crate::partition::{Broker, Replica};
 
-/// What a follower said in its last fetch that matched.
+/// The offsets from the follower's last matching fetch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reported {
     pub(crate) promised_end: Offset,
@@ -21,13 +21,14 @@ pub(crate) struct Reported {
 pub(crate) struct RemoteReplica {
     pub(crate) broker: Broker,
     incarnation: Incarnation,
-    /// By committed metadata.
+    /// Whether the follower is in the committed ISR.
     pub(crate) is_in_sync: bool,
-    /// Whether the last proposal has it in sync.
+    /// Whether the follower is in the ISR of the latest proposal.
     pub(crate) is_proposed: bool,
     pub(crate) may_join: bool,
-    /// `None` until the follower has fetched in this epoch and registration, and since it left the
-    /// in-sync replicas: an old promise shows no life.
+    /// `None` until the follower has fetched in this leader epoch and broker epoch. It is also
+    /// cleared when the follower leaves the ISR, because old progress does not show that it is
+    /// alive.
     pub(crate) reported: Option<Reported>,
     pub(crate) lag: Lag,
     /// The high watermark waits until this time for a follower that keeps up but is not in the ISR yet. Under
@@ -49,14 +50,13 @@ impl RemoteReplica {
         }
     }
 
-    /// Returns whether this is the progress of `replica`, and not that of an earlier log on the same broker.
+    /// Returns whether this state tracks `replica`, rather than an earlier log on the same broker.
     pub(crate) fn belongs_to(&self, replica: &Replica) -> bool {
         let is_same_log = self.incarnation == replica.incarnation
             || mutants::is_on(Mutant::ProgressOutlivesReplica);
         self.broker.node == replica.broker.node && is_same_log
     }
 
-    /// Takes over what was committed.
     pub(crate) fn commit(&mut self, replica: &Replica, log_end: Offset, now: Monotonic) {
         let has_left = self.is_in_sync && !replica.is_in_sync;
         if has_left || replica.broker != self.broker {
@@ -71,8 +71,7 @@ impl RemoteReplica {
         self.may_join = replica.may_join;
     }
 
-    /// Whether it belongs to the maximal in-sync set: it is in sync by committed metadata, or will be
-    /// if a proposal of unknown outcome was accepted.
+    /// Returns whether the follower is in the committed ISR or is added by a pending proposal.
     pub(crate) fn counts(&self, has_proposal: bool) -> bool {
         if has_proposal && mutants::is_on(Mutant::PendingRemovalTaken) {
             return self.is_proposed;
@@ -81,7 +80,7 @@ impl RemoteReplica {
         self.is_in_sync || joins && !mutants::is_on(Mutant::PendingJoinIgnored)
     }
 
-    /// Takes over what a fetch says. An acknowledgement above `slow` is slow.
+    /// Records the progress in a fetch. A latency above `slow` counts as slow.
     pub(crate) fn report(
         &mut self,
         fetch: &Fetch,
@@ -100,7 +99,7 @@ impl RemoteReplica {
         } else {
             let keeps_up = self.lag.promised(promised_end, log_end, slow, now);
             if keeps_up && self.may_join && !self.is_in_sync {
-                // Long enough for the wait for its next fetch, and for its promise.
+                // Allow one round trip for its next fetch, and one for the acknowledgement.
                 self.awaited_until = Some(now.after(slow.saturating_mul(2)));
             }
         }

@@ -6,27 +6,30 @@ use types::{LeaderEpoch, NodeId};
 
 use crate::mutants::{self, Mutant};
 
-/// The other replicas of a leader's partition: one of them may lead by now.
+/// Lets a possibly isolated leader confirm that no other replica has replaced it.
 ///
-/// A newer leader commits nothing before the replicas that it needs for that know its epoch. The leader asks
-/// them which epoch they know, and is sure once [`Self::are_ruled_out`].
+/// A newer leader cannot commit anything until the replicas that it needs have seen its epoch. The
+/// leader therefore queries the other replicas for their epochs until [`Self::is_confirmed`]
+/// returns `true`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rivals {
-    /// The epoch of the leader that asks.
+    /// The epoch to confirm.
     pub leader_epoch: LeaderEpoch,
-    /// The replicas that have to be asked.
+    /// The replicas to query.
     pub nodes: BTreeSet<NodeId>,
-    /// Those of them that can be elected; `None` if that is not known, because too few are in sync.
+    /// The electable subset of `nodes`. `None` if it is unknown because the ISR is below
+    /// `min.insync.replicas`.
     pub(crate) electable: Option<BTreeSet<NodeId>>,
     pub(crate) min_isr: usize,
 }
 
 impl Rivals {
-    /// Returns whether nobody else had committed anything when the first replica of `loyal` was asked, of which
-    /// none knows a newer epoch.
+    /// Returns whether no newer leader can have committed anything before the first query.
+    /// `confirmed_by` holds the replicas that reported no newer epoch.
     pub fn are_ruled_out(&self, loyal: &BTreeSet<NodeId>) -> bool {
         let are_ruled_out = match &self.electable {
-            // Fewer would not do: one that was elected may have been given other followers.
+            // All of them must confirm, because a newly elected leader may have been assigned
+            // different followers.
             Some(electable) => electable.is_subset(loyal),
             None => self.nodes.difference(loyal).count() < self.min_isr,
         };

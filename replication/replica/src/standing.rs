@@ -1,34 +1,37 @@
-//! Whether a replica keeps its place among the in-sync and eligible replicas when its node starts.
+//! Decides at startup whether a recovered replica may stay in the ISR and the eligible leader
+//! replicas (ELR).
 
 use types::{BrokerEpoch, Offset};
 
 use crate::mutants::{self, Mutant};
 use crate::partition::Durability;
 
-/// How the last process on a data directory ended.
+/// The way in which the previous process on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// In order, everything synced. The marker holds the broker epoch of that process. It is removed
-    /// before the node registers or writes to a log, so no later process can have left it.
+    /// A clean shutdown with all data synced. The marker file holds the broker epoch of that
+    /// process. It is removed before the node registers or writes to a log, so it cannot survive a
+    /// later process.
     Clean(BrokerEpoch),
-    /// By a kill or a power failure. Only the first leaves what was written and not synced.
+    /// A process crash or a power failure. Unsynced writes survive only if the machine has not
+    /// rebooted.
     Unclean { is_same_boot: bool },
 }
 
-/// What recovery found of one replica.
+/// The state of one replica after log recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovered {
     pub log_end: Offset,
-    /// The high watermark that the log remembers.
+    /// The high watermark stored with the log.
     pub high_watermark: Offset,
-    /// Some of its records are unreadable.
+    /// Whether some records are unreadable.
     pub is_damaged: bool,
     pub durability: Durability,
-    /// An earlier start found a loss, and no registration that reports it was acknowledged yet.
+    /// Whether an earlier start detected a loss that the controller has not acknowledged yet.
     pub has_unreported_loss: bool,
 }
 
-/// What a replica may have lost.
+/// The reason why a replica may have lost records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
     #[error("the log is missing")]
@@ -51,15 +54,17 @@ pub enum Loss {
     Unreported,
 }
 
-/// Judges a replica before its node registers. `recovered` is `None` for a log that the node's metadata
-/// places here and that is not there; `replaced` is the broker epoch that the registration ends.
+/// Checks a replica for data loss before its node registers. `recovered` is `None` if the metadata
+/// assigns the replica to this node but its log is missing. `replaced` is the broker epoch that the
+/// registration supersedes.
 ///
-/// The caller writes a loss down, synced, before it writes anything else, reports it with every
-/// registration, and forgets it when one was acknowledged: a node that is killed in between finds a log
-/// that looks whole.
+/// On a [`Loss`], the controller removes the replica from the ISR and the ELR, even if it is the
+/// last member. Otherwise it could be elected, and the other replicas would truncate their logs to
+/// match it.
 ///
-/// *Errors*: [`Loss`]: the controller takes the replica's place, even as the last member. Else its log
-/// could be elected, and the others would truncate theirs to it.
+/// The caller must durably record a loss before writing anything else, and report it in every
+/// registration until one is acknowledged. A node that crashes in between would otherwise find a
+/// log that looks intact.
 pub fn keeps_place(
     shutdown: Shutdown,
     replaced: BrokerEpoch,

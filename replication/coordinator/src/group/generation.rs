@@ -1,5 +1,5 @@
-//! Generations of a group: as the log has them, how the next one begins, and what members and the log
-//! are told of it.
+//! Loads, starts and stores the generations of a group, and tracks the topics that they subscribe
+//! to.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use crate::response::Joined;
 use crate::subscription;
 use crate::text::{Blob, MemberId, Text};
 
-/// The protocol type whose subscriptions the coordinator can read.
+/// The only protocol type whose subscriptions the coordinator can parse.
 const CONSUMER: &str = "consumer";
 
-/// A rebalance takes this long at least, whatever members say: one that nobody joins begins anew when
-/// its time is up.
+/// A lower bound for the rebalance timeout. A rebalance that no member joins restarts its timer, so
+/// a timeout of zero would cause a busy loop.
 const REBALANCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 impl Group {
-    /// Makes the group that the log describes.
+    /// Builds the in-memory group from its persistent state.
     pub(crate) fn from_logged(logged: &LoggedGroup) -> Self {
         let mut group = Self::unused();
         if let Some(metadata) = &logged.metadata {
@@ -47,7 +47,7 @@ impl Group {
         group
     }
 
-    /// Returns whether somebody who joins has a protocol in common with all members.
+    /// Returns whether a joining member has a protocol in common with all current members.
     pub(crate) fn supports(&self, protocol_type: &Text, protocols: &[Protocol]) -> bool {
         if self.phase == Phase::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -56,7 +56,7 @@ impl Group {
             && self.support.has_common(protocols, self.members.len())
     }
 
-    /// Makes somebody who has joined lead if the leader has not; `false` if nobody has.
+    /// Ensures that the leader is a member that has rejoined. Returns `false` if none has.
     pub(crate) fn elect_joined_leader(&mut self) -> bool {
         let has_joined = |id: &MemberId| self.members.get(id).is_some_and(|m| m.joining.is_some());
         if self.leader.as_ref().is_some_and(has_joined) {
@@ -70,18 +70,18 @@ impl Group {
         false
     }
 
-    /// Returns how long members may take to join: as long as the most patient one says.
+    /// Returns the largest rebalance timeout of any member.
     pub(crate) fn rebalance_timeout(&self) -> Duration {
         let timeouts = self.members.values().map(|m| m.rebalance_timeout_ms);
         milliseconds(timeouts.max().unwrap_or(0)).max(REBALANCE_TIMEOUT_MIN)
     }
 
-    /// Returns the protocol that the members would choose now.
+    /// Returns the protocol that the current members would elect.
     pub(crate) fn elect_protocol(&self) -> Text {
         self.support.elect(self.members.values())
     }
 
-    /// Begins the next generation with the members that there are.
+    /// Starts the next generation with the current members.
     pub(crate) fn begin_generation(&mut self, now: TimestampMs) {
         if !mutants::is_on(Mutant::GenerationStays) {
             self.generation = self.generation.checked_add(1).unwrap_or(0);
@@ -97,7 +97,7 @@ impl Group {
         self.topics = self.subscribed_topics();
     }
 
-    /// Returns what one member is told of this generation.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(crate) fn as_joined(&self, id: &MemberId) -> Joined {
         let mut members = Vec::new();
         if self.is_leader(id) {
@@ -115,7 +115,8 @@ impl Group {
         }
     }
 
-    /// Returns this generation as a record, each member with what `assignment` gives it.
+    /// Builds the record value for the current generation. `assignment` supplies each member's
+    /// assignment.
     pub(crate) fn as_metadata(
         &self,
         mut assignment: impl FnMut(&MemberId, &Member) -> Blob,
@@ -141,19 +142,17 @@ impl Group {
         }
     }
 
-    /// Returns whether members without a name for it may read the group's offsets only.
     pub(crate) fn uses_consumer_protocol(&self) -> bool {
         let name = self.protocol_type.as_ref().map(Text::as_str);
         name == Some(CONSUMER)
     }
 
-    /// Returns whether it is known which topics the members read.
     pub(crate) fn knows_its_topics(&self) -> bool {
         self.topics.is_some()
     }
 
-    /// Returns whether members read a topic; a group of consumers that cannot be understood reads
-    /// all.
+    /// Returns whether any member subscribes to `topic`. A consumer group whose subscriptions are
+    /// unknown counts as subscribed to every topic.
     pub(crate) fn reads(&self, topic: &TopicName) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic.as_str()),

@@ -1,4 +1,4 @@
-//! The members of a group, and the phase that they are in.
+//! The members of a group and its rebalance phase.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,52 +13,53 @@ use crate::request::{Claim, Join, Token};
 use crate::response::GroupState;
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
-/// What a group is doing.
+/// The phase of a group in the rebalance protocol.
 ///
 /// ```text
-///            first join                all have joined, or time is up
+///            first join                 all joined, or timeout
 ///   Empty ───────────────► Preparing ──────────────────────────────► Completing
 ///     ▲                     │  ▲  ▲                                   │     │
-///     └─────────────────────┘  │  └───────── join, leave, silence ────┘     │ the leader's
-///        nobody has joined     │                                            │ assignments
-///                              └──────────── join, leave, silence ─ Stable ◄┘ are durable
+///     └─────────────────────┘  │  └───────── join, leave, timeout ────┘     │ the leader's
+///        no member joined      │                                            │ assignments
+///                              └──────────── join, leave, timeout ─ Stable ◄┘ are durable
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// There are no members.
+    /// The group has no members.
     Empty,
-    /// Members join, those that were in the last generation too.
+    /// Waiting for new members to join and existing members to rejoin.
     Preparing(Gathering),
-    /// Members wait for the leader to assign.
+    /// Waiting for the leader's assignments.
     Completing,
-    /// Members have their assignments.
+    /// The assignments are durable.
     Stable,
 }
 
-/// Until when members may join.
+/// Determines when the `Preparing` phase ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gathering {
-    /// The group was empty: others that start at the same time are waited for.
+    /// The group was empty, so the rebalance waits for other members that start at about the same
+    /// time.
     Initial {
-        /// Whether somebody has joined since the present delay began.
+        /// Whether a member has joined during the current delay.
         has_new_member: bool,
-        /// How long the present delay is.
+        /// The length of the current delay.
         delay: Duration,
-        /// How much longer it may be extended.
+        /// The time by which the wait can still be extended.
         remaining: Duration,
     },
-    /// The group was not empty, or its delay is over: it is complete when all its members have
-    /// joined, and those that were given an id.
+    /// The group was not empty, or the initial delay is over. The phase ends as soon as all
+    /// members, including pending ones, have joined.
     Again,
 }
 
-/// A group as it runs.
+/// The in-memory state of a group.
 ///
 /// Invariants:
-/// 1. `instances` are the names of `members`, `support` counts their protocols, `joining_count`
-///    their parked joins, `said_bytes` what they and the pending ones take, `assigned_bytes` their assignments.
-/// 2. `leader` is a member; there is one if there are members.
-/// 3. No member is pending.
+/// 1. `instances`, `protocol_counts`, `joining_count` and `assigned_bytes` are derived from
+///    `members`. `metadata_bytes` is derived from `members` and `pending`.
+/// 2. If there are members, `leader` is one of them.
+/// 3. `members` and `pending` are disjoint.
 /// 4. There are no members in [`Phase::Empty`].
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
@@ -68,22 +69,22 @@ pub(crate) struct Group {
     pub(crate) protocol: Option<Text>,
     pub(crate) generation: i32,
     pub(crate) leader: Option<MemberId>,
-    /// Members of this generation that have not asked for their assignment yet.
+    /// Members of this generation that have not sent SyncGroup yet.
     pub(crate) unsynced: BTreeSet<MemberId>,
     pub(super) members: BTreeMap<MemberId, Member>,
-    /// Members that were given an id and have not joined with it yet.
+    /// Member IDs that have been issued but not yet used to join.
     pending: BTreeSet<MemberId>,
     instances: BTreeMap<InstanceId, MemberId>,
     pub(super) support: Support,
     joining_count: usize,
     said_bytes: usize,
     assigned_bytes: usize,
-    /// What the members read; `None` if that is not known.
+    /// The subscribed topics, or `None` if they are unknown.
     pub(super) topics: Option<BTreeSet<String>>,
 }
 
 impl Group {
-    /// Makes a group that has never had a member.
+    /// Creates a group that has never had a member.
     pub(super) fn unused() -> Self {
         Self {
             phase: Phase::Empty,
@@ -113,7 +114,6 @@ impl Group {
         }
     }
 
-    /// Moves on to another phase.
     pub(crate) fn enter(&mut self, phase: Phase, now: TimestampMs) {
         self.phase = phase;
         self.since = Some(now);
@@ -151,24 +151,20 @@ impl Group {
         self.joining_count
     }
 
-    /// Returns how much memory members and pending ones take, roughly, but for assignments.
+    /// Returns the approximate memory used by members and pending members, excluding assignments.
     pub(crate) fn said_bytes(&self) -> usize {
         self.said_bytes
     }
 
-    /// Returns how much memory assignments take.
     pub(crate) fn assigned_bytes(&self) -> usize {
         self.assigned_bytes
     }
 
-    /// Returns how much memory all of these take.
     pub(crate) fn size_bytes(&self) -> usize {
         self.said_bytes + self.assigned_bytes
     }
 
-    /// Checks who a request comes from.
-    ///
-    /// *Source*: `ClassicGroup.validateMember`.
+    /// Validates the sender of a request, like Kafka's `ClassicGroup.validateMember`.
     pub(crate) fn check_member(
         &self,
         id: &MemberId,
@@ -192,7 +188,7 @@ impl Group {
         }
     }
 
-    /// Checks who a request comes from, and which generation it belongs to.
+    /// Validates the sender of a request and its generation.
     pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), GroupError> {
         self.check_member(&claim.member, claim.instance.as_ref())?;
         if claim.generation == self.generation {
@@ -202,7 +198,7 @@ impl Group {
         }
     }
 
-    /// Adds somebody who has not been a member.
+    /// Adds a new member. It becomes the leader if there is none.
     pub(crate) fn add(&mut self, id: MemberId, member: Member, protocol_type: &Text) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
@@ -237,7 +233,8 @@ impl Group {
         Some(member)
     }
 
-    /// Removes a member or a pending one; the next member leads if the leader is gone.
+    /// Removes a member or pending member. If it was the leader, the member with the lowest ID
+    /// takes over.
     pub(crate) fn remove(&mut self, id: &MemberId) -> Option<Member> {
         self.remove_pending(id);
         self.unsynced.remove(id);
@@ -256,7 +253,7 @@ impl Group {
         self.pending.len()
     }
 
-    /// Expects somebody to join with the id that it was given.
+    /// Records a member ID that has been issued but not yet used to join.
     pub(crate) fn add_pending(&mut self, id: MemberId) {
         self.said_bytes += member::pending_size_bytes(&id);
         let is_new = self.pending.insert(id);
@@ -269,7 +266,7 @@ impl Group {
         }
     }
 
-    /// Changes a member, and counts it anew.
+    /// Modifies a member while keeping the derived fields up to date (invariant 1).
     pub(crate) fn change(&mut self, id: &MemberId, change: impl FnOnce(&mut Member)) {
         if let Some(mut member) = self.take(id) {
             change(&mut member);
@@ -277,7 +274,7 @@ impl Group {
         }
     }
 
-    /// Gives a static member's place to its successor; returns the one who had it.
+    /// Replaces a static member with its restarted instance, and returns the old member.
     pub(crate) fn replace(
         &mut self,
         old: &MemberId,
@@ -296,14 +293,14 @@ impl Group {
         Some(replaced)
     }
 
-    /// Takes the request of a member that waits for the others to join.
+    /// Takes the member's parked JoinGroup request.
     pub(crate) fn take_joining(&mut self, id: &MemberId) -> Option<Token> {
         let token = self.members.get_mut(id)?.joining.take()?;
         self.joining_count -= 1;
         Some(token)
     }
 
-    /// Lets a member wait for the others; returns an earlier request of it.
+    /// Parks a JoinGroup request, and returns the one that it supersedes.
     pub(crate) fn park_joining(&mut self, id: &MemberId, token: Token) -> Option<Token> {
         let earlier = self.take_joining(id);
         if let Some(member) = self.members.get_mut(id) {
@@ -313,12 +310,12 @@ impl Group {
         earlier
     }
 
-    /// Takes the request of a member that waits for its assignment.
+    /// Takes the member's parked SyncGroup request.
     pub(crate) fn take_syncing(&mut self, id: &MemberId) -> Option<Token> {
         self.members.get_mut(id)?.syncing.take()
     }
 
-    /// Lets a member wait for its assignment; returns an earlier request of it.
+    /// Parks a SyncGroup request, and returns the one that it supersedes.
     pub(crate) fn park_syncing(&mut self, id: &MemberId, token: Token) -> Option<Token> {
         self.members.get_mut(id)?.syncing.replace(token)
     }
@@ -331,7 +328,7 @@ impl Group {
         }
     }
 
-    /// Marks a member as part of a generation.
+    /// Marks a member as part of the new generation and as expected to send SyncGroup.
     pub(crate) fn settle(&mut self, id: &MemberId) {
         if let Some(member) = self.members.get_mut(id) {
             member.is_new = false;
@@ -343,7 +340,7 @@ impl Group {
         self.members.len() == self.joining_count && self.pending.is_empty()
     }
 
-    /// Returns the members that did not join and have no name for which they are waited for.
+    /// Returns the dynamic members that have not rejoined.
     pub(crate) fn silent_members(&self) -> Vec<MemberId> {
         let silent = |member: &Member| member.joining.is_none() && member.instance.is_none();
         let members = self.members.iter();

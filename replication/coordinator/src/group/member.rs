@@ -1,4 +1,4 @@
-//! One member as it runs.
+//! The in-memory state of a member, and the election of a protocol among members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +8,9 @@ use crate::request::{Join, Protocol, Token};
 use crate::response::JoinedMember;
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
-/// What a member and each of its protocols take beside their texts and bytes.
+/// The estimated memory used by a member or protocol, excluding its strings and byte arrays.
 const OVERHEAD: usize = 64;
 
-/// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) instance: Option<InstanceId>,
@@ -21,11 +20,11 @@ pub(crate) struct Member {
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Blob,
-    /// Its JoinGroup, which waits for the others.
+    /// The parked JoinGroup request, which waits for the other members to join.
     pub(crate) joining: Option<Token>,
-    /// Its SyncGroup, which waits for the leader's.
+    /// The parked SyncGroup request, which waits for the leader's assignments.
     pub(crate) syncing: Option<Token>,
-    /// Whether it waits to become part of its first generation.
+    /// Whether the member is still waiting for its first generation.
     pub(crate) is_new: bool,
 }
 
@@ -45,7 +44,7 @@ impl Member {
         }
     }
 
-    /// Makes a member of a generation that was logged; `protocol` is the one that was chosen.
+    /// Restores a member from a stored generation that uses `protocol`.
     pub(crate) fn logged(stored: &MemberMetadata, protocol: &Text) -> Self {
         Self {
             instance: stored.instance.clone(),
@@ -64,25 +63,27 @@ impl Member {
         }
     }
 
-    /// Takes over what a member says in joining again.
+    /// Updates the protocols and timeouts from a repeated JoinGroup request.
     pub(crate) fn update(&mut self, join: &Join) {
         self.protocols = distinct(&join.protocols);
         self.rebalance_timeout_ms = join.rebalance_timeout_ms;
         self.session_timeout_ms = join.session_timeout_ms;
     }
 
-    /// Returns whether a member that joins again says what it said before.
+    /// Returns whether `join` has the member's current protocols and metadata.
     pub(crate) fn says_the_same(&self, join: &Join) -> bool {
         self.protocols == distinct(&join.protocols)
     }
 
-    /// Returns whether the member need not send heartbeats now.
+    /// Returns whether the member has a parked request, which exempts it from the session timeout.
     pub(crate) fn is_parked(&self) -> bool {
-        // A new member can expire while it waits: it may have gone, and does not know its id yet.
+        // A new member can expire while it waits. It may not know its ID yet, so it cannot leave
+        // explicitly.
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 
-    /// Returns what the member says to a protocol; nothing if it does not support it.
+    /// Returns the member's metadata for `protocol`, which is empty if the member does not support
+    /// it.
     pub(crate) fn metadata(&self, protocol: &Text) -> Blob {
         let found = self.protocols.iter().find(|known| known.name == *protocol);
         found
@@ -90,7 +91,7 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// Returns the member as its leader sees it.
+    /// Builds the member's entry in the leader's JoinGroup response.
     pub(crate) fn as_joined(&self, id: &MemberId, protocol: &Text) -> JoinedMember {
         JoinedMember {
             member: id.clone(),
@@ -99,7 +100,7 @@ impl Member {
         }
     }
 
-    /// Returns how much memory the member takes, roughly, but for its assignment.
+    /// Returns the approximate memory used by the member, excluding its assignment.
     pub(crate) fn size_bytes(&self, id: &MemberId) -> usize {
         let instance = self.instance.as_ref().map_or("", InstanceId::as_str);
         let texts = [
@@ -114,19 +115,19 @@ impl Member {
     }
 }
 
-/// Keeps the first protocol of each name.
+/// Removes duplicate protocol names, keeping the first of each.
 fn distinct(protocols: &[Protocol]) -> Vec<Protocol> {
     let mut names = BTreeSet::new();
     let first = protocols.iter().filter(|p| names.insert(&p.name));
     first.cloned().collect()
 }
 
-/// Returns how much memory somebody takes that was given an id, roughly.
+/// Returns the approximate memory used by a pending member.
 pub(crate) fn pending_size_bytes(id: &MemberId) -> usize {
     OVERHEAD + id.as_str().len()
 }
 
-/// Turns a client's timeout into a duration; a negative one is none.
+/// Converts a client's timeout to a duration. Negative values become zero.
 pub(crate) fn milliseconds(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }

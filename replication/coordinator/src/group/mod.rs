@@ -1,9 +1,9 @@
-//! A group as it runs: its members, what they are doing, and how a generation follows another.
+//! The in-memory state of a group: its members, its phase and its current generation.
 //!
-//! This is the soft state. It is built from the logged state when the log has been read, changed by
-//! requests and timers, and lost with the process; members then join again.
+//! This state is built from the persistent state after the log has been replayed, and is then
+//! changed by requests and timers. It is lost on restart, after which members rejoin.
 //!
-//! Which requests lead from one phase to another is in `rules`; here is what each step does to the
+//! `rules` decides when the phase changes. This module implements the effect of each step on the
 //! members.
 
 mod generation;

@@ -6,7 +6,7 @@ use crate::group::member::Member;
 use crate::request::Protocol;
 use crate::text::Text;
 
-/// How many members support each protocol.
+/// The number of members that support each protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Support {
     counts: BTreeMap<Text, usize>,
@@ -35,16 +35,17 @@ impl Support {
         self.counts.get(name).copied().unwrap_or(0) == members
     }
 
-    /// Returns whether one of some protocols is supported by all `members`.
+    /// Returns whether all `members` support at least one of `protocols`.
     pub(crate) fn has_common(&self, protocols: &[Protocol], members: usize) -> bool {
         let mut names = protocols.iter().map(|protocol| &protocol.name);
         names.any(|name| self.is_common(name, members))
     }
 
-    /// Lets each member vote for the first of its protocols that all support.
+    /// Elects a protocol. Each member votes for the first of its protocols that all members
+    /// support, and ties are broken by name to keep the result deterministic.
     ///
-    /// Of equally many votes the first name wins, so that the choice repeats.
-    /// *Panics*: without members, or if they have nothing in common: joining rules that out.
+    /// Panics if there are no members or they have no common protocol. JoinGroup validation
+    /// prevents both.
     pub(crate) fn elect<'a>(&self, members: impl ExactSizeIterator<Item = &'a Member>) -> Text {
         let count = members.len();
         let mut votes: BTreeMap<&Text, usize> = BTreeMap::new();

@@ -1,19 +1,19 @@
-//! Kafka's primitive types: reading with every bound checked, and writing.
+//! A bounds-checked reader and a writer for Kafka's primitive types.
 //!
-//! Both notations: the old one with int16 and int32 lengths, and the flexible one with varints and
-//! tagged fields.
+//! They support the classic encoding with int16 and int32 lengths, and the flexible encoding with
+//! varints and tagged fields.
 
 use crate::text::TEXT_SIZE_MAX;
 
-/// The bytes end early, or say what they cannot.
+/// The input is truncated or contains an invalid value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what}")]
 pub struct Malformed {
-    /// What was being read.
+    /// The field or type that failed to parse.
     pub what: &'static str,
 }
 
-/// Reads from bytes that nobody vouches for.
+/// Reads primitive types from untrusted bytes.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// Refuses bytes that were not read.
+    /// Fails if any bytes remain.
     pub(crate) fn finish(self) -> Result<(), Malformed> {
         if self.rest.is_empty() {
             Ok(())
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
         self.array("uuid")
     }
 
-    /// Reads up to five bytes of seven bits each, the lowest first.
+    /// Reads up to five bytes with seven bits each, least significant first.
     pub(crate) fn unsigned_varint(&mut self) -> Result<u32, Malformed> {
         let what = "varint";
         let mut value = 0;
@@ -141,14 +141,15 @@ impl<'a> Reader<'a> {
         self.take(length, what)
     }
 
-    /// Reads how many elements follow; each takes at least one byte.
+    /// Reads an element count. Each element takes at least one byte, so the count cannot exceed the
+    /// remaining input.
     pub(crate) fn array_length(&mut self) -> Result<usize, Malformed> {
         let what = "array";
         let count = usize::try_from(self.i32()?).map_err(|_| Malformed { what })?;
         self.believe(count, what)
     }
 
-    /// Reads how many elements follow; each takes at least one byte.
+    /// Like [`Self::array_length`], for the flexible encoding.
     pub(crate) fn compact_array_length(&mut self) -> Result<usize, Malformed> {
         let what = "compact array";
         let count = self.compact_length(what)?.ok_or(Malformed { what })?;
@@ -163,7 +164,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a length that is stored one too high, so that 0 can mean "null".
+    /// Reads a compact length, which is stored plus one so that 0 can mean null.
     fn compact_length(&mut self, what: &'static str) -> Result<Option<usize>, Malformed> {
         match self.unsigned_varint()?.checked_sub(1) {
             None => Ok(None),
@@ -174,7 +175,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the tagged fields at the end of a structure, and returns the one that is asked for.
+    /// Reads the tagged fields at the end of a structure, and returns the one with the tag
+    /// `wanted`.
     pub(crate) fn tagged_fields(&mut self, wanted: u32) -> Result<Option<&'a [u8]>, Malformed> {
         let what = "tagged fields";
         let count = self.unsigned_varint()?;
@@ -196,7 +198,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes fields one behind the other.
+/// Appends primitive types to a buffer.
 #[derive(Default)]
 pub(crate) struct Writer {
     bytes: Vec<u8>,
@@ -235,7 +237,8 @@ impl Writer {
         }
     }
 
-    /// *Panics*: beyond [`TEXT_SIZE_MAX`], which the types of all texts rule out.
+    /// Panics if `text` is longer than [`TEXT_SIZE_MAX`], which the string types of this crate
+    /// prevent.
     pub(crate) fn string(&mut self, text: &str) {
         self.i16(i16::try_from(text.len()).expect("texts have at most 32,767 bytes"));
         self.raw(text.as_bytes());
@@ -248,20 +251,20 @@ impl Writer {
         }
     }
 
-    /// *Panics*: beyond 4 GiB, which no frame holds.
+    /// Panics at 4 GiB or more, which is larger than any frame.
     pub(crate) fn compact_string(&mut self, text: &str) {
         let length = u32::try_from(text.len()).expect("texts have at most 32,767 bytes");
         self.unsigned_varint(length + 1);
         self.raw(text.as_bytes());
     }
 
-    /// *Panics*: beyond 2 GiB, which no frame holds.
+    /// Panics at 2 GiB or more, which is larger than any frame.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
-    /// *Panics*: beyond 2^31 elements, which no frame holds.
+    /// Panics at 2^31 elements or more, which no frame can hold.
     pub(crate) fn count(&mut self, count: usize) {
         self.i32(i32::try_from(count).expect("a frame has fewer than 2^31 bytes"));
     }

@@ -1,4 +1,4 @@
-//! A group as a record's value: who was a member of one generation, and what each was assigned.
+//! The value of a group record: the members of one generation and their assignments.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,23 @@ use types::TimestampMs;
 use crate::record::bytes::{Malformed, Reader, Writer};
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
-/// One generation of a group. Without members the group is empty.
+/// One generation of a group.
 ///
 /// Invariants:
-/// 1. Member ids are unique, and so are instance ids; members stand in the order of their ids.
+/// 1. Member IDs and instance IDs are unique, and members are sorted by ID.
 /// 2. A group with members has a protocol.
 /// 3. The generation is not negative.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// What its members have in common, `consumer` for instance; `None` before the first member.
+    /// For example `consumer`. `None` until the first member joins.
     pub protocol_type: Option<Text>,
-    /// Counts the rebalances.
+    /// Incremented by each rebalance.
     pub generation: i32,
-    /// The protocol that all members voted for.
+    /// The protocol that the members elected.
     pub protocol: Option<Text>,
-    /// The member that assigns.
+    /// The member that computes the assignments.
     pub leader: Option<MemberId>,
-    /// When the group came into this state, if it is known.
+    /// The time of the group's last state change, if known.
     pub since: Option<TimestampMs>,
     pub members: Vec<MemberMetadata>,
 }
@@ -32,24 +32,19 @@ pub struct GroupMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberMetadata {
     pub member: MemberId,
-    /// The name of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance: Option<InstanceId>,
-    /// What its client calls itself.
     pub client_id: Text,
-    /// Where its client connects from.
     pub client_host: Text,
-    /// How long it may take to join again, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, in milliseconds.
     pub session_timeout_ms: i32,
-    /// What it said in joining, for the protocol that was chosen.
+    /// The member's JoinGroup metadata for the elected protocol.
     pub subscription: Blob,
-    /// What the leader assigned to it.
     pub assignment: Blob,
 }
 
 impl GroupMetadata {
-    /// A group that has never had a member.
+    /// Returns the metadata of a group that has never had a member.
     pub(crate) fn unused(since: TimestampMs) -> Self {
         Self {
             protocol_type: None,
@@ -61,7 +56,7 @@ impl GroupMetadata {
         }
     }
 
-    /// Writes version 3, as Kafka 4.3 does.
+    /// Encodes version 3, as Kafka 4.3 does.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::default();
         writer.i16(3);
@@ -84,7 +79,7 @@ impl GroupMetadata {
         writer.finish()
     }
 
-    /// Reads versions 0 to 4; the version has been read.
+    /// Decodes versions 0 to 4. The caller has already read the version field.
     pub(crate) fn decode(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let fields = &mut Fields { version, reader };
         let protocol_type: Text = parsed(fields.string()?)?;
@@ -99,7 +94,7 @@ impl GroupMetadata {
             4.. => fields.reader.compact_array_length()?,
             _ => fields.reader.array_length()?,
         };
-        // Grows with what is really there, not with what is claimed.
+        // The count is untrusted, so do not preallocate.
         let mut members = Vec::new();
         for _ in 0..count {
             members.push(MemberMetadata::decode(fields)?);
@@ -118,7 +113,7 @@ impl GroupMetadata {
         Ok(group)
     }
 
-    /// Holds a group that was read to its invariants.
+    /// Checks the invariants after decoding.
     pub(crate) fn check(&self) -> Result<(), Malformed> {
         let rising = |left: &MemberMetadata, right: &MemberMetadata| left.member < right.member;
         if !self.members.is_sorted_by(rising) {
@@ -165,7 +160,7 @@ impl MemberMetadata {
             instance,
             client_id,
             client_host,
-            // Before version 1 there was one timeout for both.
+            // Version 0 has only one timeout, which serves for both.
             rebalance_timeout_ms: match rebalance_timeout_ms {
                 -1 => session_timeout_ms,
                 timeout => timeout,
@@ -181,7 +176,7 @@ fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, Malformed> {
     text.parse().map_err(|_| Malformed { what: "string" })
 }
 
-/// Chooses the notation by the version: 4 and up are flexible.
+/// Selects the encoding by version. Versions 4 and later are flexible.
 struct Fields<'r, 'a> {
     version: i16,
     reader: &'r mut Reader<'a>,
@@ -209,7 +204,7 @@ impl<'a> Fields<'_, 'a> {
         }
     }
 
-    /// Reads the end of a structure: no tag is known.
+    /// Skips the tagged fields at the end of a structure. No tags are defined.
     fn end(&mut self) -> Result<(), Malformed> {
         match self.version {
             4.. => self.reader.tagged_fields(u32::MAX).map(drop),

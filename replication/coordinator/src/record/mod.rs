@@ -1,11 +1,11 @@
-//! The records of `__consumer_offsets`, and their bytes: Kafka's own.
+//! The records of `__consumer_offsets`, in Kafka's format, so that Kafka's tools can read them.
 //!
-//! *Layout*: docs/formats/coordinator_record.md. A key and a value, each an int16 and fields; the
-//! key's number is the kind of record, the value's is its version; no value means "gone". Of all
-//! records with one key the last one counts, and the state is nothing but that: see `logged`.
+//! Keys and values both start with an int16, which is the record type in a key and the version in a
+//! value. A null value is a tombstone. The state consists of the latest record for each key (see
+//! `persistent`). docs/formats/coordinator_record.md has the layout.
 //!
-//! Kafka's tools read what is written here. Bytes are not trusted for their checksum: every length is
-//! checked against the bytes that remain, and every field once more when it becomes one of our nouns.
+//! A valid checksum does not make the bytes trusted. Every length is checked against the remaining
+//! input, and every field is validated when it is converted to its type.
 
 mod bytes;
 mod group;

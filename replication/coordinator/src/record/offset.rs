@@ -1,57 +1,56 @@
-//! A committed offset as a record's value.
+//! The value of an offset commit record.
 
 use types::{LeaderEpoch, TimestampMs, TopicId, TopicName};
 
 use crate::record::bytes::{Malformed, Reader, Writer};
 use crate::text::{GroupId, Text};
 
-/// How far a group has read one partition, and what it noted beside it.
+/// A group's committed offset for one partition.
 ///
-/// Invariant: with `expire_at` there is neither leader epoch nor topic id. The record's version 1
-/// is the only one that holds it, and the requests that ask for it know neither.
+/// Invariant: if `expire_at` is set, there is no leader epoch and no topic ID. Only version 1 of
+/// the record stores an expiry time, and neither that version nor the requests that set one have
+/// these two fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The next offset to read, as the client sent it: it may be anything.
+    /// The next offset to read. The client's value is not validated.
     pub offset: i64,
-    /// The leader epoch of the last record read, if the client knew it.
+    /// The leader epoch of the last consumed record, if the client sent it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What the client noted.
+    /// An arbitrary string supplied by the client.
     pub metadata: Text,
-    /// When it was committed.
     pub committed_at: TimestampMs,
-    /// When it expires, if the client said so (OffsetCommit 2 to 4).
+    /// The expiry time, if the client set a retention time (OffsetCommit versions 2 to 4).
     pub expire_at: Option<TimestampMs>,
-    /// The topic it is meant for; [`TopicId::ZERO`] if that was not known.
+    /// [`TopicId::ZERO`] if the ID was unknown.
     pub topic_id: TopicId,
 }
 
-/// The tag of the topic id in version 4.
+/// The tag of the topic ID in version 4.
 const TOPIC_ID_TAG: u32 = 0;
 
-/// How many bytes of a note count as one more offset.
+/// The number of metadata bytes that add 1 to the weight of an offset.
 const NOTE_PIECE_SIZE: usize = 256;
 
-/// Returns for how many offsets one with this note counts where their number is bounded: their memory
-/// and their snapshot are bounded by that.
+/// Returns how much an offset with this metadata counts towards `Settings::offsets_max`. Long
+/// metadata weighs more, so that the limit also bounds memory.
 pub(crate) fn places_with(note: &Text) -> usize {
     1 + note.as_str().len() / NOTE_PIECE_SIZE
 }
 
-/// What a record takes in a batch beside its names and its note, at most.
+/// An upper bound for the size of a record in a batch, excluding names and metadata.
 const OVERHEAD: usize = 64;
 
-/// Returns how much of a batch an offset takes, or its deletion, roughly.
+/// Estimates the size of an offset record or its tombstone in a batch.
 pub(crate) fn written_bytes(group: &GroupId, topic: &TopicName, note: &str) -> usize {
     OVERHEAD + group.as_str().len() + topic.as_str().len() + note.len()
 }
 
 impl CommittedOffset {
-    /// Returns for how many offsets it counts.
     pub(crate) fn places(&self) -> usize {
         places_with(&self.metadata)
     }
 
-    /// Writes version 4, or 1 if the offset has an expiry of its own, as Kafka 4.3 does.
+    /// Encodes version 4, or version 1 if the offset has its own expiry time, as Kafka 4.3 does.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::default();
         if let Some(expire_at) = self.expire_at {
@@ -79,7 +78,7 @@ impl CommittedOffset {
         writer.finish()
     }
 
-    /// Holds an offset that was read to its invariant.
+    /// Checks the invariant after decoding.
     pub(crate) fn check(&self) -> Result<(), Malformed> {
         let bare = self.leader_epoch.is_none() && self.topic_id.is_zero();
         if self.expire_at.is_none() || bare {
@@ -89,7 +88,7 @@ impl CommittedOffset {
         }
     }
 
-    /// Reads versions 0 to 4; the version has been read.
+    /// Decodes versions 0 to 4. The caller has already read the version field.
     pub(crate) fn decode(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let offset = reader.i64()?;
         let leader_epoch = match version {

@@ -1,4 +1,4 @@
-//! A record as key and value.
+//! Converts records to and from their key and value bytes.
 
 use types::{PartitionIndex, TopicName};
 
@@ -7,81 +7,75 @@ use crate::record::group::GroupMetadata;
 use crate::record::offset::CommittedOffset;
 use crate::text::GroupId;
 
-/// One change of the state; of all records with one key the last one counts.
+/// A state change. A record supersedes all earlier records with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// How far a group has read one partition.
+    /// A group's committed offset for one partition.
     Offset {
         group: GroupId,
         topic: TopicName,
         partition: PartitionIndex,
-        /// The offset; `None`: it is gone.
+        /// `None` is a tombstone.
         value: Option<CommittedOffset>,
     },
     /// A generation of a group.
     Group {
         group: GroupId,
-        /// The generation; `None`: the group is gone.
+        /// `None` is a tombstone.
         value: Option<GroupMetadata>,
     },
 }
 
-/// A record as the log has it.
+/// An encoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordBytes {
     pub key: Vec<u8>,
-    /// The value; `None`: the log's null, a tombstone.
+    /// `None` is a tombstone.
     pub value: Option<Vec<u8>>,
 }
 
-/// Why bytes are not a record that this code reads.
+/// A record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// A record without a key does not belong into this log.
+    /// Every record in this log must have a key.
     #[error("a coordinator record without a key")]
     KeyMissing,
-    /// A key that does not hold together.
     #[error("the key of a coordinator record of kind {kind} is damaged")]
     Key {
         kind: i16,
-        /// What was wrong.
         #[source]
         source: Malformed,
     },
-    /// A version of a value that is not known: a newer program wrote it.
+    /// The value was written by a newer release.
     #[error("version {version} of coordinator record kind {kind} is not supported")]
     UnknownVersion { kind: i16, version: i16 },
-    /// A value that does not hold together.
     #[error("the value of a coordinator record of kind {kind} version {version} is damaged")]
     Value {
         kind: i16,
         version: i16,
-        /// What was wrong.
         #[source]
         source: Malformed,
     },
 }
 
-/// Kafka's numbers of the kinds, the first field of every key.
+/// Kafka's record types, which are the first field of every key.
 mod kind {
-    /// Offsets as Kafka before 0.9 wrote them; the key's fields are the same.
+    /// Offsets written by Kafka before 0.9. The key has the same fields.
     pub(super) const LEGACY_OFFSET: i16 = 0;
     pub(super) const OFFSET: i16 = 1;
     pub(super) const GROUP: i16 = 2;
 }
 
-/// The newest version of the values of both kinds.
+/// The latest value version of both record types.
 const VALUE_VERSION_NEWEST: i16 = 4;
 
 impl Record {
-    /// Returns the group that the record is about.
     pub fn group(&self) -> &GroupId {
         match self {
             Self::Offset { group, .. } | Self::Group { group, .. } => group,
         }
     }
 
-    /// Returns the record as bytes for the log.
     pub fn encode(&self) -> RecordBytes {
         let mut key = Writer::default();
         let value = match self {
@@ -107,11 +101,13 @@ impl Record {
         RecordBytes { key, value }
     }
 
-    /// Reads a record from bytes that nobody vouches for.
+    /// Decodes a record from untrusted bytes.
     ///
-    /// `None` is a record of a kind that this code does not know: other kinds of groups, or a newer
-    /// program. It is skipped, as Kafka skips it.
-    /// *Errors*: [`DecodeError::UnknownVersion`] asks for a newer riverrun; every other means damage.
+    /// Returns `None` for an unknown record type, which may belong to another group type or a newer
+    /// release. Such records are skipped, as in Kafka.
+    ///
+    /// [`DecodeError::UnknownVersion`] means that a newer riverrun is required. Any other error
+    /// means corruption.
     pub fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<Self>, DecodeError> {
         let mut reader = Reader::new(key.ok_or(DecodeError::KeyMissing)?);
         let kind = reader

@@ -1,4 +1,4 @@
-//! What a request gets whose group does not exist.
+//! Handles requests for a group that does not exist.
 
 use crate::action::Now;
 use crate::error::GroupError;
@@ -12,7 +12,7 @@ use crate::rules::scope::{Effect, Outbox, Room};
 use crate::settings::Settings;
 use crate::text::MemberId;
 
-/// The place where a group would be.
+/// The counterpart of `Scope` for a group that does not exist.
 pub(crate) struct Absence<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
@@ -41,7 +41,8 @@ impl Absence<'_> {
         self.outbox.reply(token, response);
     }
 
-    /// A member without an id makes the group; its record goes to the log before anybody joins.
+    /// A join without a member ID creates the group. The join resumes once the group's record is
+    /// durable.
     fn join(&mut self, token: Token, join: Box<Join>) {
         if !join.member.is_empty() {
             let response = Response::refused_join(join.member, GroupError::UnknownMember);
@@ -61,7 +62,7 @@ impl Absence<'_> {
         self.outbox.take_room(1, 0);
     }
 
-    /// A consumer that is no member makes a simple group, which has offsets alone.
+    /// A commit from a non-member creates a simple group, which has only offsets.
     fn commit(&mut self, token: Token, commit: &OffsetCommit) {
         let refusal = if commit.claim.generation >= 0 {
             Some(match commit.missing_group {

@@ -1,14 +1,15 @@
-//! DescribeGroups and ListGroups: what is to be seen of a group from outside.
+//! DescribeGroups and ListGroups.
 
 use crate::group::Group;
 use crate::request::List;
 use crate::response::{Described, DescribedMember, GroupState, Listed};
 use crate::text::{Blob, GroupId};
 
-/// All groups here have this type.
+/// The type of every group of this coordinator.
 const CLASSIC: &str = "classic";
 
-/// Describes a group. Metadata and protocol are shown of a stable group only, as Kafka does.
+/// Describes a group. As in Kafka, the protocol and member metadata are included only if the group
+/// is stable.
 pub(crate) fn describe(group: &Group) -> Described {
     let state = group.state();
     let protocol = match state {
@@ -34,7 +35,7 @@ pub(crate) fn describe(group: &Group) -> Described {
     }
 }
 
-/// Lists the groups that pass the filters.
+/// Lists the groups that match the filters.
 pub(crate) fn list<'a>(
     groups: impl Iterator<Item = (&'a GroupId, &'a Group)>,
     list: &List,

@@ -11,14 +11,14 @@ use crate::response::Response;
 use crate::rules::scope::{Effect, Replacement, Scope};
 use crate::text::{InstanceId, MemberId};
 
-/// How long a member may wait for its first generation. It sends no heartbeats before, as it does
-/// not know its id, so nothing else tells that it has gone.
+/// The time that a new member may wait for its first generation. It sends no heartbeats until then,
+/// so this is the only way to detect that it has died.
 ///
-/// *Source*: Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
+/// The value is Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_mins(5);
 
 impl Scope<'_> {
-    /// A member joins; its answer waits until the others have.
+    /// Handles JoinGroup. The response is usually delayed until the other members have joined.
     pub(crate) fn join(&mut self, token: Token, join: Box<Join>) {
         if !self.has_seat_for(&join.member) {
             self.drop_member(&join.member, GroupError::GroupFull);
@@ -44,10 +44,11 @@ impl Scope<'_> {
         self.reply(token, Response::refused_join(member, error));
     }
 
-    /// Returns whether the group is small enough for a member.
+    /// Returns whether the group's size limit admits this member, like Kafka's
+    /// `acceptJoiningMember`.
     ///
-    /// *Source*: `acceptJoiningMember`; while members gather, those that have joined already count,
-    /// so that the last ones are left out of a group that is too large.
+    /// During a rebalance only the members that have already rejoined count, so an oversized group
+    /// shrinks by rejecting the last ones.
     fn has_seat_for(&self, id: &MemberId) -> bool {
         let max = self.settings.group_max_size;
         let member = self.group.member(id);
@@ -61,7 +62,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns which bound is in the way of remembering what a member says.
+    /// Returns the error if storing the member's metadata would exceed a memory limit.
     fn overflow(&self, join: &Join) -> Option<GroupError> {
         let member = self.group.member(&join.member);
         let earlier = member.map_or(0, |member| member.size_bytes(&join.member));
@@ -76,7 +77,6 @@ impl Scope<'_> {
         }
     }
 
-    /// Somebody joins who was given no id yet.
     fn join_unnamed(&mut self, token: Token, join: Box<Join>) {
         let prefix = join
             .instance
@@ -119,7 +119,7 @@ impl Scope<'_> {
         self.rebalance_or_complete();
     }
 
-    /// Somebody joins who says that it is a member.
+    /// Handles a join with a member ID that is not pending.
     fn join_again(&mut self, token: Token, join: &Join) {
         let id = &join.member;
         if let Err(error) = self.group.check_member(id, join.instance.as_ref()) {
@@ -131,12 +131,12 @@ impl Scope<'_> {
         let says_the_same = member.says_the_same(join);
         let is_leader = self.group.is_leader(id);
         let changes_nothing = match self.group.phase {
-            // The group has been left by everybody: the member starts over.
+            // All members have left, so this one must start over without an ID.
             Phase::Empty => return self.refuse_join(token, id.clone(), GroupError::UnknownMember),
             Phase::Preparing(_) => false,
-            // The member may have missed the answer.
+            // The member may have missed the previous response.
             Phase::Completing => says_the_same,
-            // A leader that joins wants a rebalance: there may be more partitions to assign.
+            // A leader rejoins to trigger a rebalance, for example because partitions were added.
             Phase::Stable => says_the_same && !is_leader,
         };
         if changes_nothing {
@@ -148,18 +148,18 @@ impl Scope<'_> {
         self.rebalance_or_complete();
     }
 
-    /// Lets a member wait for the others. An earlier request of it is told to join again: its client
-    /// has given that one up.
+    /// Parks a JoinGroup request. An earlier one from the same member, which its client has
+    /// abandoned, gets `REBALANCE_IN_PROGRESS`.
     fn park_join(&mut self, token: Token, id: &MemberId) {
         let earlier = self.group.park_joining(id, token);
         let response = Response::refused_join(id.clone(), GroupError::RebalanceInProgress);
         self.reply_to_earlier(earlier, response);
     }
 
-    /// A static member's process was started anew: it takes the place, and the old one is fenced.
+    /// Replaces a static member with its restarted instance and fences the old one.
     ///
-    /// In a stable group whose protocol stays the same nobody else need know.
-    /// *Source*: `updateStaticMemberThenRebalanceOrCompleteJoin`.
+    /// No rebalance is needed if the group is stable and the elected protocol stays the same. This
+    /// follows Kafka's `updateStaticMemberThenRebalanceOrCompleteJoin`.
     fn replace_static_member(&mut self, replacement: Replacement) {
         if self.group.phase == Phase::Stable {
             let mut then = self.group.clone();
@@ -182,7 +182,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Puts the successor into the place of a static member, whose requests are fenced.
+    /// Swaps in the new instance of a static member and fences the parked requests of the old one.
     fn install(&mut self, replacement: &Replacement) {
         let Replacement { old, new, join, .. } = replacement;
         let replaced = self.group.replace(old, new, join);
@@ -196,7 +196,7 @@ impl Scope<'_> {
         }
     }
 
-    /// The successor's place is durable.
+    /// Completes the replacement of a static member once its record is durable.
     pub(crate) fn finish_replacement(&mut self, replacement: &Replacement) {
         let led_before = self.group.leader.clone();
         self.install(replacement);
@@ -205,7 +205,8 @@ impl Scope<'_> {
             SkipAssignment::Supported => {
                 joined.skip_assignment = self.group.is_leader(&replacement.new);
             }
-            // Such a client would assign if it were told that it leads, and nobody would ask for it.
+            // An old client that saw itself as the leader would compute an assignment that no
+            // member fetches, so report the previous leader.
             SkipAssignment::Unsupported => {
                 joined.leader = led_before;
                 joined.members.clear();

@@ -1,11 +1,11 @@
-//! The rules of a group: what a request, a timer or the log's answer does to it.
+//! The rules that define how requests, timers and completed appends change a group.
 //!
-//! Each rule works on one group in a [`Scope`]: it changes the soft state, sets timers, answers, and
-//! may write once. What it writes changes the logged state when it is durable, not before; a rule
-//! that must know that happened leaves an [`Effect`].
+//! Each rule works on one group through a [`Scope`]. It may change the in-memory state, set timers,
+//! send responses and issue at most one write. The write changes the persistent state only once it
+//! is durable. A rule that must continue at that point attaches an [`Effect`].
 //!
-//! *Source*: `GroupMetadataManager.classicGroup*`, `ClassicGroup` and `OffsetMetadataManager` of
-//! Kafka 4.3, whose checks stand here in the same order.
+//! The checks run in the same order as in Kafka 4.3's `GroupMetadataManager.classicGroup*`,
+//! `ClassicGroup` and `OffsetMetadataManager`.
 
 mod absent;
 mod describe;

@@ -18,7 +18,8 @@ use crate::settings::Settings;
 use crate::text::Text;
 
 impl Scope<'_> {
-    /// A member, or a consumer of an empty group, commits. The answer waits for the log.
+    /// Handles OffsetCommit from a member, or from any consumer if the group is empty. The response
+    /// waits until the offsets are durable.
     pub(crate) fn commit(&mut self, token: Token, commit: &OffsetCommit) {
         if let Err(error) = check_commit(self.group, &commit.claim) {
             return self.reply(token, Response::OffsetCommit(Err(error)));
@@ -34,7 +35,7 @@ impl Scope<'_> {
         desk.commit(self.logged, token, commit, self.outbox);
     }
 
-    /// Deletes offsets that no member reads any more.
+    /// Handles OffsetDelete. Offsets of subscribed topics cannot be deleted.
     pub(crate) fn delete_offsets(&mut self, token: Token, delete: &OffsetDelete) {
         let has_members = self.group.phase != Phase::Empty;
         if has_members && !self.group.uses_consumer_protocol() {
@@ -77,17 +78,17 @@ impl Scope<'_> {
     }
 }
 
-/// Returns whether the log may take records of these sizes in one batch, as a request is written whole. Seen before
-/// they are made: each repeats its group's name.
+/// Returns whether records of these sizes fit in one batch, because a request is written
+/// atomically. Check this before building the records, since each one repeats the group ID.
 fn fits_a_batch(sizes: impl Iterator<Item = usize>) -> bool {
     sizes.sum::<usize>() <= INTERNAL_BATCH_SIZE_MAX.as_usize()
 }
 
-/// *Source*: `ClassicGroup.validateOffsetCommit`.
+/// Follows Kafka's `ClassicGroup.validateOffsetCommit`.
 fn check_commit(group: &Group, claim: &Claim) -> Result<(), GroupError> {
     let is_empty = group.phase == Phase::Empty;
     if claim.generation < 0 && is_empty {
-        // An administrator, or a consumer that is no member.
+        // The sender is an administrator or a consumer that does not use group membership.
         return Ok(());
     }
     if claim.generation >= 0 || !claim.member.is_empty() || claim.instance.is_some() {
@@ -105,7 +106,7 @@ fn check_commit(group: &Group, claim: &Claim) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Where offsets are turned into records, whether or not their group exists.
+/// Turns an OffsetCommit request into records. The group does not have to exist.
 pub(crate) struct Desk<'a> {
     pub(crate) now: TimestampMs,
     pub(crate) settings: &'a Settings,
@@ -113,7 +114,7 @@ pub(crate) struct Desk<'a> {
 }
 
 impl Desk<'_> {
-    /// Writes the offsets whose notes are not too long.
+    /// Writes all offsets except those with oversized metadata.
     pub(crate) fn commit(
         &self,
         logged: &LoggedGroup,
@@ -162,7 +163,7 @@ impl Desk<'_> {
         outbox.reply_when_durable(token, response);
     }
 
-    /// Returns how many more places these offsets take than what is known of their partitions.
+    /// Returns the weight that these offsets add to the offsets that they overwrite.
     fn places_taken(&self, logged: &LoggedGroup, offsets: &[NewOffset]) -> usize {
         let taken = |new: &NewOffset| {
             let known = logged.offset(&new.topic, new.partition);
@@ -174,15 +175,16 @@ impl Desk<'_> {
     }
 
     fn is_too_long(&self, note: &Text) -> bool {
-        // Kafka counts as Java does: UTF-16 units, of which there are no more than bytes.
+        // Kafka counts UTF-16 code units. A string never has more of those than bytes, so check the
+        // bytes first.
         let (note, max) = (note.as_str(), self.settings.offset_metadata_max_bytes);
         note.len() > max && note.encode_utf16().count() > max
     }
 
     fn committed(&self, new: &NewOffset, retention_ms: Option<i64>) -> CommittedOffset {
-        // The record's -1 is no time.
+        // Clamp to 0, because -1 in the record means no expiry.
         let expire_at = retention_ms.map(|ms| TimestampMs(self.now.0.saturating_add(ms).max(0)));
-        // A record with an expiry has no place for these two.
+        // The record version with an expiry time lacks these two fields.
         let (leader_epoch, topic_id) = match expire_at {
             Some(_) => (None, TopicId::ZERO),
             None => (new.leader_epoch, new.topic_id),
@@ -198,7 +200,7 @@ impl Desk<'_> {
     }
 }
 
-/// Reads what is durable of a group's offsets; a group that does not exist has none.
+/// Returns the group's durable offsets. An unknown group has none.
 pub(crate) fn fetch(logged: Option<&LoggedGroup>, wanted: &Wanted) -> Vec<FetchedTopic> {
     match wanted {
         Wanted::All => {

@@ -1,4 +1,4 @@
-//! Who is there: Heartbeat, LeaveGroup, and members that are silent for too long.
+//! Heartbeat, LeaveGroup and session timeouts.
 
 use crate::error::GroupError;
 use crate::group::Phase;
@@ -8,7 +8,7 @@ use crate::rules::scope::Scope;
 use crate::text::MemberId;
 
 impl Scope<'_> {
-    /// A member says that it is alive, and learns whether it has to join again.
+    /// Renews the member's session. Fails with `REBALANCE_IN_PROGRESS` if the member must rejoin.
     pub(crate) fn heartbeat(&mut self, claim: &Claim) -> Result<(), GroupError> {
         self.group.check_claim(claim)?;
         match self.group.phase {
@@ -24,7 +24,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Members leave; the answer waits if the group is empty then, until that is durable.
+    /// Handles LeaveGroup. If the group becomes empty, the response waits until that is durable.
     pub(crate) fn leave(&mut self, token: Token, leave: &Leave) {
         let members = leave.members.iter();
         let left: Vec<_> = members.map(|member| self.leave_one(member)).collect();
@@ -37,7 +37,7 @@ impl Scope<'_> {
 
     fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
         let id = if leaving.member.is_empty() {
-            // An administrator removes whoever has the name.
+            // An administrator is removing a static member by instance ID.
             let instance = leaving.instance.as_ref();
             let holder = instance.and_then(|instance| self.group.member_named(instance));
             holder.cloned().ok_or(GroupError::UnknownMember)?
@@ -60,9 +60,9 @@ impl Scope<'_> {
         }
     }
 
-    /// A member has been silent for its session, or has not joined with the id that it was given.
+    /// Removes a member whose session has expired, or a pending member that never joined.
     ///
-    /// A member whose request waits here is not silent; it is given time again with the answer.
+    /// A member with a parked request is kept. Its session restarts when the response is sent.
     pub(crate) fn session_is_over(&mut self, id: &MemberId) {
         if self.group.is_pending(id) {
             self.drop_member(id, GroupError::UnknownMember);
@@ -78,7 +78,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Ends the gathering, even a group's first, if the others waited for the one that has gone.
+    /// Ends the join phase, even during the initial delay, if only the removed member was missing.
     fn nobody_else_is_missing(&mut self) {
         if matches!(self.group.phase, Phase::Preparing(_)) && self.group.have_all_joined() {
             self.complete_join();

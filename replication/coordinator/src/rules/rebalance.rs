@@ -1,4 +1,4 @@
-//! Rebalances: members gather, a generation begins, and those that are silent are left behind.
+//! Starts and completes rebalances, and removes members that miss their deadlines.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::rules::scope::{Effect, Scope};
 use crate::text::{Blob, MemberId};
 use crate::timers::TimerKey;
 
-/// How long the first generation waits, after its delay, for those that were given an id and are on
-/// their way back with it: without them it would end as soon as it began.
+/// The extra time after the initial delay for pending members to join. Without it, their arrival
+/// would end the first generation immediately.
 const PENDING_GRACE: Duration = Duration::from_millis(100);
 
 impl Scope<'_> {
@@ -24,7 +24,7 @@ impl Scope<'_> {
         TimerKey::Sync(self.id.clone())
     }
 
-    /// Begins a rebalance, or ends the one that is going on if everybody is there.
+    /// Starts a rebalance, or completes the current join phase if all members have joined.
     pub(crate) fn rebalance_or_complete(&mut self) {
         match self.group.phase {
             Phase::Empty | Phase::Completing | Phase::Stable => self.prepare_rebalance(),
@@ -32,7 +32,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Begins a rebalance: all members have to join again.
+    /// Starts a rebalance, which requires all members to rejoin.
     pub(crate) fn prepare_rebalance(&mut self) {
         if self.group.phase == Phase::Completing {
             self.refuse_syncs(GroupError::RebalanceInProgress);
@@ -67,7 +67,7 @@ impl Scope<'_> {
         self.timers.set(self.join_timer(), deadline);
     }
 
-    /// Ends a rebalance if everybody is there. The first one of a group takes its time instead.
+    /// Ends the join phase if all members have joined, unless the initial delay is still running.
     pub(crate) fn complete_if_all_joined(&mut self) {
         let gathers_again = self.group.phase == Phase::Preparing(Gathering::Again);
         if gathers_again && self.group.have_all_joined() {
@@ -75,7 +75,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Members have had their time to join.
+    /// Extends the initial delay or ends the join phase.
     pub(crate) fn join_time_is_up(&mut self) {
         let initial_delay = self.settings.group_initial_rebalance_delay;
         let has_pending = self.group.pending_count() > 0;
@@ -98,15 +98,15 @@ impl Scope<'_> {
                 self.timers.set(self.join_timer(), deadline);
             }
             Phase::Preparing(_) => self.complete_join(),
-            // While the timer waited for the log, somebody before it was the last to join.
+            // The last member joined while this timer was queued behind a write.
             Phase::Empty | Phase::Completing | Phase::Stable => {}
         }
     }
 
-    /// Begins the next generation with those that have joined.
+    /// Starts the next generation with the members that have joined.
     ///
-    /// Static members stay even if they have not: they are waited for until their session ends. If
-    /// none but those is left, the rebalance goes on.
+    /// Static members that have not joined stay until their sessions expire. If only such members
+    /// remain, the rebalance continues.
     pub(crate) fn complete_join(&mut self) {
         self.timers.cancel(&self.join_timer());
         for silent in self.group.silent_members() {
@@ -136,7 +136,7 @@ impl Scope<'_> {
         self.timers.set(self.sync_timer(), deadline);
     }
 
-    /// Members have had their time to ask for their assignments: those that did not are removed.
+    /// Removes the members that have not sent SyncGroup in time, and starts a rebalance.
     pub(crate) fn sync_time_is_up(&mut self) {
         let silent: Vec<MemberId> = self.group.unsynced.iter().cloned().collect();
         if silent.is_empty() {
@@ -149,7 +149,7 @@ impl Scope<'_> {
         self.prepare_rebalance();
     }
 
-    /// Sends members away that wait for an assignment, and forgets all assignments.
+    /// Fails all parked SyncGroup requests and clears all assignments.
     pub(crate) fn refuse_syncs(&mut self, error: GroupError) {
         for id in self.group.member_ids() {
             self.group.set_assignment(&id, Blob::default());
@@ -160,7 +160,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Removes a member, pending or not, and sends its waiting requests away.
+    /// Removes a member or pending member and fails its parked requests.
     pub(crate) fn drop_member(&mut self, id: &MemberId, error: GroupError) {
         self.cancel_session(id);
         if let Some(member) = self.group.remove(id) {

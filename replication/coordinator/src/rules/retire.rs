@@ -1,4 +1,4 @@
-//! How offsets and groups end: asked for, or because nobody uses them.
+//! Deletes offsets and groups, on request or when they expire.
 
 use std::collections::BTreeMap;
 
@@ -14,27 +14,26 @@ use crate::request::{Request, Token};
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
 
-/// Tombstones are written in pieces of this size, roughly: a batch of the log holds them.
+/// The approximate size limit for one write of tombstones, so that it fits in a batch.
 const WRITE_BYTES_MAX: usize = 512 * 1024;
 
-/// Whether more is to be deleted than one write holds.
+/// Whether tombstones remain that did not fit in one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rest {
-    /// There is more.
     Some,
     None,
 }
 
-/// From when on an offset's retention counts.
+/// The start of an offset's retention period.
 #[derive(Clone, Copy, Debug)]
 enum Retention {
     SinceCommit,
-    /// From this time, when the group lost its last member.
+    /// The time at which the group became empty.
     Since(TimestampMs),
 }
 
 impl Scope<'_> {
-    /// DeleteGroups: only a group without members goes, its offsets with it.
+    /// Handles DeleteGroups, which deletes an empty group and its offsets.
     pub(crate) fn delete_group(&mut self, token: Token) {
         if self.group.phase != Phase::Empty {
             let error = GroupError::GroupNotEmpty;
@@ -53,8 +52,8 @@ impl Scope<'_> {
             .reply_when_durable(token, Response::DeleteGroup(Ok(())));
     }
 
-    /// Topics are gone: offsets that were committed for them go, and those for an unknown topic of one's
-    /// name unless there is another one.
+    /// Deletes the offsets of deleted topics. Offsets without a topic ID are matched by name,
+    /// unless a new topic has taken that name.
     pub(crate) fn forget_topics(&mut self, deleted: &TopicsDeleted) {
         let concerned = deleted.concerned(&self.logged.offsets);
         let gone = each_offset(concerned).filter(|it| deleted.takes(it.topic, it.committed));
@@ -69,9 +68,9 @@ impl Scope<'_> {
         }
     }
 
-    /// Offsets that nobody uses go, and then the group if it has no members.
+    /// Deletes expired offsets, and then the group if it has neither members nor offsets.
     ///
-    /// *Source*: KIP-211; `cleanupExpiredOffsets` and `maybeDeleteGroup`.
+    /// This follows KIP-211 and Kafka's `cleanupExpiredOffsets` and `maybeDeleteGroup`.
     pub(crate) fn expire_offsets(&mut self) {
         let (mut records, mut rest) = (Vec::new(), Rest::None);
         if let Some(retention) = self.retention() {
@@ -95,9 +94,10 @@ impl Scope<'_> {
         }
     }
 
-    /// Returns how the retention of the group's offsets counts; `None`: they do not expire now.
+    /// Returns the start of the retention period, or `None` if the group's offsets cannot expire
+    /// now.
     ///
-    /// *Source*: `ClassicGroup.offsetExpirationCondition`.
+    /// This follows Kafka's `ClassicGroup.offsetExpirationCondition`.
     fn retention(&self) -> Option<Retention> {
         if self.group.protocol_type.is_none() {
             return Some(Retention::SinceCommit);
@@ -130,8 +130,8 @@ impl Scope<'_> {
         Record::Group { group, value: None }
     }
 
-    /// Adds a record to the tombstones of all offsets of a simple group, which has no other: it stays until
-    /// it is deleted or expires, as in Kafka.
+    /// Adds a group record if `records` deletes all offsets of a simple group. The group would
+    /// otherwise vanish, whereas in Kafka it stays until it is deleted or expires.
     pub(crate) fn keep_group(&self, records: &mut Vec<Record>) {
         if mutants::is_on(Mutant::GroupWithoutRecord) {
             return;
@@ -149,7 +149,7 @@ impl Scope<'_> {
         each_offset(&self.logged.offsets)
     }
 
-    /// Returns tombstones of the offsets that go: as many as one write holds, and whether that was all.
+    /// Builds as many tombstones as fit in one write, and returns whether more remain.
     fn tombstones<'a>(&self, going: impl Iterator<Item = Place<'a>>) -> (Vec<Record>, Rest) {
         let mut records = Vec::new();
         let mut size_bytes = 0;
@@ -172,7 +172,6 @@ impl Scope<'_> {
     }
 }
 
-/// One offset of a group.
 struct Place<'a> {
     topic: &'a TopicName,
     partition: PartitionIndex,

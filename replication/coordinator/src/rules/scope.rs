@@ -1,4 +1,4 @@
-//! What a rule works on, and what it leaves.
+//! The state that a rule can access, and the output that it produces.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::settings::Settings;
 use crate::text::{Blob, GroupId, MemberId};
 use crate::timers::{TimerKey, Timers};
 
-/// One group, and all that a rule may touch.
+/// The context in which a rule runs on one group.
 pub(crate) struct Scope<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
@@ -25,7 +25,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) outbox: &'a mut Outbox,
 }
 
-/// How much more the coordinator holds.
+/// The remaining capacity under the coordinator's limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     pub(crate) groups: usize,
@@ -33,45 +33,44 @@ pub(crate) struct Room {
     pub(crate) members_bytes: usize,
 }
 
-/// How much of the room a write takes once it is durable.
+/// The capacity that a write in flight will use once it is durable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Takes {
     pub(crate) groups: usize,
     pub(crate) offsets: usize,
 }
 
-/// What a rule leaves: answers, and at most one write.
+/// The output of a rule: responses, and at most one write.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) replies: Vec<(Token, Response)>,
     pub(crate) write: Option<Write>,
 }
 
-/// Records on their way to the log.
+/// An append, and the work that depends on it.
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) records: Vec<Record>,
     pub(crate) hold: Hold,
     pub(crate) effect: Effect,
-    /// The answer that waits for the records.
+    /// The response to send once the records are durable.
     pub(crate) reply: Option<(Token, Response)>,
     pub(crate) takes: Takes,
 }
 
-/// What happens when a write is durable, besides that its records are applied.
+/// The work to do after a write is durable and its records have been applied.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// Nothing.
     None,
-    /// The task that wrote it goes on, before any other of the group.
+    /// Run this task before any other task of the group.
     Resume(Task),
-    /// The generation has its assignments.
+    /// Enter `Stable` and send these assignments.
     Stabilise(BTreeMap<MemberId, Blob>),
-    /// A static member's place goes to its successor.
+    /// Complete the replacement of a static member.
     Replace(Box<Replacement>),
 }
 
-/// A static member whose process was started anew.
+/// A restarted static member that is about to replace its previous instance.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) old: MemberId,
@@ -85,7 +84,7 @@ impl Outbox {
         self.replies.push((token, response));
     }
 
-    /// Answers when what has just been written is durable; at once if nothing was.
+    /// Responds once this outbox's write is durable, or immediately if there is no write.
     pub(crate) fn reply_when_durable(&mut self, token: Token, response: Response) {
         match &mut self.write {
             Some(write) => {
@@ -107,7 +106,7 @@ impl Outbox {
         });
     }
 
-    /// Says that what has just been written takes room.
+    /// Reserves capacity for this outbox's write, if there is one.
     pub(crate) fn take_room(&mut self, groups: usize, offsets: usize) {
         if let Some(write) = &mut self.write {
             write.takes.groups += groups;
@@ -117,7 +116,7 @@ impl Outbox {
 }
 
 impl Scope<'_> {
-    /// Brings a request under its rule.
+    /// Dispatches a request to its rule.
     pub(crate) fn request(&mut self, token: Token, request: Request) {
         match request {
             Request::Join(join) => self.join(token, join),
@@ -137,7 +136,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Does what a deadline of the group was set for.
+    /// Dispatches an expired timer to its rule.
     pub(crate) fn timer(&mut self, key: &TimerKey) {
         match key {
             TimerKey::Join(_) => self.join_time_is_up(),
@@ -151,7 +150,7 @@ impl Scope<'_> {
         self.outbox.reply(token, response);
     }
 
-    /// Answers a request that another of the same member has taken the place of.
+    /// Responds to a superseded request, if there is one.
     pub(crate) fn reply_to_earlier(&mut self, token: Option<Token>, response: Response) {
         if let Some(token) = token {
             self.outbox.reply(token, response);
@@ -162,7 +161,7 @@ impl Scope<'_> {
         TimerKey::Session(self.id.clone(), member.clone())
     }
 
-    /// Gives a member its session's time, from now on.
+    /// Restarts the member's session timer.
     pub(crate) fn arm_session(&mut self, member: &MemberId) {
         if let Some(found) = self.group.member(member) {
             let timeout = milliseconds(found.session_timeout_ms);
@@ -170,7 +169,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Gives a member some time, from now on.
+    /// Restarts the member's session timer with a specific timeout.
     pub(crate) fn arm_session_for(&mut self, member: &MemberId, timeout: std::time::Duration) {
         let deadline = self.now.monotonic.after(timeout);
         self.timers.set(self.session(member), deadline);

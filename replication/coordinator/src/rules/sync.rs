@@ -13,7 +13,7 @@ use crate::rules::scope::{Effect, Scope};
 use crate::text::{Blob, MemberId, Text};
 
 impl Scope<'_> {
-    /// A member asks for its assignment, and waits for the leader's if it has to.
+    /// Handles SyncGroup. The request is parked until the leader's assignments are durable.
     pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
             return self.reply(token, Response::Sync(Err(error)));
@@ -53,8 +53,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Writes the generation with the leader's assignments. Members that the leader left out have
-    /// an empty one.
+    /// Writes the generation with the leader's assignments. Members that the leader omitted get an
+    /// empty assignment.
     fn assign(&mut self, assignments: Vec<(MemberId, Blob)>) {
         let mut assignments: BTreeMap<MemberId, Blob> = assignments.into_iter().collect();
         assignments.retain(|id, _| self.group.member(id).is_some());
@@ -76,7 +76,7 @@ impl Scope<'_> {
         self.outbox.write(vec![record], Hold::Group, effect);
     }
 
-    /// The generation is durable: members get their assignments.
+    /// Enters `Stable` and sends the assignments, now that they are durable.
     pub(crate) fn stabilise(&mut self, assignments: &BTreeMap<MemberId, Blob>) {
         assert_eq!(self.group.phase, Phase::Completing, "the group was held");
         self.group.enter(Phase::Stable, self.now.wall);
@@ -90,7 +90,8 @@ impl Scope<'_> {
         }
     }
 
-    /// The generation did not become durable: members join again.
+    /// Fails the parked SyncGroup requests and starts a rebalance, because the assignments could
+    /// not be stored.
     pub(crate) fn refuse_assignments(&mut self, error: GroupError) {
         self.refuse_syncs(error);
         self.rebalance_or_complete();

@@ -1,4 +1,4 @@
-//! What waits for the log, in which order, and what happens when the log refuses.
+//! The ordering of requests behind appends, and the handling of failed appends.
 
 use coordinator::{
     AppendFailure, Coordinator, GroupError, Heartbeat, Request, Response, Settings, Stability,
@@ -111,7 +111,7 @@ fn a_group_waits_while_its_generation_is_on_its_way() {
     assert!(machine.waits(synced) && machine.waits(newcomer) && machine.waits(beat));
     machine.sync_log();
     assert!(machine.sync_answer(synced).is_ok());
-    // The newcomer came first.
+    // The new member's join was queued before the heartbeat.
     let refused = Response::Heartbeat(Err(GroupError::RebalanceInProgress));
     assert_eq!(machine.answer(beat), refused);
     assert!(machine.waits(newcomer));
@@ -203,7 +203,8 @@ fn whoever_resigns_answers_everything_that_waits() {
     }));
     let tokens = [joining, creating, waiting];
     assert!(tokens.into_iter().all(|token| machine.waits(token)));
-    // A consumer without membership may not commit to a group with members.
+    // This commit has already failed, because the group has members and the sender is not one of
+    // them.
     machine.answer(committing);
     let fresh = Coordinator::new(Settings::default());
     let resigned = std::mem::replace(&mut machine.coordinator, fresh).resign();
@@ -211,7 +212,7 @@ fn whoever_resigns_answers_everything_that_waits() {
 }
 
 impl Machine {
-    /// Reads what is durable at this moment, without waiting for more.
+    /// Fetches the durable offset without completing the appends in flight.
     fn offset_now(&mut self) -> Option<i64> {
         let token = self.send(fetch("t", 0, Stability::Optional));
         let Response::OffsetFetch(Ok(topics)) = self.answer(token) else {

@@ -1,4 +1,4 @@
-//! JoinGroup: who is let in, and when a generation begins.
+//! JoinGroup: validation, limits and the start of a generation.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ fn a_new_group_waits_for_more_members_but_not_for_ever() {
         rebalance_timeout_ms: 7_000,
         ..unnamed("a")
     });
-    // Each newcomer prolongs the wait by another delay, up to the rebalance timeout of 7 s.
+    // Each new member extends the wait by one delay, up to the rebalance timeout of 7 s.
     machine.pass(DELAY_MS - 1);
     let second = machine.send_join(Join {
         rebalance_timeout_ms: 7_000,
@@ -175,7 +175,7 @@ fn it_does_not_wait_for_long_and_not_where_nobody_is_to_come() {
     machine.pass(1);
     let joined = machine.joined(token);
     assert_eq!((joined.generation, joined.members.len()), (1, 1));
-    // Who comes later is a member like any other.
+    // A pending member that joins late triggers an ordinary rebalance.
     machine.send_join(Join {
         member: lost,
         ..modern("lost")
@@ -211,7 +211,7 @@ fn members_that_do_not_join_again_are_left_behind() {
     let claims = machine.stable(&["a", "b"]);
     let newcomer = machine.send_join(unnamed("c"));
     let first = machine.send_join(again(&claims[0]));
-    // The other one sends heartbeats, and does not join.
+    // The second member keeps sending heartbeats but never rejoins.
     for _ in 0..12 {
         machine.pass(u64::try_from(REBALANCE_MS).unwrap() / 12 - 1);
         let refused = machine.heartbeat(claims[1].clone());
@@ -293,7 +293,7 @@ fn a_member_that_missed_its_answer_gets_it_again_before_the_assignment() {
     let joined = machine.join_alone(unnamed("a"));
     let repeated = machine.join(again(&claim(&joined))).unwrap();
     assert_eq!(repeated, joined);
-    // With other words it is a new rebalance, and those who wait for assignments are sent to it.
+    // Changed metadata starts a new rebalance, which fails the parked SyncGroup requests.
     let other = machine.send_join(unnamed("b"));
     let mine = machine.send_join(again(&claim(&joined)));
     let (mine, other) = (machine.joined(mine), machine.joined(other));
@@ -326,7 +326,7 @@ fn a_full_group_takes_no_more_members() {
     let claims = machine.stable(&["a", "b"]);
     assert_eq!(machine.refused(unnamed("c")), GroupError::GroupFull);
     assert_eq!(machine.state(), "Stable");
-    // While members gather, those that come last are left out.
+    // A new member is accepted again once another one has left.
     let first = machine.send_join(again(&claims[0]));
     machine.leave(&[(claims[1].member.as_str(), None)]);
     assert_eq!(machine.joined(first).generation, 2);
@@ -413,7 +413,7 @@ fn a_coordinator_remembers_a_bounded_amount_of_what_members_say() {
     let full =
         (0..100).position(|index| machine.refused(elsewhere(index)) == GroupError::CoordinatorFull);
     assert!(full.is_some_and(|index| index > 5));
-    // Ids that nobody joined with are forgotten, and make room.
+    // Unused member IDs expire, which frees their memory.
     machine.pass(u64::try_from(SESSION_MS).unwrap());
     assert_eq!(
         machine.refused(elsewhere(200)),
@@ -435,7 +435,7 @@ fn a_client_that_allows_no_time_does_not_keep_the_coordinator_busy() {
     machine.pass(2 * DELAY_MS);
     let joined = tokens.map(|token| machine.joined(token));
     assert_eq!(joined[0].generation, 1);
-    // Nobody comes back, and nobody is waited for longer than its session.
+    // No member returns, so the group is empty once their sessions have expired.
     machine.pass(2 * u64::try_from(SESSION_MS).unwrap());
     assert_eq!(machine.state(), "Empty");
 }
@@ -450,7 +450,7 @@ fn a_join_with_very_many_protocols_does_not_take_long() {
     let mut join = unnamed("a");
     join.protocols = (0..200_000).map(protocol).collect();
     assert_eq!(machine.refused(join.clone()), GroupError::GroupFull);
-    // Of one name the first one counts.
+    // Duplicate protocol names are dropped.
     join.protocols = vec![protocol(1); 100_000];
     let joined = machine.join_alone(join);
     assert_eq!(joined.protocol.unwrap().as_str(), "1");

@@ -1,16 +1,16 @@
-//! The durable records, all of them and those that compaction has left.
+//! A model of the coordinator's log that keeps both the full and the compacted record sequence.
 
 use std::collections::BTreeMap;
 
 use coordinator::{Action, Coordinator, Now, Record, RecordBytes, Settings};
 
-/// The log of a coordinator.
 #[derive(Default)]
 pub(crate) struct Log {
     whole: Vec<RecordBytes>,
-    /// What compaction has left, by offset.
+    /// The records that have survived compaction, by offset.
     left: BTreeMap<usize, RecordBytes>,
-    /// Below it was compacted before: no value is left that a tombstone there deletes.
+    /// The end of the previous compaction. Tombstones below it no longer hide any value and can be
+    /// removed.
     settled: usize,
 }
 
@@ -24,12 +24,13 @@ impl Log {
         self.whole.len()
     }
 
-    /// Returns the records from an offset on, whether or not compaction has left them.
+    /// Returns the records of the uncompacted log from `offset` on.
     pub(crate) fn records_from(&self, offset: usize) -> Vec<Record> {
         self.whole[offset..].iter().map(decode).collect()
     }
 
-    /// Compacts what is below `end` by the keys that are below `mapped`: a pass may end early.
+    /// Compacts the log below `end` using the keys below `mapped`. The two can differ because a
+    /// pass may stop early.
     pub(crate) fn compact(&mut self, end: usize, mapped: usize) {
         assert!(end <= mapped && mapped <= self.len());
         let below = self.left.range(..mapped);
@@ -42,9 +43,9 @@ impl Log {
         self.settled = settled.max(end);
     }
 
-    /// Makes a coordinator of what is left.
+    /// Replays the compacted log into a new coordinator.
     ///
-    /// *Panics*: if it is another one than the whole log makes.
+    /// Panics if replaying the full log gives a different state.
     pub(crate) fn load(&self, settings: &Settings) -> Coordinator {
         let whole = replay(settings, self.whole.iter());
         let loaded = replay(settings, self.left.values());
@@ -53,7 +54,7 @@ impl Log {
     }
 }
 
-/// Lets all groups run that a replayed log has.
+/// Activates all groups after replay.
 pub(crate) fn finish_load(coordinator: &mut Coordinator, now: Now) -> Vec<Action> {
     let actions = std::iter::from_fn(|| coordinator.load_next(now));
     actions.flatten().collect()

@@ -1,4 +1,4 @@
-//! The coordinator through its public interface: requests, timers, the log's answers.
+//! Tests of the coordinator through its public interface.
 
 #![expect(
     clippy::unwrap_used,

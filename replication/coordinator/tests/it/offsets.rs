@@ -133,7 +133,7 @@ fn commits_to_a_group_with_members_are_judged_in_kafkas_order() {
     let older = try_commit(&mut machine, |c| c.claim.generation -= 1);
     assert_eq!(older, Err(GroupError::IllegalGeneration));
     assert_eq!(try_commit(&mut machine, |_| ()), Ok(()));
-    // Members may commit while the group gathers, and not while they wait for assignments.
+    // Members may commit during the join phase, but not while they wait for their assignments.
     let tokens = [
         machine.send_join(unnamed("c")),
         machine.send_join(again(&claims[0])),
@@ -195,7 +195,7 @@ fn commits_on_their_way_count_too() {
     let full = Response::OffsetCommit(Err(GroupError::CoordinatorFull));
     assert_eq!(machine.answer(tokens[2]), full);
     machine.fail_one(AppendFailure::Unavailable);
-    // The room of the one that failed is there again.
+    // The failed commit has released its reservation.
     let again = machine.send(Request::OffsetCommit(elsewhere("c")));
     machine.sync_log();
     let kept = Response::OffsetCommit(Ok(vec![Ok(())]));
@@ -229,7 +229,7 @@ fn what_no_batch_holds_is_refused_before_it_is_written() {
     }
     let mut delete = OffsetDelete {
         group: name.parse().unwrap(),
-        // Naming one again writes nothing more.
+        // Duplicate partitions produce only one tombstone.
         partitions: vec![(topic("t"), partition(0)); 1_000],
     };
     let token = machine.send(Request::OffsetDelete(delete.clone()));

@@ -1,4 +1,4 @@
-//! Heartbeat, LeaveGroup and silence.
+//! Heartbeat, LeaveGroup and session timeouts.
 
 use coordinator::{GroupError, Request};
 

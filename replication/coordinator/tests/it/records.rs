@@ -1,6 +1,6 @@
-//! The records' bytes: Kafka's own, and whatever else may lie on a disk.
+//! Record encoding and decoding, including corrupt input.
 //!
-//! The files in `tests/golden` that begin with `offset` and `group` were written by Kafka 4.3's
+//! The `offset*` and `group*` files in `tests/golden` were written by Kafka 4.3's
 //! `GroupCoordinatorRecordSerde`.
 
 use std::path::PathBuf;
@@ -114,7 +114,7 @@ fn unused() -> GroupMetadata {
     }
 }
 
-/// One record of each kind and form that is written, and Kafka's bytes of it.
+/// Returns one record of each form that the coordinator writes, paired with Kafka's encoding of it.
 fn written() -> Vec<(Record, RecordBytes)> {
     vec![
         (
@@ -165,7 +165,7 @@ fn offsets_of_every_earlier_version_are_read() {
         };
         assert_eq!(decode(&bytes), Ok(Some(offset_record(Some(want)))));
     }
-    // Kafka before 0.9 wrote key 0, with the same fields.
+    // Kafka before 0.9 used record type 0 with the same key fields.
     let mut bytes = kafkas("offset", Some("offset.v0"));
     bytes.key[1] = 0;
     assert_eq!(decode(&bytes), Ok(Some(offset_record(Some(plain)))));
@@ -307,7 +307,7 @@ fn members() -> impl Strategy<Value = MemberMetadata> {
             instance: None,
             client_id: texts.1,
             client_host: texts.2,
-            // -1 stands for the session's timeout.
+            // Avoid -1, which decodes as the session timeout.
             rebalance_timeout_ms: numbers.0.max(0),
             session_timeout_ms: numbers.1,
             subscription,

@@ -1,4 +1,4 @@
-//! How offsets and groups end.
+//! Deletion and expiry of offsets and groups.
 
 use coordinator::{GroupError, Request, Response, TopicDeleted};
 use types::TopicId;
@@ -15,7 +15,7 @@ fn delete(machine: &mut Machine) -> Result<(), GroupError> {
     }
 }
 
-/// Lets time pass in steps that keep a member alive.
+/// Advances the clock while sending heartbeats for one member.
 fn live(machine: &mut Machine, claim: &coordinator::Claim, ms: u64) {
     for _ in 0..=(ms / 9_000) {
         machine.pass(9_000);
@@ -130,7 +130,7 @@ fn the_offsets_of_a_deleted_topic_go_but_not_those_of_its_namesake() {
 #[test]
 fn many_deleted_topics_take_their_offsets_and_concern_no_other_groups() {
     let mut machine = Machine::new();
-    // Groups with more topics than are deleted, with fewer, and with none of them.
+    // One group has more topics than are deleted, one has fewer, and one has none of them.
     let commits = [("many", 0..9), ("few", 2..4), ("none", 7..9)];
     for (name, topics) in commits.clone() {
         for index in topics {
@@ -140,7 +140,7 @@ fn many_deleted_topics_take_their_offsets_and_concern_no_other_groups() {
             machine.commit(commit).unwrap();
         }
     }
-    // One whose name another topic has had meanwhile, and one that nobody has read.
+    // The offsets of t1 have another topic ID, and t77 has no offsets.
     let gone = [(3, 3), (2, 2), (1, 8), (1, 9), (77, 77)];
     let gone = gone.map(|(name, id)| TopicDeleted {
         topic: topic(&format!("t{name}")),
@@ -164,7 +164,7 @@ fn many_deleted_topics_take_their_offsets_and_concern_no_other_groups() {
     assert_eq!(left("none"), ["t7", "t8"]);
 }
 
-/// A group that has never had members, with more offsets than tombstones fit one batch.
+/// Creates a simple group with too many offsets to delete in one batch.
 fn large() -> Machine {
     let mut machine = Machine::new();
     for first in 0..40 {

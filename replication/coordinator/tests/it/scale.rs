@@ -1,4 +1,4 @@
-//! Many groups, large groups, many commits: sizes that must not take long, even unoptimised.
+//! Large workloads that must finish quickly even in a debug build.
 
 use coordinator::{Join, Request};
 

@@ -1,4 +1,4 @@
-//! The snapshots of release 0.1.0 are read, and a log that one of them belongs to becomes whole.
+//! Reading the snapshots of release 0.1.0, and migrating their state into the log.
 
 use coordinator::{Coordinator, OffsetDelete, Record, Request, Settings, SnapshotError};
 use proptest::prelude::*;
@@ -6,10 +6,10 @@ use types::Offset;
 
 use crate::support::{Machine, again, commit, nobody, partition, topic};
 
-/// What release 0.1.0 wrote of [`machine`] as the state up to offset 17.
+/// The snapshot that release 0.1.0 wrote for the state of [`harness`], up to offset 17.
 const GOLDEN: &[u8] = include_bytes!("../golden/state.v1.snapshot");
 
-/// A group with members and offsets, an empty one, and a simple one.
+/// Creates a group with members and offsets, an empty group and a simple group.
 fn machine() -> Machine {
     let mut machine = Machine::new();
     let claims = machine.stable(&["a", "b"]);
@@ -40,7 +40,7 @@ fn a_snapshot_of_the_first_release_is_read() {
     assert_eq!(coordinator.logged().offset_count(), 4);
 }
 
-/// Its records are appended to the log behind it, and may have been in part before a crash.
+/// The migration appends the state's records to the log. A crash may interrupt it at any point.
 #[test]
 fn the_records_of_a_snapshot_and_its_log_make_the_log_whole_however_often_they_are_begun() {
     let mut machine = machine();
@@ -65,7 +65,7 @@ fn the_records_of_a_snapshot_and_its_log_make_the_log_whole_however_often_they_a
     for count in 0..=records.len() {
         assert_eq!(load(&records[..count]).logged(), state);
     }
-    // Of what the snapshot holds the log may have a part, or nothing.
+    // The log may still contain any suffix of the records that the snapshot covers.
     for start in 0..=deleted {
         let mut coordinator = Coordinator::new(Settings::default());
         let left = machine.log.records_from(start);

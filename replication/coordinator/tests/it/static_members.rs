@@ -1,4 +1,5 @@
-//! Static members (KIP-345): a name outlives its processes, and only the last of them counts.
+//! Static members (KIP-345). An instance ID survives restarts, and only its latest process is a
+//! member.
 
 use coordinator::{
     Claim, GroupError, Join, Joined, Leave, LeavingMember, MemberId, Request, Response,
@@ -16,7 +17,7 @@ fn claim_of(name: &str, joined: &Joined) -> Claim {
     }
 }
 
-/// Two static members, `x` leading.
+/// Creates a stable group of two static members, with `x` as the leader.
 fn stable(machine: &mut Machine) -> (Claim, Claim) {
     let first = machine.send_join(named("x", 1));
     let second = machine.send_join(named("y", 2));
@@ -37,7 +38,7 @@ fn a_restarted_member_takes_its_place_without_a_rebalance() {
     assert_ne!(joined.member, old.member);
     assert_eq!(joined.generation, old.generation);
     assert_eq!(machine.state(), "Stable");
-    // It has the assignment of the one before.
+    // The new instance inherits the old one's assignment.
     let new = claim_of("y", &joined);
     let synced = machine.sync(sync(&new, &[])).unwrap();
     assert_eq!(synced.assignment, blob(old.member.as_str()));
@@ -59,7 +60,7 @@ fn the_process_before_is_fenced() {
     assert_eq!(machine.refused(rejoin), fenced);
     let left = machine.leave(&[(old.member.as_str(), Some("y"))]);
     assert_eq!(left, [Err(fenced)]);
-    // Without the name it is merely unknown.
+    // Without its instance ID, the old member is unknown rather than fenced.
     let nameless = Claim {
         instance: None,
         ..old
@@ -79,7 +80,7 @@ fn a_restarted_leader_is_told_to_skip_the_assignment_if_it_can_be() {
     assert!(joined.skip_assignment);
     assert_eq!(joined.leader, Some(joined.member.clone()));
     assert_eq!(joined.members.len(), 2);
-    // An older client would assign, and is told that the one before leads.
+    // An older client cannot skip the assignment, so its response names the previous leader.
     let older = machine.join(named("x", 4)).unwrap();
     assert!(!older.skip_assignment && older.members.is_empty());
     assert_eq!(older.leader, Some(joined.member));
@@ -113,7 +114,7 @@ fn a_successor_that_changes_the_chosen_protocol_forces_a_rebalance() {
         protocols: protocols(&["robin", "range"]),
         ..named("x", 2)
     });
-    // The only member has joined: the next generation begins at once.
+    // The only member has joined, so the next generation starts immediately.
     let joined = machine.joined(token);
     assert_eq!(joined.generation, first.generation + 1);
     assert_eq!(joined.protocol.unwrap().as_str(), "robin");
@@ -128,7 +129,7 @@ fn a_successor_fences_requests_that_wait() {
     assert_eq!(refused.error, GroupError::FencedInstance);
     machine.pass(6_000);
     let joined = machine.joined(second);
-    // Before the assignment a successor makes all join again.
+    // A replacement during `CompletingRebalance` triggers another rebalance.
     let third = machine.send_join(named("x", 3));
     assert_eq!(machine.joined(third).generation, joined.generation + 1);
 }
@@ -176,7 +177,7 @@ fn a_static_member_is_waited_for_until_its_session_ends() {
         machine.pass(9_000);
         machine.touch(&second);
     }
-    // It did not join in time, and is part of the generation all the same.
+    // The second member did not rejoin in time, but is still part of the generation.
     let joined = machine.joined(token);
     assert_eq!(joined.members.len(), 2);
     machine.pass(u64::try_from(REBALANCE_MS).unwrap());

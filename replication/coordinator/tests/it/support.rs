@@ -1,4 +1,4 @@
-//! A coordinator, its clock, and a log that becomes durable when a test says so.
+//! A test harness with a manual clock and a log whose appends complete on demand.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::log::{Log, finish_load};
 
 pub(crate) const GROUP: &str = "g";
 pub(crate) const DELAY_MS: u64 = 3_000;
-/// How long those that were given an id are waited for when the delay is over.
+/// The time that the first rebalance waits for pending members after the initial delay.
 pub(crate) const PENDING_GRACE_MS: u64 = 100;
 pub(crate) const SESSION_MS: i32 = 10_000;
 pub(crate) const REBALANCE_MS: i32 = 60_000;
 const WALL_START_MS: i64 = 1_700_000_000_000;
 
-/// What a driver does, without a disk.
+/// Drives a coordinator as the broker does, but with an in-memory log.
 pub(crate) struct Machine {
     pub(crate) coordinator: Coordinator,
     pub(crate) settings: Settings,
@@ -73,7 +73,7 @@ impl Machine {
         }
     }
 
-    /// Sends a request; the answer may come later.
+    /// Sends a request without waiting for its response.
     pub(crate) fn send(&mut self, request: Request) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);
@@ -82,7 +82,7 @@ impl Machine {
         token
     }
 
-    /// Makes one append durable; `false` if none is on its way.
+    /// Completes the oldest append. Returns `false` if none is in flight.
     pub(crate) fn sync_one(&mut self) -> bool {
         let Some((ticket, records)) = self.appends.pop_front() else {
             return false;
@@ -95,7 +95,7 @@ impl Machine {
         true
     }
 
-    /// Makes all that is on its way durable, and what follows from it.
+    /// Completes all appends, including those that this triggers.
     pub(crate) fn sync_log(&mut self) {
         while self.sync_one() {}
     }
@@ -106,7 +106,7 @@ impl Machine {
         self.carry_out(actions);
     }
 
-    /// Sends a request whose answer waits for nothing but the log.
+    /// Sends a request, completes all appends and returns the response.
     pub(crate) fn call(&mut self, request: Request) -> Response {
         let token = self.send(request);
         self.sync_log();
@@ -122,7 +122,7 @@ impl Machine {
         !self.answers.contains_key(&token)
     }
 
-    /// Lets time pass, the log keeping up.
+    /// Advances the clock, firing timers and completing their appends.
     pub(crate) fn pass(&mut self, ms: u64) {
         let end = self.elapsed + Duration::from_millis(ms);
         while let Some(deadline) = self.coordinator.deadline() {
@@ -137,13 +137,13 @@ impl Machine {
         self.elapsed = end;
     }
 
-    /// Starts anew from the log.
+    /// Replaces the coordinator with one that is loaded from the log.
     pub(crate) fn restart(&mut self) {
         let coordinator = self.log.load(&self.settings);
         self.begin(coordinator);
     }
 
-    /// Starts anew from the last record of each key that has a value.
+    /// Restarts after compacting twice, which also removes the tombstones.
     pub(crate) fn restart_from_compacted_log(&mut self) {
         let end = self.log.len();
         self.log.compact(end, end);
@@ -160,7 +160,7 @@ impl Machine {
         self.carry_out(actions);
     }
 
-    /// Sends a join, and lets the time pass that a new group waits.
+    /// Sends a join and waits out the initial rebalance delay.
     pub(crate) fn join_alone(&mut self, join: Join) -> Joined {
         let token = self.send(Request::Join(Box::new(join)));
         self.sync_log();
@@ -215,7 +215,7 @@ impl Machine {
         }
     }
 
-    /// Sends a heartbeat, whatever comes of it.
+    /// Sends a heartbeat and ignores the response.
     pub(crate) fn touch(&mut self, claim: &Claim) {
         let group = group();
         let claim = claim.clone();
@@ -241,7 +241,7 @@ impl Machine {
         }
     }
 
-    /// Reads one durable offset.
+    /// Fetches one durable offset.
     pub(crate) fn offset(&mut self, topic: &str, partition: i32) -> Option<i64> {
         match self.call(fetch(topic, partition, Stability::Optional)) {
             Response::OffsetFetch(Ok(topics)) => {
@@ -252,7 +252,7 @@ impl Machine {
         }
     }
 
-    /// Returns the state's name, as DescribeGroups has it.
+    /// Returns the group's state as DescribeGroups reports it.
     pub(crate) fn state(&mut self) -> &'static str {
         match self.call(Request::Describe(group())) {
             Response::Describe(Ok(described)) => described.state.name(),
@@ -261,7 +261,7 @@ impl Machine {
         }
     }
 
-    /// A group of members with these client ids, stable, the first one leading.
+    /// Creates a stable group with these client IDs. The leader is first in the result.
     pub(crate) fn stable(&mut self, clients: &[&str]) -> Vec<Claim> {
         let tokens: Vec<Token> = clients
             .iter()
@@ -290,7 +290,7 @@ pub(crate) fn blob(text: &str) -> Blob {
     Blob::from(text.as_bytes())
 }
 
-/// What a consumer says in joining: the topics that it reads.
+/// Encodes a consumer subscription to `topics`.
 pub(crate) fn subscription(topics: &[&str]) -> Blob {
     let mut bytes = vec![0, 0];
     bytes.extend_from_slice(&i32::try_from(topics.len()).unwrap().to_be_bytes());
@@ -310,7 +310,7 @@ pub(crate) fn protocols(names: &[&str]) -> Vec<Protocol> {
     names.iter().map(protocol).collect()
 }
 
-/// A join of a client that has no id and needs none; tests change what they are about.
+/// Builds a JoinGroup from before version 4, which joins without first obtaining a member ID.
 pub(crate) fn unnamed(client: &str) -> Join {
     let mut random = [7; 16];
     let bytes = client.as_bytes();
@@ -331,7 +331,7 @@ pub(crate) fn unnamed(client: &str) -> Join {
     }
 }
 
-/// A join of a client whose version makes it ask for an id first.
+/// Builds a JoinGroup of version 4 or later, which must first obtain a member ID.
 pub(crate) fn modern(client: &str) -> Join {
     Join {
         known_member: KnownMember::Required,
@@ -339,7 +339,7 @@ pub(crate) fn modern(client: &str) -> Join {
     }
 }
 
-/// A join of a static member's new process.
+/// Builds the JoinGroup of a static member. Each `process` gets a different member ID.
 pub(crate) fn named(instance: &str, life: u8) -> Join {
     Join {
         instance: Some(instance.parse().unwrap()),
@@ -348,7 +348,7 @@ pub(crate) fn named(instance: &str, life: u8) -> Join {
     }
 }
 
-/// A join of somebody who is a member.
+/// Builds the JoinGroup of an existing member.
 pub(crate) fn again(claim: &Claim) -> Join {
     Join {
         member: claim.member.clone(),
@@ -381,7 +381,7 @@ pub(crate) fn instance(id: &str) -> InstanceId {
     id.parse().unwrap()
 }
 
-/// A sync that assigns to each member its own id.
+/// Builds a SyncGroup in which each member's assignment is its own ID.
 pub(crate) fn sync(claim: &Claim, members: &[Claim]) -> Sync {
     let assign = |claim: &Claim| (claim.member.clone(), blob(claim.member.as_str()));
     Sync {
@@ -393,7 +393,7 @@ pub(crate) fn sync(claim: &Claim, members: &[Claim]) -> Sync {
     }
 }
 
-/// The news that a topic is gone.
+/// Builds the notification that a topic was deleted.
 pub(crate) fn deleted(name: &str, id: TopicId, is_replaced: bool) -> Request {
     let deleted = TopicDeleted {
         topic: topic(name),
@@ -422,7 +422,7 @@ pub(crate) fn partition(index: i32) -> PartitionIndex {
     PartitionIndex::new(index).unwrap()
 }
 
-/// A commit of one offset; tests change what they are about.
+/// Builds an OffsetCommit for one partition.
 pub(crate) fn commit(claim: Claim, name: &str, index: i32, offset: i64) -> OffsetCommit {
     OffsetCommit {
         group: group(),

@@ -1,11 +1,11 @@
-//! SyncGroup: assignments, and members that never ask for theirs.
+//! SyncGroup: assignments, and members that never request theirs.
 
 use coordinator::{AppendFailure, Claim, GroupError, Join, Request, Settings, Sync};
 use types::ByteCount;
 
 use crate::support::{DELAY_MS, Machine, REBALANCE_MS, again, blob, claim, nobody, sync, unnamed};
 
-/// Two members of a generation that has no assignments yet, the first one leading.
+/// Creates a generation of two members that has no assignments yet. The first member is the leader.
 fn completing(machine: &mut Machine) -> (Claim, Claim) {
     let first = machine.send_join(unnamed("a"));
     let second = machine.send_join(unnamed("b"));
@@ -27,7 +27,7 @@ fn followers_wait_for_the_leaders_assignments() {
     let theirs = machine.sync_answer(waiting).unwrap();
     assert_eq!(theirs.assignment, blob(follower.member.as_str()));
     assert_eq!(theirs.protocol.unwrap().as_str(), "range");
-    // Who asks again gets it again.
+    // A repeated request returns the same assignment.
     let again = machine.sync(sync(&follower, &[])).unwrap();
     assert_eq!(again.assignment, theirs.assignment);
 }
@@ -119,7 +119,7 @@ fn assignments_count_as_what_members_make_the_coordinator_remember() {
     assert_eq!(machine.sync(assigned(5_000)), full);
     assert_eq!(machine.sync_answer(theirs), full);
     assert_eq!(machine.state(), "PreparingRebalance");
-    // The next generation takes as much again: what the last one had makes room for it.
+    // Each generation can use the same amount again, because it replaces the previous assignments.
     for generation in 2..5 {
         let joins = [&leader, &follower].map(again);
         let tokens = joins.map(|join| machine.send_join(join));
@@ -133,7 +133,7 @@ fn assignments_count_as_what_members_make_the_coordinator_remember() {
         let got = machine.sync(sync(&follower, &[])).unwrap();
         assert_eq!(got.assignment.len(), 3_000);
     }
-    // And no other group has room for more.
+    // The assignments also count against other groups.
     let newcomer = Join {
         group: "h".parse().unwrap(),
         client_id: "c".repeat(2_000).parse().unwrap(),

@@ -34,7 +34,7 @@ fn a_group_shows_what_kafka_shows_of_it() {
     assert_eq!(leader.metadata, subscription(&["t"]));
     assert_eq!(leader.assignment, blob(claims[0].member.as_str()));
     assert_eq!(leader.client_host.as_str(), "/127.0.0.1");
-    // While members gather, what they said and the protocol are not shown.
+    // During a rebalance, the protocol and the member metadata are omitted.
     machine.send_join(unnamed("c"));
     let Response::Describe(Ok(gathering)) = machine.call(Request::Describe(group())) else {
         panic!("no answer")

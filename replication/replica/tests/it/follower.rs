@@ -1,4 +1,4 @@
-//! Followers: what they fetch, and what becomes of their logs.
+//! Followers: fetching, appending and truncating.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ const PATIENCE: Patience = Patience {
     refusal: Duration::from_millis(2),
 };
 
-/// A follower of broker 0 with 100 records of epoch 4 and the high watermark 90, and its first fetch.
+/// Returns a follower of broker 0 and its first fetch. Its log has 100 records of epoch 4, and its
+/// high watermark is 90.
 fn follower_of(committed: &Committed) -> (Follower, Fetch) {
     let (partition, log) = (committed.partition(), log(100, 100));
     let mut follower = Follower::new(&partition, log, offset(90), PATIENCE, at(0));
@@ -37,7 +38,7 @@ fn restart(at: i64) -> Step {
     Step::Restart { at, keeps_copy }
 }
 
-/// The leader's last epoch below the follower's, and where it ends.
+/// Returns a diverging epoch that is older than the follower's last epoch and ends at `end`.
 fn theirs(end: i64) -> EpochEnd {
     EpochEnd {
         epoch: epoch(3),
@@ -82,7 +83,7 @@ fn a_follower_asks_again_when_no_answer_comes() {
     follower.refused(&first, at(510));
     assert_eq!(follower.deadline(), Some(at(1_000)));
     follower.refused(&second, at(510));
-    // Soon at first, then more and more seldom.
+    // The backoff doubles up to its maximum.
     for again in [512, 516, 524, 540, 572, 622, 672] {
         assert_eq!(follower.deadline(), Some(at(again)));
         let fetch = follower.poll(at(again)).unwrap();
@@ -179,7 +180,7 @@ fn committed_records_are_cut_after_an_unclean_election_and_with_durability_os() 
     committed.unclean_epoch = Some(epoch(5));
     let (to, keeps_copy) = (offset(80), true);
     assert_eq!(cut(&committed), Ok(Some(Step::Truncate { to, keeps_copy })));
-    // The log has seen that election, so it is not what took the records.
+    // The log already contains that election's epoch, so the election cannot explain the loss.
     committed.unclean_epoch = Some(epoch(4));
     assert!(cut(&committed).is_err());
     committed.durability = Durability::Written;
@@ -206,7 +207,7 @@ fn a_log_begins_anew_where_the_leaders_starts() {
     assert_eq!((second.offset, second.last_epoch), (offset(300), None));
 }
 
-/// A follower whose log is empty at offset 100, and its first fetch.
+/// Returns a follower whose log is empty at offset 100, and its first fetch.
 fn emptied(committed: &Committed) -> (Follower, Fetch) {
     let empty = LogMarks {
         start: offset(100),
@@ -248,7 +249,7 @@ pub(crate) fn an_electable_follower_never_gives_up_its_end() {
     let step = follower.matched(&first, &leader_marks(100), at(1));
     assert_eq!(step, Some(Step::Append));
 
-    // It leaves the ISR, but its promise is on the way and may bring it back.
+    // The follower leaves the ISR, but its fetch is in flight and may add it again.
     let (mut follower, first) = emptied(&committed);
     committed.is_electable = false;
     follower.commit(&committed.next(&[0]).partition(), at(1));
@@ -259,7 +260,8 @@ pub(crate) fn an_electable_follower_never_gives_up_its_end() {
 #[test]
 pub(crate) fn a_follower_that_falls_behind_removed_tombstones_within_an_epoch_starts_again() {
     let (mut follower, mut fetch) = follower();
-    // A copy goes on below the same mark, and starts again only if the mark passes its end.
+    // The copy continues while the mark stays the same, and restarts only if the mark advances past
+    // its end.
     let steps = [
         (0, log(100, 100), Step::Append),
         (100, log(110, 110), Step::Append),
@@ -292,7 +294,7 @@ fn a_log_that_missed_the_end_of_tombstones_is_copied_anew() {
     );
     follower.carried_out(log(0, 0), at(2));
     let second = follower.poll(at(2)).unwrap();
-    // Compaction goes on meanwhile; the copy ends all the same, and lacks what the leader lacks.
+    // The mark advances during the restart, but the copy proceeds and inherits the new mark.
     assert_eq!(
         follower.matched(&second, &removed_to(200), at(3)),
         Some(Step::Append)
@@ -314,7 +316,7 @@ pub(crate) fn a_log_takes_over_the_start_and_the_epoch_of_its_leader() {
     assert_eq!(follower.inheritance().log_start, offset(95));
     follower.carried_out(log(109, 109), at(1));
     assert_eq!(follower.inheritance().epoch, None);
-    // No record of the epoch is there yet.
+    // The log reaches the start of the epoch, which has no records yet.
     follower.moved(log(110, 110));
     let (epoch, start) = (epoch(5), offset(110));
     assert_eq!(
@@ -339,7 +341,7 @@ fn a_leader_that_changes_while_the_log_is_written_is_asked_afterwards() {
     follower.commit(&committed.partition(), at(2));
     assert_eq!(follower.poll(at(2)), None);
     follower.carried_out(log(100, 120), at(3));
-    // What the last leader said does not tell what of the log is committed now.
+    // The previous leader's response does not show which of the new records are committed.
     follower.moved(log(120, 120));
     assert_eq!(
         follower.high_watermark(),

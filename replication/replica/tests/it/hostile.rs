@@ -1,4 +1,4 @@
-//! Any numbers from the network: they are refused or ignored, and nothing that was promised breaks.
+//! Property tests with arbitrary values from the network, which must never break an invariant.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::support::{Committed, at, epoch, log, offset};
 
 const TIME: Duration = Duration::from_secs(1);
 
-/// Offsets near those of the log, and the largest ones.
+/// Generates offsets near those of the log and near `i64::MAX`.
 fn offsets() -> impl Strategy<Value = Offset> {
     prop_oneof![0..200_i64, i64::MAX - 2..=i64::MAX].prop_map(offset)
 }
@@ -75,7 +75,7 @@ fn answers() -> impl Strategy<Value = Answer> {
     ]
 }
 
-/// Does a step as a log would.
+/// Returns the state of a log after `step`.
 fn carry_out(step: Step, log: LogMarks) -> LogMarks {
     let (start, end) = match step {
         Step::Append => (log.start, log.end.max(offset(150))),

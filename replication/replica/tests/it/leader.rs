@@ -1,4 +1,4 @@
-//! Leaders: what is committed, who is in sync, and whom they listen to.
+//! Leaders: the high watermark, ISR changes, fetch validation and leadership checks.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::support::{Committed, at, broker, epoch, fetch, log, offset};
 
 const LAG_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// A leader whose log has 100 records of epoch 4, all of them promised, and the high watermark 90.
+/// Returns a leader with 100 persisted records of epoch 4 and a high watermark of 90.
 fn leader(committed: &Committed) -> Leader {
     let (node, log) = (NodeId(0), log(100, 100));
     let partition = committed.partition();
     Leader::new(node, &partition, log, offset(90), LAG_TIME_MAX, at(0)).unwrap()
 }
 
-/// A follower's log is the same up to 100.
+/// Delivers a fetch from a follower whose log matches.
 fn fetched(leader: &mut Leader, node: i32, promised_end: i64, end: i64, ms: u64) {
     let known = EpochEnd {
         epoch: epoch(4),
@@ -70,7 +70,7 @@ fn the_high_watermark_waits_for_every_in_sync_replica() {
     leader.moved(log(100, 110), at(4));
     fetched(&mut leader, 1, 110, 110, 5);
     fetched(&mut leader, 2, 110, 110, 5);
-    // Its own sync counts like any other.
+    // The high watermark also waits for the leader's own sync.
     assert_eq!(leader.high_watermark(), offset(100));
     leader.moved(log(107, 110), at(6));
     assert_eq!(leader.high_watermark(), offset(107));
@@ -147,7 +147,8 @@ fn a_proposal_is_repeated_unchanged_until_the_partition_epoch_moves() {
     let first = leader.poll(at(1)).cloned().unwrap();
     assert_eq!(first.isr, [0, 1, 2].map(broker));
     fetched(&mut leader, 3, 100, 100, 2);
-    // The broker registers anew: the controller will refuse the proposal, and say so.
+    // The broker registers again, so the controller will reject the proposal and increment the
+    // partition epoch.
     committed.replicas[2].broker.epoch = BrokerEpoch(77);
     leader.commit(&committed.partition(), at(3));
     assert_eq!(leader.poll(at(300)), None);
@@ -162,7 +163,7 @@ fn a_proposal_is_repeated_unchanged_until_the_partition_epoch_moves() {
 #[test]
 fn a_replica_joins_when_it_has_what_earlier_leaders_committed() {
     let mut leader = leader(&Committed::new(3, 2, 2));
-    // All of the high watermark, but not all that this epoch began with.
+    // The follower is past the high watermark, but has not reached the start of the epoch.
     fetched(&mut leader, 2, 95, 100, 1);
     assert_eq!(proposed(&mut leader, 1), None);
     fetched(&mut leader, 2, 100, 100, 2);
@@ -193,7 +194,7 @@ pub(crate) fn a_replica_that_is_added_again_joins_only_by_what_its_new_log_has()
     fetched(&mut leader, 1, 100, 100, 1);
     fetched(&mut leader, 2, 100, 100, 1);
     assert_eq!(proposed(&mut leader, 1), Some(vec![0, 1, 2]));
-    // The leader learns of the removal and the addition at once.
+    // The leader sees the removal and the addition in one update.
     committed.replicas[2].incarnation = Incarnation(7);
     leader.commit(&committed.next(&[0, 1]).partition(), at(2));
     assert_eq!(proposed(&mut leader, 2), None);
@@ -208,7 +209,7 @@ fn a_distant_follower_joins_and_stays_under_continuous_load() {
         let mut committed = Committed::new(3, 2, 2);
         let mut leader = leader(&committed);
         let mut joined_at = None;
-        // One record is appended every millisecond, and follower 1 has it at once.
+        // One record is appended every millisecond, and follower 1 persists it immediately.
         for ms in 0..10_000_i64 {
             let (now, end) = (ms.unsigned_abs(), 1_000 + ms);
             leader.moved(log(end, end), at(now));
@@ -259,7 +260,8 @@ fn tombstones_are_kept_for_a_follower_while_it_catches_up() {
     assert_eq!(leader.tombstones_needed_from(at(30_001)), None);
 }
 
-/// Appends a record every `latencies` milliseconds, each promised by followers 1 and 2 after theirs.
+/// Appends `count` records one at a time, which followers 1 and 2 persist after `latencies`
+/// milliseconds. Returns the time and ISR of the first proposal.
 fn work(leader: &mut Leader, latencies: [u64; 2], count: i64) -> Option<(u64, Vec<i32>)> {
     let [fast, slow] = latencies;
     for round in 0..count {
@@ -292,10 +294,11 @@ fn a_replica_that_is_slower_than_its_peers_for_a_second_leaves() {
     };
     assert_eq!(work(&mut new(), [5, 240], 50), None);
     assert_eq!(work(&mut new(), [5, 300], 3), None);
-    // Slow from 10,250 on; the first time after a second that it is slow again is in the fifth round.
+    // The follower is slow from 10,250 ms. One second later, it next exceeds the limit during the
+    // fifth append.
     let removal = work(&mut new(), [5, 300], 50);
     assert_eq!(removal, Some((11_454, vec![0, 1])));
-    // Its peer is hardly faster.
+    // The follower stays if its peer is almost as slow.
     assert_eq!(work(&mut new(), [100, 300], 50), None);
 }
 
@@ -314,7 +317,7 @@ fn a_replica_that_left_joins_when_it_is_heard_of_again() {
     let mut committed = Committed::new(2, 2, 2);
     let mut leader = leader(&committed);
     fetched(&mut leader, 1, 100, 100, 1);
-    // It has everything that is committed, because nothing can be any more.
+    // The follower still has all committed records, because nothing can be committed without it.
     leader.commit(&committed.next(&[0]).partition(), at(2));
     assert_eq!(proposed(&mut leader, 3), None);
     fetched(&mut leader, 1, 100, 100, 4);
@@ -328,7 +331,7 @@ fn a_replica_that_was_slow_to_catch_up_joins_an_idle_partition_after_a_second() 
     fetched(&mut leader, 2, 50, 50, 1);
     fetched(&mut leader, 2, 100, 100, 300);
     assert_eq!(proposed(&mut leader, 300), None);
-    // Nothing else happens until then.
+    // The partition is idle, so only the deadline can trigger the proposal.
     assert_eq!(leader.deadline(at(300)), Some(at(1_300)));
     assert_eq!(proposed(&mut leader, 1_300), Some(vec![0, 1, 2]));
 }
@@ -366,7 +369,8 @@ fn fetches_from_elsewhere_are_refused() {
         let refused = Err(Error::NotReplica { node: NodeId(node) });
         assert_eq!(ask(broker(node), in_epoch(5)), refused);
     }
-    // More is promised than there is, and an epoch is named that no leader had.
+    // The first fetch has a persisted end above its offset. The second has an epoch that the log
+    // does not know.
     assert_eq!(ask(broker(1), fetch(101, 100)), Err(Error::InvalidFetch));
     assert_eq!(ask(broker(1), fetch(100, 100)), Err(Error::InvalidFetch));
 }
@@ -378,7 +382,7 @@ fn a_log_that_diverges_counts_for_nothing() {
         epoch: epoch(number),
         end: offset(end),
     };
-    // Another epoch stands there, or the same one ended earlier.
+    // The leader's log either lacks the epoch or ends it earlier.
     for known in [ends_at(3, 80), ends_at(4, 98)] {
         let relation = leader.fetched(broker(1), &fetch(100, 100), Some(known), at(1));
         assert_eq!(relation, Ok(Relation::Diverges(known)));

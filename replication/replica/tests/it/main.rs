@@ -1,4 +1,4 @@
-//! Leaders, followers and registrations through their public interface.
+//! Tests of leaders, followers and recovery checks through the public interface.
 
 #![expect(
     clippy::unwrap_used,

@@ -8,7 +8,8 @@ use types::NodeId;
 
 use crate::support::{Committed, at, broker, fetch, log, offset};
 
-/// Whether the leader is sure once these replicas know no newer epoch.
+/// Returns whether responses from the replicas in `confirmed_by` are enough to confirm the
+/// leadership.
 fn is_sure(committed: &Committed, loyal: &[i32]) -> bool {
     let partition = committed.partition();
     let lag = Duration::from_secs(30);
@@ -19,15 +20,16 @@ fn is_sure(committed: &Committed, loyal: &[i32]) -> bool {
 
 #[test]
 pub(crate) fn a_leader_is_sure_when_no_newer_one_can_have_committed_anything() {
-    // Any in-sync replica may lead by now, and commit with followers that are not known here.
+    // Any in-sync replica may have been elected, and may commit with followers that this leader
+    // does not know about.
     let all_in_sync = Committed::new(3, 3, 2);
     assert!(!is_sure(&all_in_sync, &[]));
     assert!(!is_sure(&all_in_sync, &[2]));
     assert!(is_sure(&all_in_sync, &[1, 2]));
-    // Who is out of sync cannot be elected.
+    // Replicas outside the ISR cannot be elected.
     assert!(is_sure(&Committed::new(3, 2, 1), &[1]));
     assert!(is_sure(&Committed::new(3, 1, 1), &[]));
-    // Unless too few are in sync: then one of those who have left can be.
+    // Below `min.insync.replicas`, former ISR members can be elected too.
     assert!(!is_sure(&Committed::new(3, 1, 2), &[]));
     assert!(is_sure(&Committed::new(1, 1, 1), &[]));
 }

@@ -1,4 +1,4 @@
-//! Whether a replica keeps its place after a start.
+//! The check for data loss at startup.
 
 use replica::{BrokerEpoch, Durability, Loss, Recovered, Shutdown, keeps_place};
 
@@ -10,7 +10,7 @@ const LOST_POWER: Shutdown = Shutdown::Unclean {
 };
 const REPLACED: BrokerEpoch = BrokerEpoch(7);
 
-/// A log that is whole.
+/// Returns an intact log.
 fn recovered(durability: Durability) -> Recovered {
     Recovered {
         log_end: offset(100),

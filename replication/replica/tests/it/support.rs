@@ -1,4 +1,4 @@
-//! Partitions, logs and fetches, in few words.
+//! Builders for partitions, logs and fetches.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) fn epoch(epoch: i32) -> LeaderEpoch {
     LeaderEpoch::new(epoch).unwrap()
 }
 
-/// A broker in its first registration, which has its own number.
+/// Returns a broker whose epoch equals its node ID.
 pub(crate) fn broker(node: i32) -> Broker {
     Broker {
         node: NodeId(node),
@@ -28,7 +28,7 @@ pub(crate) fn broker(node: i32) -> Broker {
     }
 }
 
-/// A committed state that owns its replicas.
+/// An owned version of [`Partition`].
 #[derive(Clone)]
 pub(crate) struct Committed {
     pub(crate) leader: i32,
@@ -42,7 +42,8 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// Broker 0 leads in epoch 5; `count` brokers have a replica, the first `in_sync` of them in sync.
+    /// Creates a partition that broker 0 leads in epoch 5. It has `count` replicas, the first
+    /// `in_sync` of which are in the ISR.
     pub(crate) fn new(count: i32, in_sync: i32, min_isr: usize) -> Self {
         let replica = |node| Replica {
             broker: broker(node),
@@ -62,7 +63,7 @@ impl Committed {
         }
     }
 
-    /// The next change has other in-sync replicas.
+    /// Changes the ISR and increments the partition epoch.
     pub(crate) fn next(&mut self, in_sync: &[i32]) -> &Self {
         self.partition_epoch += 1;
         for replica in &mut self.replicas {
@@ -85,7 +86,7 @@ impl Committed {
     }
 }
 
-/// A log of epoch 4 from offset 0 to `end`, of which everything below `promised_end` is promised.
+/// Returns a log with records of epoch 4 from offset 0 to `end`.
 pub(crate) fn log(promised_end: i64, end: i64) -> LogMarks {
     LogMarks {
         start: offset(0),
@@ -97,7 +98,7 @@ pub(crate) fn log(promised_end: i64, end: i64) -> LogMarks {
     }
 }
 
-/// A fetch from the end of [`log`], in epoch 5.
+/// Returns a fetch in epoch 5 from the end of [`log`].
 pub(crate) fn fetch(promised_end: i64, end: i64) -> Fetch {
     Fetch {
         number: 1,
@@ -110,7 +111,7 @@ pub(crate) fn fetch(promised_end: i64, end: i64) -> Fetch {
     }
 }
 
-/// The marks of a leader whose epoch started at 100.
+/// Returns the marks of a leader whose epoch started at offset 100.
 pub(crate) fn leader_marks(high_watermark: i64) -> LeaderMarks {
     LeaderMarks {
         epoch_start: offset(100),

@@ -1,8 +1,7 @@
-//! Many lives, each from its own seed; and for each mutant as many as it takes to notice it.
+//! Runs the simulation with many seeds, and checks that it catches every mutant.
 
 use crate::simulation::life::Life;
 
-/// Seeds that are lived each time.
 const SEEDS: std::ops::Range<u64> = 0..100;
 
 #[test]
@@ -35,11 +34,11 @@ mod mutants {
 
     use crate::simulation::life::Life;
 
-    /// A mutant is noticed within this many lives.
+    /// Every mutant must be caught within this many runs.
     const SEEDS_MAX: u64 = 50;
 
     fn notice(mutant: Mutant) {
-        // The mutant is this thread's alone.
+        // The mutant is thread-local, so other tests are unaffected.
         choose(Some(mutant));
         let noticed =
             (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| Life::new(seed).live()).is_err());

@@ -1,4 +1,4 @@
-//! One life: events in the order of their time, each drawn from the seed.
+//! One simulation run: a discrete-event loop driven by a seeded random number generator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,48 +16,55 @@ use crate::support::{commit, nobody, partition, topic};
 use chance::Chance;
 
 pub(crate) const RETENTION_MS: u64 = 60_000;
-/// How many groups have members.
+/// The number of groups with members.
 const GROUPS: usize = 2;
-/// One more has none: whoever likes commits to it.
+/// The index of an additional group that has no members and accepts commits from anyone.
 const SIMPLE: usize = GROUPS;
-/// How long things go wrong.
+/// The length of the fault injection phase.
 const TROUBLE_MS: u64 = 300_000;
-/// How long the healed members have to share all partitions.
+/// The time allowed for members to get all partitions assigned after the faults end.
 const HEALING_MS: u64 = 3 * (SESSION_MS + REBALANCE_MS);
 
-/// Something that will happen.
 enum Event {
     /// A request arrives at the coordinator.
     Arrive(Box<Sent>),
-    /// An answer arrives at a member.
+    /// A response arrives at a member.
     Answer {
         member: usize,
         process: u64,
         asked: u64,
         response: Response,
     },
-    /// A member does something of its own accord.
-    Wake { member: usize, process: u64 },
-    /// A member's client has waited for long enough, and asks again.
+    /// A member sends its next request.
+    Wake {
+        member: usize,
+        process: u64,
+    },
+    /// A member's request times out, and the member retries.
     GiveUp {
         member: usize,
         process: u64,
         asked: u64,
     },
-    /// The log has an answer for an append.
-    Log { reign: u64, ticket: Ticket },
-    /// A process starts.
-    Start { member: usize },
-    /// The coordinator has replayed its log.
+    /// An append completes or fails.
+    Log {
+        reign: u64,
+        ticket: Ticket,
+    },
+    /// A member's process starts.
+    Start {
+        member: usize,
+    },
+    /// A new coordinator finishes replaying the log.
     Load,
-    /// Something goes wrong.
     Trouble,
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone)]
 struct Sent {
-    /// Who waits for the answer; nobody waits for that to a duplicate.
+    /// The member, process and request number that expect the response. `None` for duplicates and
+    /// administrative requests.
     from: Option<(usize, u64, u64)>,
     group: usize,
     claim: Claim,
@@ -74,9 +81,9 @@ pub(crate) struct Life {
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
     settings: Settings,
-    /// `None` while it is down.
+    /// `None` while the coordinator is down.
     coordinator: Option<Coordinator>,
-    /// Counts the coordinators.
+    /// Incremented each time a coordinator starts.
     reign: u64,
     log: Log,
     appends: BTreeMap<Ticket, Vec<RecordBytes>>,
@@ -127,12 +134,12 @@ impl Life {
         }
     }
 
-    /// Returns a number that stands for everything that happened.
+    /// Returns a hash of the order and timing of all responses.
     pub(crate) fn trace(&self) -> u64 {
         self.trace
     }
 
-    /// Lives: trouble, then healing, then silence.
+    /// Injects faults, lets the groups recover, and finally stops all members.
     pub(crate) fn live(&mut self) {
         let seed = self.seed;
         let mut guard = Guard { seed, done: false };
@@ -166,7 +173,7 @@ impl Life {
             .insert((self.now_ms + delay, self.event_count), event);
     }
 
-    /// Events and deadlines, in the order of their time.
+    /// Processes events and coordinator timers in time order.
     fn run_until(&mut self, end_ms: u64) {
         loop {
             let next_event = self.events.keys().next().map_or(u64::MAX, |(at, _)| *at);
@@ -204,7 +211,8 @@ impl Life {
                 if there.process == process && there.asked == asked && there.is_waiting {
                     there.take(response);
                     if there.stage == Stage::Fenced && !there.is_zombie {
-                        // By a late request of its own: whoever runs it starts it anew.
+                        // The member was fenced by one of its own delayed requests, so its operator
+                        // restarts it.
                         self.later(1_000, Event::Start { member });
                     }
                     self.wake_soon(member);
@@ -242,7 +250,7 @@ impl Life {
             Stage::Reading => self.chance.between(100, 2_500),
             _ => self.chance.between(1, 300),
         };
-        // A process may stand still for longer than its session, and know nothing of it.
+        // A process may pause for longer than its session timeout without noticing.
         let pause = if self.is_troubled && self.chance.permille(10) {
             self.chance.between(1_000, 2 * SESSION_MS)
         } else {
@@ -313,13 +321,13 @@ impl Life {
     fn arrive(&mut self, sent: Sent) {
         let now = self.now();
         let Some(coordinator) = &mut self.coordinator else {
-            return; // nobody listens
+            return; // The request is lost.
         };
         self.token_count += 1;
         let token = Token(self.token_count);
         let mut request = sent.request.clone();
         if let Request::Join(join) = &mut request {
-            join.random = self.chance.bytes(); // drawn by whoever receives it
+            join.random = self.chance.bytes(); // The broker supplies these bytes.
         }
         if matches!(request, Request::DeleteGroup(_) | Request::OffsetDelete(_)) {
             self.promises.deletion_begins(sent.group);
@@ -338,7 +346,7 @@ impl Life {
         }
     }
 
-    /// The log answers appends in order, now and then slowly.
+    /// Schedules the completion of an append. Appends complete in order and are occasionally slow.
     fn append(&mut self, ticket: Ticket, records: Vec<RecordBytes>) {
         self.appends.insert(ticket, records);
         let is_slow = self.is_troubled && self.chance.permille(50);
@@ -374,7 +382,7 @@ impl Life {
         }
     }
 
-    /// Compacts some of the log; whoever loads it must find what the running coordinator has.
+    /// Compacts part of the log and checks that replaying it still gives the coordinator's state.
     fn compact(&mut self) {
         let mut up_to = |most: usize| {
             if self.chance.permille(500) {
@@ -406,7 +414,7 @@ impl Life {
 
     fn reply(&mut self, token: Token, response: Response) {
         let sent = self.waiting.remove(&token);
-        let sent = sent.unwrap_or_else(|| panic!("{token:?} was answered twice")); // promise 1
+        let sent = sent.unwrap_or_else(|| panic!("{token:?} was answered twice")); // invariant 1
         self.trace = self.trace.rotate_left(7) ^ self.now_ms ^ token.0;
         self.look_at(&sent, &response);
         if let Some((member, process, asked)) = sent.from {
@@ -472,7 +480,7 @@ impl Life {
                 self.later(delay, Event::Start { member });
             }
             5 => {
-                // A static member's name is taken by a process beside the present one.
+                // Start a second process with the same instance ID while the first keeps running.
                 let member = self.chance.below(self.members.len());
                 let there = &self.members[member];
                 if there.instance.is_some() && !there.is_zombie {
@@ -492,14 +500,14 @@ impl Life {
         self.later(delay, Event::Trouble);
     }
 
-    /// Somebody deletes a group or its offsets, which is refused while members are there, or commits to the
-    /// group that never has any.
+    /// Deletes a group or an offset, which fails while the group has members, or commits to the
+    /// simple group.
     fn administer(&mut self) {
         let group = self.chance.below(GROUPS + 1);
         let id: GroupId = format!("g{group}").parse().unwrap();
         self.stamp += 1;
         let stamp = self.stamp;
-        // The simple group has one offset, so that the last one often goes.
+        // The simple group uses one partition, so that its last offset is deleted often.
         let index = match group {
             SIMPLE => 0,
             _ => self.chance.below(usize::try_from(PARTITIONS).unwrap()),
@@ -529,7 +537,7 @@ impl Life {
         self.send(sent, stamp);
     }
 
-    /// Of what is on its way to the log a part survives, in order.
+    /// Crashes the coordinator. A random prefix of the appends in flight becomes durable.
     fn crash_coordinator(&mut self) {
         if self.coordinator.take().is_none() {
             return;
@@ -555,7 +563,7 @@ impl Life {
         self.later(delay, Event::Load);
     }
 
-    /// Starts a coordinator of what compaction has left of the log.
+    /// Starts a coordinator from the compacted log.
     fn load(&mut self) {
         if self.coordinator.is_some() {
             return;
@@ -568,7 +576,7 @@ impl Life {
         self.carry_out(actions);
     }
 
-    /// From now on nothing goes wrong, and whoever is not there comes back.
+    /// Stops injecting faults and restarts all crashed members.
     fn heal(&mut self) {
         self.is_troubled = false;
         self.load();
@@ -604,8 +612,8 @@ impl Life {
         states
     }
 
-    /// Every partition has one owner who is there. Members still come and go of their own accord, so
-    /// the group is looked at until it is between two rebalances.
+    /// Checks that every partition has exactly one live owner. Members still leave and rejoin
+    /// voluntarily, so this polls until the group is between rebalances.
     fn check_that_all_is_shared(&mut self) {
         for group in 0..GROUPS {
             let end = self.now_ms + HEALING_MS;
@@ -637,7 +645,7 @@ impl Life {
         owned == all.collect::<Vec<u8>>()
     }
 
-    /// All members are gone at once, and say nothing; the coordinator may restart meanwhile.
+    /// Crashes all members at once, and usually the coordinator too.
     fn fall_silent(&mut self) {
         for member in &mut self.members {
             member.crash();
@@ -654,12 +662,12 @@ impl Life {
             "{states:?}"
         );
         let waiting: Vec<&Request> = self.waiting.values().map(|sent| &sent.request).collect();
-        assert!(waiting.is_empty(), "answered never: {waiting:?}"); // promise 1
+        assert!(waiting.is_empty(), "answered never: {waiting:?}"); // invariant 1
         self.check_log();
     }
 }
 
-/// Names the seed of a life that ends before its time.
+/// Prints the seed if the run panics.
 struct Guard {
     seed: u64,
     done: bool,

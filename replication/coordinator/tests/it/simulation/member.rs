@@ -1,4 +1,4 @@
-//! A member as a client library makes it: one request at a time, and what it does with the answer.
+//! A simulated consumer. Like a real client, it has one request in flight at a time.
 
 use std::collections::BTreeMap;
 
@@ -14,42 +14,40 @@ use chance::Chance;
 
 pub(crate) const SESSION_MS: u64 = 10_000;
 pub(crate) const REBALANCE_MS: u64 = 20_000;
-/// How many partitions the topic of each group has.
+/// The number of partitions of each group's topic.
 pub(crate) const PARTITIONS: i32 = 5;
 
-/// What a member is about to do.
+/// The state of a simulated consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// There is no process.
+    /// The process is not running.
     Down,
-    /// Joins the group.
     Joining,
-    /// Asks for its assignment.
     Syncing,
-    /// Asks from where to read.
+    /// Fetching its committed offsets.
     Fetching,
-    /// Reads, commits, and says that it is alive.
+    /// Consuming, committing and sending heartbeats.
     Reading,
-    /// Another process has its name: it does nothing any more.
+    /// Stopped, because another process has taken over the instance ID.
     Fenced,
 }
 
-/// One member, and its processes one after the other.
+/// A member across the restarts of its process.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) group: usize,
     pub(crate) instance: Option<String>,
     pub(crate) stage: Stage,
-    /// Whether another process has taken its place; it may not know yet.
+    /// Whether another process has taken over the instance ID. This one may not have noticed yet.
     pub(crate) is_zombie: bool,
-    /// Counts the processes.
+    /// Incremented on each start and crash, to recognize stale events.
     pub(crate) process: u64,
-    /// Counts the requests, so that answers to earlier ones are known.
+    /// Incremented for each request, to recognize stale responses.
     pub(crate) asked: u64,
     pub(crate) is_waiting: bool,
     pub(crate) id: MemberId,
     pub(crate) generation: i32,
-    /// The other members, if this one leads.
+    /// The group's members, if this one is the leader.
     members: Vec<MemberId>,
     pub(crate) assignment: Vec<u8>,
     positions: BTreeMap<i32, i64>,
@@ -73,7 +71,7 @@ impl Member {
         }
     }
 
-    /// Starts a process that remembers nothing.
+    /// Starts a new process with no state.
     pub(crate) fn start(&mut self) {
         assert!(!self.is_zombie);
         let process = self.process + 1;
@@ -90,7 +88,7 @@ impl Member {
         self.is_waiting = false;
     }
 
-    /// Returns the present process, which goes on beside the one that takes its place.
+    /// Returns a copy of the current process that keeps running alongside its replacement.
     pub(crate) fn zombie(&self) -> Self {
         Self {
             instance: self.instance.clone(),
@@ -116,7 +114,7 @@ impl Member {
         format!("g{}", self.group).parse().unwrap()
     }
 
-    /// Returns the next request of the member's own accord.
+    /// Chooses the member's next request.
     pub(crate) fn next_request(&mut self, chance: &mut Chance, stamp: u64) -> Option<Request> {
         match self.stage {
             Stage::Down | Stage::Fenced => None,
@@ -157,7 +155,7 @@ impl Member {
         }))
     }
 
-    /// A leader deals the partitions out in turn.
+    /// Builds a SyncGroup request. The leader assigns the partitions round-robin.
     fn sync(&self) -> Request {
         let count = i32::try_from(self.members.len()).unwrap();
         let assign = |(index, id): (usize, &MemberId)| {
@@ -207,7 +205,7 @@ impl Member {
         };
         let mut claim = self.claim();
         if chance.permille(10) {
-            claim.generation -= 1; // begun before the last rebalance
+            claim.generation -= 1; // The commit began before the last rebalance.
         }
         Request::OffsetCommit(OffsetCommit {
             group: self.group_id(),
@@ -228,7 +226,6 @@ impl Member {
         })
     }
 
-    /// Goes on as the answer says.
     pub(crate) fn take(&mut self, response: Response) {
         self.is_waiting = false;
         match response {
@@ -283,7 +280,7 @@ impl Member {
     fn refused(&mut self, error: GroupError) {
         match error {
             GroupError::FencedInstance => self.stage = Stage::Fenced,
-            // It would take the name back.
+            // A zombie stops here, because rejoining would take the instance ID back.
             GroupError::UnknownMember if self.is_zombie => self.stage = Stage::Fenced,
             GroupError::UnknownMember => {
                 self.id = MemberId::default();
@@ -292,7 +289,7 @@ impl Member {
             GroupError::RebalanceInProgress
             | GroupError::IllegalGeneration
             | GroupError::GroupNotFound => self.stage = Stage::Joining,
-            // Asked again later.
+            // These errors are retriable.
             GroupError::NotAvailable | GroupError::Loading | GroupError::NotCoordinator => {}
             other => panic!("a member was told {other:?}"),
         }

@@ -1,10 +1,9 @@
-//! Whole lives of a coordinator, each from one seed: members that join, commit, pause, crash and come
-//! back, requests that are late or come twice, a log that is slow and fails, and a coordinator that
-//! crashes and replays.
+//! A deterministic simulation of a coordinator. Members join, commit, pause, crash and restart.
+//! Requests are delayed or duplicated, appends are slow or fail, and the coordinator crashes and
+//! replays its log.
 //!
-//! A life that breaks a promise is named by its seed, which is the whole bug report. What is promised
-//! is in `promises`; that the promises can be broken is shown with mutants:
-//! `cargo test -p riverrun-coordinator --features mutants`.
+//! The seed is enough to reproduce a failure. `invariants` lists the properties that are checked.
+//! Mutants show that the checks can fail: `cargo test -p riverrun-coordinator --features mutants`.
 
 mod campaign;
 mod life;

@@ -1,13 +1,13 @@
-//! What the coordinator promises, checked against all that clients and the log saw.
+//! The coordinator's invariants, checked against everything that the clients and the log observe.
 //!
-//! 1. A token is answered once.
-//! 2. An acknowledged offset is not lost, and does not give way to an older one.
-//! 3. Within a generation a partition has one owner.
-//! 4. Generations do not go back.
-//! 5. Commits of an earlier generation are refused, and requests of a fenced member.
-//! 6. Offsets of a group whose members are there stay.
+//! 1. Every request gets exactly one response.
+//! 2. An acknowledged offset is neither lost nor overwritten by an older one.
+//! 3. Within a generation, each partition has one owner.
+//! 4. Generations never decrease.
+//! 5. Commits from earlier generations and requests from fenced members are rejected.
+//! 6. The offsets of an active group do not expire.
 //!
-//! A group that was deleted and made anew counts as another one.
+//! A group that is deleted and recreated counts as a different group.
 
 use std::collections::BTreeMap;
 
@@ -15,37 +15,37 @@ use coordinator::{Claim, GroupError, Record, Synced};
 
 use crate::simulation::life::RETENTION_MS;
 
-/// One commit of one partition.
+/// A commit for one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Commit {
     group: usize,
     partition: i32,
-    /// Which commit it is; a duplicate has its original's.
+    /// Identifies the commit. A duplicated request has the same stamp as the original.
     stamp: u64,
     sent_at: u64,
     answered: Option<(u64, bool)>,
-    /// Whether its offset has expired since.
+    /// Whether the offset has since expired or been deleted.
     expired: bool,
 }
 
-/// What is known of one group.
+/// The observations of one group.
 #[derive(Default)]
 struct Seen {
-    /// Counts deletions.
+    /// The number of times that the group has been deleted.
     life: u64,
-    /// Whoever owns a partition in a generation.
+    /// The owner of each partition, by group incarnation, generation and partition.
     owners: BTreeMap<(u64, i32, i32), String>,
-    /// The highest generation that was given out, and when.
+    /// The time and generation of each successful SyncGroup.
     generations: Vec<(u64, i32)>,
-    /// Which member had a static name last, and since when.
+    /// For each instance ID, the member IDs that have held it and since when.
     holders: BTreeMap<String, Vec<(u64, String)>>,
-    /// When a member was last told that all is well.
+    /// The last time that a member's request succeeded.
     active_at: Option<u64>,
-    /// How many requests are under way that delete something.
+    /// The number of delete requests in flight.
     deletions: usize,
 }
 
-/// Everything that was seen so far.
+/// The history of a run, and the checks on it.
 pub(crate) struct Promises {
     groups: Vec<Seen>,
     commits: Vec<Commit>,
@@ -67,7 +67,7 @@ impl Promises {
         self.synced_count
     }
 
-    /// A commit was sent; returns its number.
+    /// Records that a commit was sent, and returns its index.
     pub(crate) fn committing(
         &mut self,
         now: u64,
@@ -86,7 +86,7 @@ impl Promises {
         self.commits.len() - 1
     }
 
-    /// A commit was answered.
+    /// Records and checks the response to a commit.
     pub(crate) fn committed(
         &mut self,
         now: u64,
@@ -112,10 +112,10 @@ impl Promises {
             !newer,
             "a commit of generation {} was taken",
             claim.generation
-        ); // promise 5
+        ); // invariant 5
     }
 
-    /// A member was told that all is well.
+    /// Records that a member's request succeeded, and checks that the member was not fenced.
     pub(crate) fn well(&mut self, now: u64, group: usize, claim: &Claim, sent_at: u64) {
         let seen = &mut self.groups[group];
         seen.active_at = Some(now);
@@ -123,11 +123,11 @@ impl Promises {
             let holders = seen.holders.get(instance.as_str());
             let before = holders.into_iter().flatten().rfind(|(at, _)| *at < sent_at);
             let is_fenced = before.is_some_and(|(_, holder)| holder != claim.member.as_str());
-            assert!(!is_fenced, "{claim:?} is fenced and was served"); // promise 5
+            assert!(!is_fenced, "{claim:?} is fenced and was served"); // invariant 5
         }
     }
 
-    /// A member got its assignment.
+    /// Records and checks a member's assignment.
     pub(crate) fn synced(
         &mut self,
         now: u64,
@@ -146,14 +146,14 @@ impl Promises {
         for &partition in synced.assignment.iter() {
             let place = (seen.life, claim.generation, i32::from(partition));
             let owner = seen.owners.entry(place).or_insert_with(|| name.to_owned());
-            assert_eq!(owner, name, "{place:?} is owned twice"); // promise 3
+            assert_eq!(owner, name, "{place:?} is owned twice"); // invariant 3
         }
         let later = seen.generations.iter().filter(|(at, _)| *at < sent_at);
         let highest = later.map(|(_, generation)| *generation).max();
         assert!(
             highest.unwrap_or(0) <= claim.generation,
             "a generation went back"
-        ); // promise 4
+        ); // invariant 4
         seen.generations.push((now, claim.generation));
         if let Some(instance) = &claim.instance {
             let holders = seen
@@ -169,7 +169,8 @@ impl Promises {
         }
     }
 
-    /// An offset was read that a fetch asked for at `sent_at`; `None`: there is none.
+    /// Checks the result of an OffsetFetch sent at `sent_at`. `stamp` is `None` if there was no
+    /// offset.
     pub(crate) fn fetched(&self, sent_at: u64, group: usize, partition: i32, stamp: Option<u64>) {
         let here = |commit: &&Commit| commit.group == group && commit.partition == partition;
         let read: Vec<&Commit> = self
@@ -178,7 +179,8 @@ impl Promises {
             .filter(here)
             .filter(|commit| Some(commit.stamp) == stamp)
             .collect();
-        // Until when one of the commits that were read may have come to the log.
+        // The latest time at which the fetched commit, or a duplicate of it, can have reached the
+        // log.
         let read_until = read
             .iter()
             .map(|commit| commit.answered.map_or(u64::MAX, |(at, _)| at))
@@ -187,12 +189,11 @@ impl Promises {
             let is_known = matches!(commit.answered, Some((at, true)) if at < sent_at);
             is_known && !commit.expired && read_until.is_none_or(|until| until < commit.sent_at)
         });
-        assert!(lost.is_none(), "{lost:?} is lost, {read:?} is there"); // promise 2
+        assert!(lost.is_none(), "{lost:?} is lost, {read:?} is there"); // invariant 2
         let refused = read.iter().all(|c| matches!(c.answered, Some((_, false))));
-        assert!(read.is_empty() || !refused, "{read:?} was refused"); // promise 2
+        assert!(read.is_empty() || !refused, "{read:?} was refused"); // invariant 2
     }
 
-    /// Somebody asks for something to be deleted.
     pub(crate) fn deletion_begins(&mut self, group: usize) {
         self.groups[group].deletions += 1;
     }
@@ -201,12 +202,12 @@ impl Promises {
         self.groups[group].deletions -= 1;
     }
 
-    /// The coordinator has crashed, and with it whatever was asked.
+    /// Forgets all delete requests in flight, because the coordinator has crashed.
     pub(crate) fn deletions_end(&mut self) {
         self.groups.iter_mut().for_each(|group| group.deletions = 0);
     }
 
-    /// A record became durable.
+    /// Records and checks a record that has become durable.
     pub(crate) fn logged(&mut self, now: u64, group: usize, record: &Record) {
         let seen = &mut self.groups[group];
         match record {
@@ -222,7 +223,7 @@ impl Promises {
             } => {
                 let idle_for = seen.active_at.map_or(u64::MAX, |at| now - at);
                 let is_due = idle_for >= RETENTION_MS || seen.deletions > 0;
-                assert!(is_due, "an offset in use expired"); // promise 6
+                assert!(is_due, "an offset in use expired"); // invariant 6
                 let expired = partition.get();
                 let commits = self.commits.iter_mut();
                 let here = |c: &&mut Commit| c.group == group && c.partition == expired;

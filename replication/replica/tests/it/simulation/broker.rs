@@ -1,5 +1,5 @@
-//! A broker's side of the partition: has the role that metadata says, and drives it with the log, the
-//! journal and the clock.
+//! A simulated broker. It takes the role given by the metadata, and drives the state machine with
+//! its log, journal and clock.
 
 use std::time::Duration;
 
@@ -26,14 +26,14 @@ impl World {
         })
     }
 
-    /// Writes to the log; the journal syncs it later.
+    /// Writes an entry to the log without syncing it.
     pub(crate) fn write(&mut self, node: usize, entry: Entry) {
         let it = &mut self.nodes[node];
         it.process.log.apply(entry);
         it.disk.unsynced.push(entry);
     }
 
-    /// Takes over a committed record, if it is newer than the last one.
+    /// Applies committed metadata unless it is stale.
     pub(crate) fn learn(&mut self, node: usize, mut metadata: Metadata) {
         let is_obeyed = is_on(ClusterMutant::OldMetadataObeyed);
         let process = &mut self.nodes[node].process;
@@ -50,7 +50,7 @@ impl World {
         self.drive(node);
     }
 
-    /// Has the role that metadata says, once nothing is being done to the log.
+    /// Switches to the role given by the metadata, unless a step is in progress.
     pub(crate) fn settle(&mut self, node: usize) {
         let (now, marks) = (self.now(), self.marks(node));
         let (count, durability) = (self.count, self.durability());
@@ -103,7 +103,7 @@ impl World {
         self.moved(node);
     }
 
-    /// Tells the machine where the log stands.
+    /// Passes the log's current offsets to the state machine.
     pub(crate) fn moved(&mut self, node: usize) {
         let (now, marks) = (self.now(), self.marks(node));
         match &mut self.nodes[node].process.role {
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Does what the machine wants done, after whatever has happened.
+    /// Polls the state machine after an event, and schedules the next wakeup.
     pub(crate) fn drive(&mut self, node: usize) {
         match self.nodes[node].process.role {
             Role::None => {}
@@ -172,7 +172,7 @@ impl World {
         self.wake_no_later_than(node, next);
     }
 
-    /// Starts a sync of the journal if there is something to sync and none is under way.
+    /// Starts a journal sync if there are unsynced entries and no sync is in progress.
     fn sync(&mut self, node: usize) {
         let is_os = self.is_os();
         let it = &mut self.nodes[node];
@@ -181,7 +181,8 @@ impl World {
         if it.process.is_syncing || it.process.step.is_some() {
             return;
         }
-        // What a log remembers may be the evidence of a loss until a registration has reported it.
+        // Keep the stored high watermark until the broker has registered, because it may be the
+        // only evidence of a loss.
         if is_registered && it.process.log.high_watermark != high_watermark {
             self.write(node, Entry::HighWatermark(high_watermark));
         }
@@ -205,7 +206,7 @@ impl World {
         self.after(delay, event);
     }
 
-    /// The disk has synced; a paused process hears of it later.
+    /// Completes a sync. A paused process sees the completion when it resumes.
     pub(crate) fn on_synced(&mut self, event: Event) {
         let Event::Synced {
             node,

@@ -1,4 +1,4 @@
-//! Many lives, each from its own seed.
+//! Runs the simulation with many seeds.
 
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
@@ -16,7 +16,7 @@ pub(crate) const WRITTEN: Kind = Kind {
     durability: Durability::Written,
 };
 
-/// Lives once. *Errors*: the promise that was broken.
+/// Runs a simulation, and returns the panic message if an invariant is violated.
 pub(crate) fn live(world: &mut World) -> Result<(), String> {
     let result = panic::catch_unwind(AssertUnwindSafe(|| world.live()));
     result.map_err(|panic| match panic.downcast::<String>() {
@@ -27,7 +27,7 @@ pub(crate) fn live(world: &mut World) -> Result<(), String> {
     })
 }
 
-/// Lives a life for each seed; one that breaks a promise is told.
+/// Runs every seed. A failing seed is run again with tracing, and its trace is printed.
 fn live_all(seeds: Range<u64>, kind: Kind) {
     let mut acknowledged = 0;
     let count = seeds.end - seeds.start;

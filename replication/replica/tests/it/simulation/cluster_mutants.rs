@@ -1,38 +1,41 @@
-//! Deliberate faults of the cluster around the machines: of the controller, and of what a broker does at
-//! its start. They show that the simulated cluster follows the rules because it must.
+//! Deliberate bugs in the simulated controller and broker startup. They show that each rule of the
+//! cluster is necessary.
 
 types::mutants! {
-    /// A rule of the cluster that can be broken on purpose.
+    /// A bug that can be switched on for a test.
     pub enum ClusterMutant {
-        /// A replica whose disk was replaced keeps its place.
+        /// A replica stays in the ISR after its disk was replaced.
         BlankDiskKeepsPlace,
-        /// A leader is elected outside the in-sync and eligible replicas.
+        /// A leader is elected from outside the ISR and the eligible replicas.
         UncleanElection,
-        /// A broker that restarts goes on with its leaderships.
+        /// A restarted broker stays leader in the same epoch.
         LeadershipSurvivesRestart,
-        /// A broker obeys records from before its registration.
+        /// A broker acts on metadata from before its registration.
         OldMetadataObeyed,
-        /// A proposal is taken although the partition has changed since it was made.
+        /// A proposal with a stale partition epoch is accepted.
         OutdatedProposalTaken,
-        /// A registration that a process sent before it ended counts after that of the next one.
+        /// A delayed registration from a dead process overrides that of its successor.
         OldProcessRegistered,
-        /// A registration need not name the one that it replaces.
+        /// A registration is accepted without naming the broker epoch that it replaces.
         AnyRegistrationReplaced,
-        /// The eligible replicas stay when the minimum falls to the number of in-sync replicas.
+        /// The eligible replicas are kept when `min.insync.replicas` drops to the size of the ISR.
         EligibleStayAtMinimum,
-        /// The eligible replicas go when the minimum changes above the number of in-sync replicas.
+        /// The eligible replicas are cleared when `min.insync.replicas` changes to more than the
+        /// size of the ISR.
         EligibleGoBelowMinimum,
-        /// The minimum comes from a file that is changed node by node.
+        /// `min.insync.replicas` comes from a config file that is updated one node at a time.
         MinimumFromFile,
-        /// A broker whose disk was replaced may not return on the old one.
+        /// A broker whose disk was replaced cannot come back with the old disk.
         ReplacedDiskRefused,
-        /// After a kill, what recovery read counts as synced.
+        /// After a process crash, unsynced data from the page cache counts as synced.
         RecoveredCountsAsSynced,
-        /// With durability `os`, the first replica that is back is elected, not the one with most.
+        /// With durability `os`, the first replica to return is elected instead of the one with the
+        /// longest log.
         FirstLogElected,
-        /// With durability `os`, only the last in-sync replicas are compared, not all.
+        /// With durability `os`, only the logs of the last ISR are compared instead of all logs.
         FewLogsCompared,
-        /// With durability `os`, logs are compared by what was known before the partition had no leader.
+        /// With durability `os`, the election uses log positions reported before the partition lost
+        /// its leader.
         OldLogEndsCompared,
     }
 }

@@ -1,5 +1,5 @@
-//! The controller: one reliable log. Every change of the partition goes through `commit`, which keeps
-//! leader, in-sync and eligible replicas consistent in one record.
+//! The simulated controller, which never fails. Each change updates the leader, the ISR and the
+//! eligible replicas together in one record.
 
 use replica::{LogPosition, Proposal};
 use types::LeaderEpoch;
@@ -11,15 +11,15 @@ use crate::simulation::world::{CONTROLLER, World};
 
 pub(crate) struct Controller {
     pub(crate) metadata: Metadata,
-    /// When each broker was heard of last.
+    /// The time of each broker's last heartbeat.
     heard_at: [u64; NODES_MAX],
     pub(crate) directories: [u64; NODES_MAX],
     pub(crate) incarnations: [u64; NODES_MAX],
     replaced: Vec<u64>,
-    /// The logs as reported in the present leader epoch.
+    /// The log positions reported in the current leader epoch.
     logs: [Option<LogPosition>; NODES_MAX],
     broker_epoch: i64,
-    /// A broker is fenced that is silent for so long.
+    /// A broker is fenced after this long without a heartbeat.
     fencing_ms: u64,
 }
 
@@ -50,7 +50,8 @@ impl Controller {
 }
 
 impl World {
-    /// Commits other in-sync replicas. `lost` may miss records, and are not eligible either.
+    /// Commits a new ISR. The replicas in `lost` may lack records, so they do not become eligible
+    /// either.
     fn commit(&mut self, in_sync: Nodes, lost: Nodes, ends_leadership: bool) {
         let old = self.controller.metadata;
         let mut new = old;
@@ -67,7 +68,7 @@ impl World {
         self.publish(new);
     }
 
-    /// Commits a record and sends it to every broker, as far as the network delivers it.
+    /// Commits a record and sends it to every broker over the unreliable network.
     fn publish(&mut self, mut new: Metadata) {
         let old = self.controller.metadata;
         new.version += 1;
@@ -84,7 +85,7 @@ impl World {
         }
     }
 
-    /// Begins another leader epoch, with a leader if there is one to be had.
+    /// Starts a new leader epoch, with a leader if there is a candidate.
     fn elect(&mut self, new: &mut Metadata) {
         let had_leader = new.leader.is_some();
         new.leader = self.candidate(new);
@@ -119,8 +120,9 @@ impl World {
         }
     }
 
-    /// With durability `os`, a power failure may have hit all who had committed records. Whoever has
-    /// most is elected, once all have said what they have.
+    /// Picks the replica with the greatest log position once all have reported theirs. This is
+    /// needed with durability `os`, where a power failure may have hit every replica that had the
+    /// committed records.
     fn greatest_log(&self, new: &Metadata) -> Option<usize> {
         let is_fresh = new.leader.is_none() || is_on(ClusterMutant::OldLogEndsCompared);
         if !is_fresh {
@@ -258,13 +260,14 @@ impl World {
                 self.promises.end_if_broken();
             }
         } else {
-            // Refused, and resolved: the leader sees it by the partition epoch.
+            // Increment the partition epoch, so that the leader sees the rejected proposal as
+            // resolved.
             self.controller.metadata.partition_epoch += 1;
             self.publish(self.controller.metadata);
         }
     }
 
-    /// Fences brokers that were silent for too long.
+    /// Fences the brokers whose heartbeats have timed out.
     pub(crate) fn fence(&mut self) {
         for node in self.controller.metadata.alive.iter() {
             if self.now_ms - self.controller.heard_at[node] > self.controller.fencing_ms {
@@ -277,7 +280,7 @@ impl World {
         }
     }
 
-    /// Leadership moves while the leader is well.
+    /// Elects a leader again although the current one is healthy.
     pub(crate) fn move_leader(&mut self) {
         self.commit(self.controller.metadata.in_sync, Nodes::NONE, true);
     }

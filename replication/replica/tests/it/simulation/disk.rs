@@ -1,6 +1,7 @@
-//! One replica's disk: a synced image, and the journal entries written behind it.
+//! A simulated disk, which consists of a synced log and the journal entries written since.
 //!
-//! A kill keeps both. A power failure keeps the image and any prefix of the entries.
+//! Both survive a process crash. A power failure keeps the synced log and an arbitrary prefix of
+//! the entries.
 
 use replica::{EpochEnd, LogMarks, Step};
 use types::{LeaderEpoch, Offset};
@@ -25,18 +26,18 @@ pub(crate) enum Entry {
     Epoch(LeaderEpoch, usize),
     HighWatermark(usize),
     Truncate(usize),
-    /// The log is emptied and begins here.
+    /// Empties the log and restarts it at this offset.
     Restart(usize),
     DeleteTo(usize),
 }
 
-/// What the entries of a journal amount to.
+/// The result of applying journal entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     pub(crate) start: usize,
     pub(crate) records: Vec<Record>,
     pub(crate) high_watermark: usize,
-    /// The leader epochs whose start the log has reached.
+    /// The start offsets of the leader epochs that the log has reached.
     epochs: Vec<(LeaderEpoch, usize)>,
 }
 
@@ -45,7 +46,7 @@ impl Log {
         self.start + self.records.len()
     }
 
-    /// Returns the records in `[from, to)`, as far as the log has them.
+    /// Returns the records in `from..to`, clamped to the log's range.
     pub(crate) fn range(&self, from: usize, to: usize) -> &[Record] {
         let at = |place: usize| place.clamp(self.start, self.end()) - self.start;
         &self.records[at(from)..at(to.max(from))]
@@ -54,7 +55,8 @@ impl Log {
     pub(crate) fn apply(&mut self, entry: Entry) {
         match entry {
             Entry::Append(record) => {
-                // After two failovers a log is cut and goes on with an older epoch than it once had.
+                // After two failovers, a truncated log can continue with an epoch older than one
+                // that it had reached.
                 while self.epochs.last().is_some_and(|it| it.0 > record.epoch) {
                     self.epochs.pop();
                 }
@@ -81,7 +83,7 @@ impl Log {
         }
     }
 
-    /// The end of the log is gone; what it remembers of its high watermark is not.
+    /// Loses the records from `end` on, but keeps the stored high watermark.
     pub(crate) fn lose_from(&mut self, end: usize) {
         let high_watermark = self.high_watermark;
         self.apply(Entry::Truncate(end));
@@ -121,7 +123,7 @@ impl Log {
     }
 }
 
-/// Returns the journal entry of a step that removes something.
+/// Returns the journal entry for a truncation or a restart.
 pub(crate) fn entry_of(step: Step) -> Option<Entry> {
     match step {
         Step::Append => None,
@@ -131,18 +133,18 @@ pub(crate) fn entry_of(step: Step) -> Option<Entry> {
 }
 
 pub(crate) struct Disk {
-    /// The identity of the data directory, new on a blank disk.
+    /// The ID of the data directory. A blank disk has a new one.
     pub(crate) directory: u64,
-    /// Raised and synced at every start.
+    /// Incremented durably at every start.
     pub(crate) incarnation: u64,
     /// The boot ID at the last start.
     pub(crate) boot: u64,
-    /// The broker epoch of a process that ended in order.
+    /// The broker epoch in the clean shutdown marker, if there is one.
     pub(crate) clean_shutdown: Option<i64>,
     pub(crate) has_unreported_loss: bool,
     pub(crate) synced: Log,
     pub(crate) unsynced: Vec<Entry>,
-    /// How many entries were ever synced.
+    /// The total number of entries synced so far.
     pub(crate) synced_count: usize,
 }
 
@@ -160,12 +162,12 @@ impl Disk {
         }
     }
 
-    /// Returns how many entries were ever written.
+    /// Returns the total number of entries written so far.
     pub(crate) fn entry_count(&self) -> usize {
         self.synced_count + self.unsynced.len()
     }
 
-    /// Makes the first `count` entries ever written safe.
+    /// Syncs entries until `count` have been synced in total.
     pub(crate) fn sync(&mut self, count: usize) {
         let new = count.saturating_sub(self.synced_count);
         for entry in self.unsynced.drain(..new) {
@@ -174,7 +176,7 @@ impl Disk {
         self.synced_count += new;
     }
 
-    /// Returns what a starting process reads.
+    /// Returns the log that a starting process reads, including unsynced entries.
     pub(crate) fn read(&self) -> Log {
         let mut log = self.synced.clone();
         self.unsynced.iter().for_each(|&entry| log.apply(entry));

@@ -1,4 +1,4 @@
-//! What goes wrong. Disks are only taken while the promise is to survive it.
+//! Fault injection. A disk is lost only if the durability guarantee covers the loss.
 
 use crate::simulation::disk::Disk;
 use crate::simulation::messages::Event;
@@ -7,7 +7,7 @@ use crate::simulation::process::Process;
 use crate::simulation::world::{CONTROLLER, World};
 
 impl World {
-    /// Ends a process; it starts again after `pause_ms`.
+    /// Kills a process and restarts it after `pause_ms`.
     pub(crate) fn stop(&mut self, node: usize, pause_ms: u64) {
         let it = &mut self.nodes[node];
         (it.is_up, it.paused_until) = (false, 0);
@@ -17,7 +17,7 @@ impl World {
         self.after(pause_ms, Event::Start { node, life });
     }
 
-    /// Faster than a broker is fenced, or not.
+    /// Draws a downtime. Half of them are far shorter than the fencing timeout.
     fn downtime(&mut self) -> u64 {
         if self.chance.permille(500) {
             self.chance.between(1, 30)
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// A broker stops in order: everything is synced, and the marker says so.
+    /// Shuts a broker down cleanly, which syncs all data and writes the marker.
     fn shut_down(&mut self, node: usize) {
         let it = &mut self.nodes[node];
         let Some(epoch) = it.process.broker_epoch.filter(|_| it.is_up) else {
@@ -158,7 +158,7 @@ impl World {
         let hosts: Vec<usize> = (0..self.count).chain([CONTROLLER]).collect();
         let other = hosts[self.chance.below(hosts.len())];
         match self.chance.between(0, 5) {
-            // Alone, but clients reach it.
+            // The node is isolated from the cluster, but clients can still reach it.
             0 => {
                 for host in hosts {
                     (self.is_cut[node][host], self.is_cut[host][node]) = (true, true);
@@ -169,7 +169,7 @@ impl World {
                 .for_each(|host| self.is_cut[node][host] = true),
             2 => (self.is_cut[node][other], self.is_cut[other][node]) = (true, true),
             3 => self.is_cut[node][other] = true,
-            // The leader learns nothing, but is not fenced.
+            // The leader receives no metadata, but its heartbeats keep it from being fenced.
             4 => {
                 if let Some(leader) = self.controller.metadata.leader {
                     self.is_cut[CONTROLLER][leader] = true;
@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    /// Returns all who lost data and have not joined since.
+    /// Records that a node has lost data.
     fn lost_data(&mut self, node: usize) {
         let disk = &self.nodes[node].disk;
         let (directory, incarnation) = (disk.directory, disk.incarnation + 1);
@@ -202,7 +202,8 @@ impl World {
         self.promises.lost_data(node, directory, incarnation, epoch);
     }
 
-    /// Replicas have joined the in-sync ones: they have copied what they had lost.
+    /// Records that replicas have joined the ISR, which means that they have recovered any lost
+    /// data.
     pub(crate) fn joined(&mut self, nodes: Nodes) {
         for node in nodes.iter() {
             let directory = self.controller.directories[node];

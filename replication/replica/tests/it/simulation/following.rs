@@ -1,4 +1,4 @@
-//! A broker that follows: it fetches, and does to its log what the machine says.
+//! The follower side of a simulated broker, which sends fetches and executes steps.
 
 use replica::{Answer, Fetch, Relation, Step};
 
@@ -28,7 +28,7 @@ impl World {
         }
     }
 
-    /// The log takes over what its leader's has besides records.
+    /// Applies the leader's log start offset and epoch to the local log.
     fn inherit(&mut self, node: usize) {
         let process = &self.nodes[node].process;
         let Role::Follower(follower) = &process.role else {
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// A log is cut, or begins anew: durably, and after everything that was written before.
+    /// Completes a truncation or restart, which also syncs all earlier writes.
     pub(crate) fn on_reshaped(&mut self, node: usize) {
         let it = &mut self.nodes[node];
         if it.paused_until > self.now_ms {

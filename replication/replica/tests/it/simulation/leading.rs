@@ -1,4 +1,4 @@
-//! A broker that leads: it takes records, answers fetches and tells producers what is committed.
+//! The leader side of a simulated broker, which serves produce and fetch requests.
 
 use replica::{Acknowledgement, Answer, Relation};
 
@@ -7,9 +7,9 @@ use crate::simulation::messages::{Asked, Message, index};
 use crate::simulation::process::{Parked, Role};
 use crate::simulation::world::{CLIENT, CONTROLLER, World};
 
-/// A leader holds a fetch back for so long if it has nothing to say.
+/// The time for which a leader delays a fetch when it has nothing new to send.
 const FETCH_WAIT_MS: u64 = 60;
-/// The most records of one answer.
+/// The maximum number of records in a response.
 const ANSWER_RECORDS_MAX: usize = 64;
 
 impl World {
@@ -27,7 +27,8 @@ impl World {
         }
     }
 
-    /// Answers a fetch that waited if there are records, news of the leader, or no time left.
+    /// Completes a parked fetch if there are new records, the leader's marks have changed, or it
+    /// has timed out.
     fn answer_parked(&mut self, node: usize, follower: usize) {
         let process = &mut self.nodes[node].process;
         let (Some(parked), Role::Leader(leader)) = (process.parked[follower], &process.role) else {
@@ -95,7 +96,7 @@ impl World {
         self.drive(node);
     }
 
-    /// Answers the producers whose records are committed.
+    /// Acknowledges the produce requests whose records are committed.
     pub(crate) fn acknowledge(&mut self, node: usize) {
         let process = &mut self.nodes[node].process;
         let Role::Leader(leader) = &process.role else {
@@ -113,7 +114,7 @@ impl World {
         }
     }
 
-    /// A leader deletes old records.
+    /// Deletes a random prefix of the committed records if `node` is the leader.
     pub(crate) fn delete_records(&mut self, node: usize) {
         let process = &self.nodes[node].process;
         let (start, high_watermark) = (process.log.start, place(process.high_watermark()));

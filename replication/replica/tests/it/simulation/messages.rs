@@ -1,4 +1,4 @@
-//! What travels through the network, and what happens in time.
+//! The simulation's network messages, events and node sets.
 
 use replica::{
     Answer, Broker, BrokerEpoch, Durability, Fetch, LogPosition, Partition, PartitionEpoch,
@@ -9,7 +9,7 @@ use types::{LeaderEpoch, NodeId};
 use crate::simulation::disk::Record;
 use crate::simulation::nodes::{NODES_MAX, Nodes};
 
-/// The partition as committed. Brokers get it as a stream, and take newer versions only.
+/// The committed state of the partition. Brokers ignore any version that is not newer than theirs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Metadata {
     pub(crate) version: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Metadata {
     pub(crate) in_sync: Nodes,
     pub(crate) eligible: Nodes,
     pub(crate) min_isr: usize,
-    /// Registered and not fenced.
+    /// The brokers that are registered and not fenced.
     pub(crate) alive: Nodes,
     pub(crate) broker_epochs: [i64; NODES_MAX],
 }
@@ -33,7 +33,7 @@ pub(crate) fn index(node: NodeId) -> usize {
 }
 
 impl Metadata {
-    /// Hands the partition to `use_it` as the machines take it.
+    /// Converts the metadata to a [`Partition`] and passes it to `use_it`.
     pub(crate) fn with_partition<T>(
         &self,
         count: usize,
@@ -54,7 +54,7 @@ impl Metadata {
             min_isr: self.min_isr,
             durability,
             unclean_epoch: None,
-            // No log is ever emptied here.
+            // This keeps followers from restarting an empty log at a lower offset.
             is_electable: true,
             replicas: &replicas[..count],
         })
@@ -68,17 +68,18 @@ impl Metadata {
     }
 }
 
-/// What a broker says of itself when it starts.
+/// A broker's registration request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) directory: u64,
     pub(crate) incarnation: u64,
-    /// The broker epoch that this registration ends.
+    /// The broker epoch that this registration supersedes.
     pub(crate) replaces: i64,
     pub(crate) keeps_place: bool,
 }
 
-/// A fetch on its connection: the answer reaches the process that asked, or none.
+/// A fetch and its sender. As on a real connection, only the sending process can receive the
+/// response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked {
     pub(crate) by: Broker,
@@ -128,12 +129,13 @@ pub(crate) enum Event {
         to: usize,
         message: Box<Message>,
     },
-    /// A deadline of a broker has come.
+    /// A broker's timer fires.
     Wake {
         node: usize,
         life: u64,
     },
-    /// A broker's journal has synced its first `count` entries; the log ended at `end` then.
+    /// A broker's journal has synced its first `count` entries. `end` is the log end offset when
+    /// the sync began.
     Synced {
         node: usize,
         life: u64,
@@ -141,7 +143,7 @@ pub(crate) enum Event {
         end: usize,
         truncations: u64,
     },
-    /// A log was cut or begun anew, durably.
+    /// A truncation or restart has become durable.
     Reshaped {
         node: usize,
         life: u64,
@@ -150,12 +152,12 @@ pub(crate) enum Event {
         node: usize,
         life: u64,
     },
-    /// A broker has read its disk.
+    /// A broker has finished log recovery.
     Recovered {
         node: usize,
         life: u64,
     },
-    /// Somebody edits a broker's configuration file.
+    /// An operator edits a broker's config file.
     MinimumInFile {
         node: usize,
         min_isr: usize,

@@ -1,11 +1,10 @@
-//! Whole lives of a partition, each from one seed: three replicas or five, a controller, a network that
-//! loses, delays and repeats messages, brokers that crash, pause and lose their power or their disk.
+//! A deterministic simulation of one partition with three or five replicas. The network drops,
+//! delays and duplicates messages, and brokers crash, pause, lose power or lose their disks.
 //!
-//! The brokers run the machines of this package as the broker does. The controller stands for the
-//! replicated one and follows the same rules; it is reliable, and what it sends is not. A life that
-//! breaks a promise is named by its seed, which is the whole bug report. That the promises can be
-//! broken is shown with mutants, of the package and of the cluster around it:
-//! `cargo test -p riverrun-replica --features mutants`.
+//! The simulated brokers drive this crate's state machines as the real broker does. The simulated
+//! controller follows the rules of the real one. It never fails, but its messages can be lost. The
+//! seed is enough to reproduce a failure. Mutants of this crate and of the simulated cluster show
+//! that the checks can fail: `cargo test -p riverrun-replica --features mutants`.
 
 mod broker;
 mod campaign;

@@ -1,4 +1,4 @@
-//! Every rule is left out in turn, and somebody must notice.
+//! Enables each mutant in turn and checks that a test or a simulation run catches it.
 
 use std::panic;
 
@@ -15,10 +15,11 @@ use crate::simulation::campaign::{SYNCED, WRITTEN, live};
 use crate::simulation::cluster_mutants::{self, ClusterMutant};
 use crate::simulation::world::{Kind, World};
 
-/// Many seeds more, should a life no longer show a mutant: every change of the simulation changes lives.
+/// The number of seeds to try if the recorded one no longer catches a mutant. Any change to the
+/// simulation changes the runs.
 const SEEDS_MAX: u64 = 2_000;
 
-/// What fails without a rule.
+/// The simulation run or test that catches a mutant.
 enum Witness {
     Life(Kind, u64),
     Test(fn()),
@@ -53,16 +54,17 @@ fn witness(mutant: Mutant) -> Witness {
         Mutant::FollowerPromisesWritten => Life(SYNCED, 33),
         Mutant::TruncatedToWatermark => Life(SYNCED, 14),
         Mutant::TruncatedByLateAnswer => Life(SYNCED, 15),
-        // Thousands of lives do not show it.
+        // Thousands of simulation runs do not catch this mutant.
         Mutant::EmptyEpochIgnored => Test(a_log_takes_over_the_start_and_the_epoch_of_its_leader),
         Mutant::ShortLogKeepsPlace => Life(SYNCED, 7),
         Mutant::PowerFailureIgnored => Life(WRITTEN, 5),
-        // A life has no reader that asks a leader which is none any more; the simulated clusters have.
+        // This simulation never reads from a stale leader. The cluster simulation does.
         Mutant::NewerLeaderIgnored => {
             Test(a_leader_is_sure_when_no_newer_one_can_have_committed_anything)
         }
         Mutant::LossForgotten => Life(WRITTEN, 27),
-        // A life has no reassignment, deletion or compaction; the simulated clusters have.
+        // This simulation has no reassignment, topic deletion or compaction. The cluster simulation
+        // does.
         Mutant::ProgressOutlivesReplica => {
             Test(a_replica_that_is_added_again_joins_only_by_what_its_new_log_has)
         }
@@ -97,7 +99,7 @@ fn cluster_witness(mutant: ClusterMutant) -> Witness {
 #[test]
 fn every_mutant_of_leaders_and_followers_is_noticed() {
     for &mutant in Mutant::ALL {
-        // The mutant is this thread's alone.
+        // The mutant is thread-local, so other tests are unaffected.
         choose(Some(mutant));
         let is_noticed = witness(mutant).notices();
         choose(None);

@@ -1,6 +1,6 @@
 //! Sets of brokers, by index.
 
-/// How many brokers there can be.
+/// The maximum number of brokers.
 pub(crate) const NODES_MAX: usize = 5;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! What a broker's process knows of the partition; gone when it ends.
+//! The in-memory state of a broker process, which is lost when the process exits.
 
 use replica::{Follower, Leader, LeaderMarks, Shutdown, Step};
 use types::{LeaderEpoch, Monotonic, Offset};
@@ -9,14 +9,14 @@ use crate::simulation::nodes::NODES_MAX;
 
 #[derive(Default)]
 pub(crate) enum Role {
-    /// Metadata has not said yet.
+    /// No metadata has been received yet.
     #[default]
     None,
     Leader(Leader),
     Follower(Follower),
 }
 
-/// A fetch that waits for something to say.
+/// A fetch that is waiting for new data.
 #[derive(Clone, Copy)]
 pub(crate) struct Parked {
     pub(crate) asked: Asked,
@@ -31,21 +31,21 @@ pub(crate) struct Process {
     pub(crate) shutdown: Shutdown,
     pub(crate) recovered_high_watermark: usize,
     pub(crate) broker_epoch: Option<i64>,
-    /// The broker epoch that registering is to end.
+    /// The broker epoch that the registration will supersede.
     pub(crate) replaces: i64,
     pub(crate) metadata: Option<Metadata>,
     pub(crate) min_in_file: usize,
     pub(crate) role: Role,
-    /// What is being done to the log; the role changes after it.
+    /// The step in progress. Role changes wait until it completes.
     pub(crate) step: Option<Step>,
-    /// The high watermark that consumers were shown.
+    /// The high watermark last exposed to consumers.
     pub(crate) shown: usize,
-    /// The leader epoch in which the log was last found to match, or led.
+    /// The latest epoch in which this replica was the leader or its log matched the leader's.
     pub(crate) matched_epoch: LeaderEpoch,
-    /// Where the appends of waiting producers end, and what they sent.
+    /// The end offset and value of each unacknowledged produce request.
     pub(crate) produces: Vec<(usize, u64)>,
     pub(crate) parked: [Option<Parked>; NODES_MAX],
-    /// What each follower was told last.
+    /// The marks last sent to each follower.
     pub(crate) told: [Option<LeaderMarks>; NODES_MAX],
     pub(crate) heartbeat_at: u64,
     pub(crate) wake_at: u64,

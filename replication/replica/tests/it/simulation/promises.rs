@@ -1,13 +1,17 @@
-//! What replication promises, checked against all that consumers and producers could see.
+//! The invariants of replication, checked against everything that consumers and producers can
+//! observe.
 //!
-//! 1. Whatever a replica shows below its high watermark stays as it is, on every replica.
-//! 2. An acknowledged record is committed, at its offset.
-//! 3. A new leader has everything that is committed.
-//! 4. When all is healed, the partition serves, every replica is in sync, and their logs agree.
+//! 1. A record below any replica's high watermark never changes, on any replica.
+//! 2. An acknowledged record is committed at its offset.
+//! 3. A new leader has all committed records.
+//! 4. After the faults end, the partition is available, every replica is in sync, and the logs
+//!    agree.
 //!
-//! That holds while fewer *holders* than the minimum have lost their disk, or for `os` their power, and
-//! not joined again since. Holders are the in-sync replicas as of when they last reached the minimum, and
-//! those who joined since. Beyond it, only `os` goes on, and may lose what no disk has any more.
+//! These hold while fewer than `min.insync.replicas` *custodians* have lost data and not yet
+//! rejoined the ISR. A replica loses data with its disk or, with durability `os`, in a power
+//! failure. The custodians are the members of the last ISR that met the minimum, plus any replicas
+//! that have joined since. Beyond that limit only runs with `os` continue, and they may lose only
+//! records that are on no disk.
 
 use types::LeaderEpoch;
 
@@ -17,16 +21,17 @@ use crate::simulation::nodes::{NODES_MAX, Nodes};
 use crate::simulation::world::World;
 
 pub(crate) struct Promises {
-    /// Everything that consumers could have read, from offset 0 on.
+    /// All records that consumers could have read, starting at offset 0.
     committed: Vec<Record>,
-    /// Leaders have deleted records below.
+    /// The highest offset up to which a leader has deleted records.
     deleted_to: usize,
     holders: Nodes,
-    /// The minimum that held when the holders were last all in sync, or a lower one since.
+    /// The lowest `min.insync.replicas` since the ISR last met the minimum.
     least_minimum: usize,
-    /// Who lost data, with the directory and incarnation that make it good by joining.
+    /// For each node that has lost data, the directory and minimum incarnation with which it must
+    /// rejoin the ISR to count as recovered.
     hit: [Option<(u64, u64)>; NODES_MAX],
-    /// The promise ended in the first of these leader epochs, and last in the second.
+    /// The first and last leader epochs in which too many custodians lost data.
     may_lose: Option<(LeaderEpoch, LeaderEpoch)>,
     loss_epoch: LeaderEpoch,
     is_over: bool,
@@ -46,12 +51,13 @@ impl Promises {
         }
     }
 
-    /// Whether nothing is promised any more.
+    /// Returns whether the guarantees no longer apply, which ends the run.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// A disk was lost while its replica joined: the holders are fewer than anybody could know.
+    /// Ends the run if too many custodians have lost data. This can happen if a disk is lost while
+    /// its replica is joining the ISR, which the controller cannot know.
     pub(crate) fn end_if_broken(&mut self) {
         self.is_over = !self.survives(self.hit());
     }
@@ -108,7 +114,7 @@ impl Promises {
         }
     }
 
-    /// Returns up to where a log has what is committed.
+    /// Returns the offset up to which `log` agrees with the committed records.
     fn agreement(&self, log: &Log) -> usize {
         if log.start > self.deleted_to {
             return 0;
@@ -120,12 +126,12 @@ impl Promises {
 }
 
 impl World {
-    /// Consumers may read up to the high watermark of a replica.
+    /// Checks the records that a replica's high watermark has newly exposed to consumers.
     pub(crate) fn show(&mut self, node: usize) {
         let process = &mut self.nodes[node].process;
         let high_watermark = usize::try_from(process.high_watermark().get()).unwrap();
         let from = std::mem::replace(&mut process.shown, high_watermark);
-        // One that has not seen the loss yet shows what was lost.
+        // A replica that has not yet seen a permitted loss still exposes the lost records.
         if process.matched_epoch < self.promises.loss_epoch {
             return;
         }
@@ -150,12 +156,12 @@ impl World {
         }
     }
 
-    /// A new leader has everything that was ever committed.
+    /// Checks that a new leader has all committed records.
     pub(crate) fn check_new_leader(&mut self, node: usize, epoch: LeaderEpoch) {
         let promises = &mut self.promises;
         let is_allowed = promises.may_lose.is_some_and(|(since, _)| epoch > since);
         if epoch != self.controller.metadata.leader_epoch && !is_allowed {
-            // It learns of a past epoch.
+            // The broker is applying an epoch that has already ended.
             return;
         }
         if is_allowed {
@@ -166,7 +172,7 @@ impl World {
         if has == all {
             return;
         }
-        // Even an allowed loss takes only what no disk has any more.
+        // Even a permitted loss must not drop records that some disk still has.
         let disks = self
             .nodes
             .iter()

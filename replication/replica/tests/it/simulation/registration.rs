@@ -1,4 +1,4 @@
-//! How a broker starts: it reads its disk, judges what it finds, and registers.
+//! Broker startup: log recovery, the check for data loss, and registration.
 
 use replica::{BrokerEpoch, Recovered, Shutdown, keeps_place};
 
@@ -19,7 +19,8 @@ impl World {
         self.after(delay, Event::Recovered { node, life });
     }
 
-    /// The disk is read, and synced anew: what a kill left in the page cache may be gone tomorrow.
+    /// Recovers the log. It is synced first, because data that a crash left in the page cache could
+    /// still be lost.
     pub(crate) fn recover(&mut self, node: usize) {
         let min_in_file = self.controller.metadata.min_isr;
         let it = &mut self.nodes[node];
@@ -35,13 +36,14 @@ impl World {
         };
         it.process = Process::recovered(log, shutdown, min_in_file);
         self.judge(node);
-        // Not before the verdict is written down: the old boot ID is the evidence.
+        // Update the boot ID only after any loss has been recorded, because the old ID is the
+        // evidence.
         let it = &mut self.nodes[node];
         it.disk.boot = it.boot;
         self.wake(node);
     }
 
-    /// Returns whether the replica keeps its place; writes down that it does not.
+    /// Returns whether the log is intact, and records a loss on disk if it is not.
     fn judge(&mut self, node: usize) -> bool {
         let durability = self.durability();
         let it = &mut self.nodes[node];

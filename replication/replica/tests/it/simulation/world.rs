@@ -1,4 +1,4 @@
-//! Time, the network, and the loop that lives one life.
+//! The simulation's clock, network and event loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,45 +18,44 @@ pub(crate) const CONTROLLER: usize = NODES_MAX;
 pub(crate) const CLIENT: usize = NODES_MAX + 1;
 const HOSTS: usize = NODES_MAX + 2;
 
-/// How long things go wrong.
+/// The length of the fault injection phase.
 pub(crate) const TROUBLE_MS: u64 = 20_000;
-/// How long the healed cluster has to serve, and to be whole again.
+/// The time allowed for the cluster to recover after the faults end.
 const HEALING_MS: u64 = 10_000;
 
-/// What a life is like, besides its seed.
+/// The parameters of a run other than its seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Kind {
-    /// How many replicas the partition has.
     pub(crate) replicas: usize,
     pub(crate) durability: Durability,
 }
 
-/// A machine with a broker.
+/// A machine that runs one broker.
 pub(crate) struct Node {
     pub(crate) disk: Disk,
-    /// A disk that was taken out, and may come back.
+    /// A disk that was removed and may be put back.
     pub(crate) shelf: Option<Disk>,
     pub(crate) process: Process,
     pub(crate) is_up: bool,
-    /// Counts processes: events of an ended one are dropped.
+    /// Incremented when a process exits, so that its remaining events are ignored.
     pub(crate) life: u64,
-    /// Counts starts of the machine.
+    /// Incremented on each reboot.
     pub(crate) boot: u64,
     pub(crate) paused_until: u64,
-    /// What every sync takes longer.
+    /// The extra latency of every sync.
     pub(crate) slow_ms: u64,
 }
 
-/// How bad the network and the times are in this life.
+/// The fault rates of one run.
 pub(crate) struct Weather {
     pub(crate) loss_permille: u64,
     repeat_permille: u64,
     delay_ms: u64,
-    /// Messages that take seconds.
+    /// The share of messages that are delayed by seconds.
     pub(crate) late_permille: u64,
-    /// The longest time between two troubles.
+    /// The maximum interval between two faults.
     pub(crate) calm_ms: u64,
-    /// Disks may be lost while others are.
+    /// Whether half or more of the replicas may have lost data at the same time.
     pub(crate) is_harsh: bool,
 }
 
@@ -83,16 +82,16 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) controller: Controller,
     pub(crate) promises: Promises,
-    /// Which hosts cannot reach which.
+    /// Whether messages are dropped, indexed by sender and then receiver.
     pub(crate) is_cut: [[bool; HOSTS]; HOSTS],
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
-    /// How many records clients have sent.
+    /// The number of records that clients have sent.
     produced: u64,
     produced_before_healing: u64,
     is_served: bool,
     pub(crate) acknowledged: u64,
-    /// What happened, if somebody wants to know.
+    /// The trace of the run, if tracing is enabled.
     story: Option<Vec<String>>,
 }
 
@@ -137,7 +136,7 @@ impl World {
         }
     }
 
-    /// Lives: trouble, then healing. *Panics*: when a promise is broken.
+    /// Injects faults and then lets the cluster recover. Panics if an invariant is violated.
     pub(crate) fn live(&mut self) {
         for node in 0..self.count {
             self.start(node);
@@ -192,7 +191,7 @@ impl World {
         }
     }
 
-    /// Returns the last lines of what happened.
+    /// Returns the last lines of the trace.
     pub(crate) fn story(&self) -> String {
         let lines = self.story.iter().flatten();
         let skipped = lines.clone().count().saturating_sub(STORY_LINES);
@@ -265,7 +264,7 @@ impl World {
         self.nodes[node].life == life && self.nodes[node].is_up
     }
 
-    /// Hands over a message; a paused process takes it later.
+    /// Delivers a message, or postpones it if the receiver is paused.
     fn deliver(&mut self, from: usize, to: usize, message: Box<Message>) {
         if to == CLIENT {
             return self.on_produced(&message);
@@ -324,7 +323,7 @@ impl World {
         }
     }
 
-    /// A client sends a record, mostly to the leader.
+    /// Sends a record, usually to the current leader.
     fn produce(&mut self) {
         self.produced += 1;
         let value = self.produced;
@@ -349,5 +348,5 @@ impl World {
     }
 }
 
-/// How much of a life is told.
+/// The number of trace lines to print for a failed run.
 const STORY_LINES: usize = 300;
