@@ -1,8 +1,9 @@
-//! Durable appends on the real kernel: one shard, 256 appends outstanding, each acknowledged after
-//! the journal's sync. What one partition reaches is the measure for a thousand.
+//! Durable appends on the real kernel, with one shard and 256 outstanding appends. Each append is
+//! acknowledged after the journal sync. The single-partition result is the baseline for 1,000
+//! partitions.
 //!
-//! The directory is the system's temporary one, or `RIVERRUN_TEST_DIR`; what it lies on is measured
-//! along. Inputs are named by batch size in bytes and number of partitions.
+//! Data is written to `RIVERRUN_TEST_DIR` or the system's temporary directory, so the results
+//! depend on that file system. Inputs are named by batch size in bytes and partition count.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use record::{Batch, BatchBuilder, Compression, NewRecord};
-use runtime::{LaunchOptions, LongWork, Mesh, Queue, TaskGroup};
+use runtime::{BlockingWork, LaunchOptions, Mesh, Queue, TaskGroup};
 use storage::{
     AppendContext, AppendError, DataDir, FirstBatch, FirstSequence, KnownLogs, Log, LogConfig,
     LogId, OpenLog, ReadLimits, ShardStore, StoreOptions, replay_journals,
@@ -25,10 +26,10 @@ use types::{
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-/// Appends under way at a time.
+/// The number of concurrent appends.
 const OUTSTANDING: u64 = 256;
 
-/// Appends of one iteration: enough for the ring to lap and the checkpoints to take part.
+/// Appends per iteration. This is enough to wrap the ring and to trigger checkpoints.
 const ITERATION: u64 = 16_384;
 
 /// Batch size in bytes, and number of partitions.
@@ -76,7 +77,7 @@ async fn open(path: &Path, partitions: u32) -> (DataDir, ShardStore, Vec<Rc<Log>
     let logs: Vec<OpenLog> = logs.collect();
     let ids: Vec<Incarnation> = logs.iter().map(|log| log.id.incarnation).collect();
     let options = StoreOptions::default();
-    let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, LongWork::new())
+    let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, BlockingWork::new())
         .await
         .expect("a store in a fresh directory");
     let handles = ids.iter().map(|id| store.log(*id).expect("it was opened"));
@@ -84,7 +85,7 @@ async fn open(path: &Path, partitions: u32) -> (DataDir, ShardStore, Vec<Rc<Log>
     (dir, store, handles)
 }
 
-/// Appends and waits, until the count is used up.
+/// Appends one batch at a time and waits for each acknowledgement, until `left` reaches zero.
 async fn client(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
     let batch = Batch::parse(&bytes).expect("it was built");
     let checked = record::check_stored(batch).expect("it was built");
@@ -122,7 +123,7 @@ fn appends(path: PathBuf, size: usize, partitions: u32, count: u64) -> Duration 
             let (_dir, store, logs) = open(&path, partitions).await;
             let logs = Rc::new(logs);
             let bytes = batch(size);
-            // Every partition once, so that its files are there.
+            // Append to every partition once, so that file creation is not measured.
             let warm = Rc::new(Cell::new(u64::from(partitions)));
             client(Rc::clone(&logs), bytes.clone(), warm).await;
             let left = Rc::new(Cell::new(count));
@@ -167,7 +168,7 @@ fn durable_appends(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Consumers that read after a restart.
+/// The number of consumers that read after a restart.
 const CONSUMERS: usize = 16;
 
 /// Reads the last batch of each log.
@@ -185,8 +186,8 @@ async fn read_last(logs: Vec<Rc<Log>>) {
     }
 }
 
-/// Kills a shard with a thousand partitions under way, and times the next start until every log is
-/// open and has answered a read of its last batch.
+/// Kills a shard with 1,000 active partitions and times the restart, up to the point where every
+/// log is open and its last batch has been read.
 fn restart(criterion: &mut Criterion) {
     let base = std::env::var_os("RIVERRUN_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let path = base.join(format!("riverrun-bench-{}", std::process::id()));
@@ -208,10 +209,10 @@ fn restart(criterion: &mut Criterion) {
     }
 }
 
-/// Partitions of the restart.
+/// The number of partitions in the restart benchmark.
 const PARTITIONS: u32 = 1_000;
 
-/// Appends of 1 KiB before each kill: more than the ring holds.
+/// The number of 1 KiB appends before each kill. Together they exceed the size of the ring.
 const RESTART_APPENDS: u64 = 100_000;
 
 async fn reopen(path: &Path) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
@@ -232,7 +233,7 @@ async fn reopen(path: &Path) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
         ShardId(0),
         StoreOptions::default(),
         logs,
-        LongWork::new(),
+        BlockingWork::new(),
     )
     .await;
     let store = store.expect("the store opens");

@@ -1,7 +1,7 @@
-//! Checking and building record batches: what the produce path pays a batch.
+//! The per-batch cost of validating and building record batches.
 //!
-//! Inputs are named by codec, batch size and record size in bytes, before compression. The checksum
-//! of the same bytes stands beside the checks, since it is their floor.
+//! Inputs are named by codec, batch size and record size, in bytes before compression. The checksum
+//! is also measured on its own, because it is a lower bound for validation.
 
 use std::hint::black_box;
 
@@ -31,7 +31,7 @@ fn rules() -> Rules {
     }
 }
 
-/// Makes text with some repetition, about what logs have.
+/// Generates text that is about as repetitive as application logs.
 fn values(record_size: usize, count: usize) -> Vec<Vec<u8>> {
     let mut state: u32 = 1;
     let mut word = || {

@@ -1,7 +1,7 @@
-//! The frame codec: one group for each hot function, inputs named by their size.
+//! The frame codec, with one group for each hot function. Inputs are named by size.
 //!
-//! What the figures should show: the cost of a Produce request does not grow with its record
-//! bytes, only with its partitions; neither does that of a Fetch answer.
+//! The cost of a Produce request or a Fetch response should grow with the number of partitions, but
+//! not with the size of the records.
 
 use std::hint::black_box;
 
@@ -12,7 +12,7 @@ use wire::messages::topic::TopicRef;
 use wire::messages::{fetch, metadata, produce};
 use wire::{Call, Message, frame};
 
-/// Partitions of one request, and the bytes of records for each.
+/// Partitions per request, and record bytes per partition.
 const SHAPES: [(i32, usize); 3] = [(1, 1024), (1, 1024 * 1024), (100, 1024)];
 
 const VERSION: i16 = 9;
@@ -21,7 +21,7 @@ fn shape_name(partitions: i32, size_bytes: usize) -> String {
     format!("{partitions}x{size_bytes}B")
 }
 
-/// Returns a frame as the broker reads it: whole, in one piece, without its length.
+/// Encodes a request as the broker sees it: one contiguous frame without the length prefix.
 fn frame_of<C: Call>(request: &C, version: i16) -> Bytes {
     let parts = frame::request(request, version, 7, None).expect("the version can say it");
     Bytes::from(parts.concat()).slice(frame::LENGTH_SIZE..)
@@ -45,7 +45,7 @@ fn produce_frame(partitions: i32, size_bytes: usize) -> Bytes {
     frame_of(&request, VERSION)
 }
 
-/// Reads header and request, and takes every partition's records as a shared slice.
+/// Parses the header and the request, and takes each partition's records as a shared slice.
 fn produce_request(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wire/produce_request");
     for (partitions, size_bytes) in SHAPES {
@@ -66,7 +66,7 @@ fn produce_request(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Writes the answer to a request that was read as a view.
+/// Encodes the response to a request that was parsed as a view.
 fn produce_answer(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wire/produce_answer");
     for (partitions, size_bytes) in SHAPES {
@@ -90,7 +90,7 @@ fn produce_answer(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Writes a Fetch answer around record bytes that stay where they are.
+/// Encodes a Fetch response without copying the record bytes.
 fn fetch_answer(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wire/fetch_answer");
     for (partitions, size_bytes) in SHAPES {
@@ -122,7 +122,7 @@ fn write_fetch_answer(partitions: i32, records: &Bytes) -> Vec<frame::Part<Bytes
     written().expect("the version can say it")
 }
 
-/// Reads a Fetch request that names every partition, as the first one of a session does.
+/// Parses a Fetch request that lists every partition, like the first request of a session.
 fn fetch_request(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wire/fetch_request");
     for partitions in [1, 100] {
@@ -156,7 +156,7 @@ fn fetch_request(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Writes and reads a Metadata answer: the largest message of the control plane.
+/// Encodes and decodes a Metadata response, the largest control plane message.
 fn metadata_response(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wire/metadata_response");
     let partition = |partition_index| metadata::Partition {

@@ -1,4 +1,4 @@
-//! What is produced: batches and requests built before the run, so that sending costs next to nothing.
+//! Record batches and Produce requests. Most are built before the run, so that sending is cheap.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
@@ -12,29 +12,28 @@ use crate::error::Error;
 use crate::statistics::Random;
 use crate::topic::Topic;
 
-/// How long a broker may wait for replicas, in milliseconds.
+/// The time that a broker may wait for replicas to acknowledge.
 pub(crate) const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
-/// How large batches and records are.
+/// The sizes of batches and records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// Batches stay at or below this many bytes, but hold one record at least.
+    /// The maximum batch size in bytes. A batch holds at least one record even if that exceeds it.
     pub(crate) batch_size_max: usize,
-    /// The bytes of each record's value.
+    /// The size of each record's value, in bytes.
     pub(crate) record_size: usize,
 }
 
-/// A batch ready to be sent.
+/// An encoded record batch.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
-    /// Its bytes.
     pub(crate) bytes: Bytes,
-    /// Its records.
+    /// The number of records.
     pub(crate) records: u64,
 }
 
 impl Shape {
-    /// Builds a batch of random values, which no codec and no file system makes smaller.
+    /// Builds a batch of random values, which neither a codec nor a file system can compress.
     pub(crate) fn batch(&self) -> Result<Batch, Error> {
         let timestamp = clock::wall();
         let mut random = Random(1);
@@ -47,7 +46,7 @@ impl Shape {
                 eight.copy_from_slice(&noise[..eight.len()]);
             }
             push(&mut builder, timestamp, &value)?;
-            // The next record takes as much as the last one, or a byte more for its number.
+            // An upper bound for the size after the next record.
             bytes = builder.plain_size() + self.record_size + RECORD_OVERHEAD_MAX;
         }
         Ok(Batch {
@@ -57,8 +56,9 @@ impl Shape {
     }
 }
 
-/// What a record without key and headers takes beside its value, at most: three lengths, two
-/// deltas and two single bytes, with the timestamp's delta zero.
+/// The maximum overhead of a record that has no key, no headers and a zero timestamp delta. The
+/// terms are length, attributes, timestamp delta, offset delta, key length, value length and header
+/// count.
 const RECORD_OVERHEAD_MAX: usize = 5 + 1 + 1 + 5 + 1 + 5 + 1;
 
 fn push(builder: &mut BatchBuilder, timestamp: TimestampMs, value: &[u8]) -> Result<(), Error> {
@@ -70,21 +70,21 @@ fn push(builder: &mut BatchBuilder, timestamp: TimestampMs, value: &[u8]) -> Res
     })?)
 }
 
-/// A record that carries the time at which it was due: the first 8 bytes of its value.
+/// A record template whose value starts with the record's 8-byte due time.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamped {
     value: Vec<u8>,
 }
 
 impl Stamped {
-    /// Makes a template with values of `record_size` bytes, 8 at least.
+    /// Creates a template with a value of `record_size` bytes, or 8 bytes if that is larger.
     pub(crate) fn new(record_size: usize) -> Self {
         Self {
             value: vec![b'.'; record_size.max(size_of::<u64>())],
         }
     }
 
-    /// Builds a batch of one record that was due at a time.
+    /// Builds a single-record batch stamped with `due`.
     pub(crate) fn batch(&mut self, due: Monotonic) -> Result<Bytes, Error> {
         let nanos = u64::try_from(due.since_start().as_nanos()).unwrap_or(u64::MAX);
         let stamp = self.value.first_chunk_mut();
@@ -94,7 +94,7 @@ impl Stamped {
         Ok(builder.build()?)
     }
 
-    /// Reads the time back; `None` if the value was not made here.
+    /// Reads the due time from a value. Returns `None` if the value is too short.
     pub(crate) fn due(value: &[u8]) -> Option<Monotonic> {
         let nanos = u64::from_be_bytes(*value.first_chunk()?);
         Some(Monotonic::from_start(std::time::Duration::from_nanos(
@@ -103,22 +103,22 @@ impl Stamped {
     }
 }
 
-/// Which acknowledgement is asked for.
+/// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Acks {
-    /// None: the broker does not answer.
+    /// The broker does not respond.
     #[value(name = "0")]
     None,
-    /// The leader's.
+    /// Wait for the leader.
     #[value(name = "1")]
     Leader,
-    /// That of all replicas in sync.
+    /// Wait for all in-sync replicas.
     All,
 }
 
 impl Acks {
-    /// Returns the number on the wire.
+    /// Returns the value used in the protocol.
     pub(crate) fn wire(self) -> i16 {
         match self {
             Self::None => 0,
@@ -131,7 +131,7 @@ impl Acks {
 impl std::str::FromStr for Acks {
     type Err = &'static str;
 
-    /// Reads what Kafka's clients take for `acks`.
+    /// Accepts the same values as the `acks` setting of Kafka's clients.
     fn from_str(text: &str) -> Result<Self, &'static str> {
         match text {
             "0" => Ok(Self::None),
@@ -142,7 +142,7 @@ impl std::str::FromStr for Acks {
     }
 }
 
-/// Writes a produce request with one batch for each of some partitions.
+/// Encodes a Produce request that sends `batch` to each of `partitions`.
 pub(crate) fn request(
     topic: &Topic,
     partitions: &[i32],
@@ -167,7 +167,7 @@ pub(crate) fn request(
     Outgoing::of(&request, version)
 }
 
-/// Waits for the answer to a produce request, and checks that every batch was taken.
+/// Waits for a Produce response and checks that every batch was accepted.
 pub(crate) fn acknowledged(
     incoming: &mut crate::connection::Incoming,
     version: i16,
@@ -182,8 +182,8 @@ pub(crate) fn acknowledged(
     })
 }
 
-/// Divides partitions among connections: each gets its own, or, with more connections than
-/// partitions, shares one.
+/// Returns the partitions of connection `index`. If there are more connections than partitions,
+/// several connections share a partition.
 pub(crate) fn share(partitions: i32, connections: usize, index: usize) -> Vec<i32> {
     let count = usize::try_from(partitions).unwrap_or_default();
     let number = |partition: usize| i32::try_from(partition).unwrap_or(i32::MAX);
@@ -193,7 +193,7 @@ pub(crate) fn share(partitions: i32, connections: usize, index: usize) -> Vec<i3
     (index..count).step_by(connections).map(number).collect()
 }
 
-/// Opens connections to one broker.
+/// Opens `count` connections to one broker.
 pub(crate) fn connect(broker: &str, count: usize) -> Result<Vec<Connection>, Error> {
     (0..count).map(|_| Connection::open(broker)).collect()
 }

@@ -1,9 +1,7 @@
-//! Makes history cold: puts a directory's files out of the page cache.
+//! Evicts a directory's files from the page cache, so that reads go to disk.
 //!
-//! The advice to the kernel is given by coreutils' dd, so that this program needs no unsafe call. What is
-//! not yet written back is written first: only clean pages leave the cache.
-//!
-//! *Source*: posix_fadvise(2), POSIX_FADV_DONTNEED; coreutils manual, dd, `oflag=nocache`.
+//! This runs coreutils' `dd` with the `nocache` flag, which issues `POSIX_FADV_DONTNEED` (see
+//! posix_fadvise(2)), so no unsafe code is needed here. The kernel evicts only clean pages.
 
 use std::ffi::OsString;
 use std::fs;
@@ -13,24 +11,23 @@ use std::process::{Command, Stdio};
 
 use crate::error::Error;
 
-/// Files below a directory are looked for this deep.
+/// The maximum depth of the directory walk.
 const DEPTH_MAX: usize = 8;
 
-/// Smaller files hold no history worth a process.
+/// Smaller files are not worth starting a process for.
 const FILE_SIZE_MIN: u64 = 64 << 10;
 
-/// What happens to pages that are not written back yet.
+/// The treatment of dirty pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dirty {
-    /// They are written back, and leave.
+    /// Write them back, so that they are evicted too.
     Write,
-    /// They stay: writing in the middle of a measurement would be measured.
+    /// Leave them cached, because writeback would disturb a measurement in progress.
     Stay,
 }
 
-/// Puts every file of some size below the directory out of the page cache.
-///
-/// *Cost*: one short process for each file.
+/// Evicts the large files under `directory` from the page cache. This starts one short-lived
+/// process per file.
 pub(crate) fn drop_pages(directory: &Path, dirty: Dirty) -> Result<(), Error> {
     let failed = |path: &Path| {
         let doing = format!("cannot put {} out of the page cache", path.display());
@@ -63,7 +60,7 @@ fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// A file that is gone by now is not large: brokers delete files under our feet.
+/// Returns `false` for a missing file, because the broker may delete files during the walk.
 fn is_large(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|metadata| metadata.len() >= FILE_SIZE_MIN)
 }

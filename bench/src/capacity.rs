@@ -1,7 +1,8 @@
-//! `capacity`: the highest rate of single records that a broker answers in time.
+//! `capacity` finds the highest rate of single records that meets a latency target.
 //!
-//! Open loops at different rates, each on the same topic: doubled until one fails, then halved in between, on a
-//! logarithmic scale. A rate that fails is tried once more, because a machine that stops for a moment fails any rate.
+//! It runs open loops on one topic, doubles the rate until one fails, and then bisects on a
+//! logarithmic scale. A failed rate is retried once, because a short stall of the machine would
+//! fail any rate.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -20,13 +21,13 @@ use crate::run::with_topic;
 use crate::tally::Tally;
 use crate::topic::Topic;
 
-/// How long each rate is sent before it is measured.
+/// The warm-up time at each rate.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// The search ends when the highest rate that holds and the lowest that fails are this close.
+/// The search ends when the lowest failing rate is within this factor of the highest passing rate.
 const PRECISION: f64 = 1.1;
 
-/// No broker and no generator on one machine gets further.
+/// The search stops at this rate, which is beyond any broker and generator on one machine.
 const RATE_MAX: u32 = 4_000_000;
 
 #[derive(Debug, Serialize)]
@@ -36,9 +37,9 @@ struct Report {
     label: Option<String>,
     options: Value,
     environment: Environment,
-    /// The highest rate that held; 0 if none did.
+    /// The highest passing rate, or 0 if none passed.
     rate_per_second: u32,
-    /// What was tried, in this order.
+    /// All attempts, in order.
     attempts: Vec<Attempt>,
 }
 
@@ -50,7 +51,6 @@ struct Attempt {
     slip: Slip,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Capacity) -> Result<(), Error> {
     let report = with_topic(&options.target, &options.topic, "capacity", |topic| {
         measure(options, topic)
@@ -103,7 +103,8 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
     })
 }
 
-/// Returns the highest rate that holds, to within [`PRECISION`]; `None` if not even a thousandth of the first does.
+/// Returns the highest passing rate, to within [`PRECISION`]. Returns `None` if every rate fails,
+/// down to a thousandth of `first`.
 pub(crate) fn search(
     first: NonZeroU32,
     mut holds: impl FnMut(NonZeroU32) -> Result<bool, Error>,
@@ -133,7 +134,7 @@ pub(crate) fn search(
     }
 }
 
-/// Returns the geometric mean, or `None` if the two are close enough.
+/// Returns the geometric mean of the two rates, or `None` if they are close enough.
 fn between(held: NonZeroU32, failed: NonZeroU32) -> Option<NonZeroU32> {
     let (low, high) = (f64::from(held.get()), f64::from(failed.get()));
     if high / low <= PRECISION {

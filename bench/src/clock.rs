@@ -1,7 +1,7 @@
-//! The generator's clocks: the only place that reads the time or sleeps.
+//! The only module that reads the clock or sleeps.
 //!
-//! A load generator measures real time, so the ban that keeps the broker replayable does not serve
-//! here; it is lifted for these functions alone.
+//! The workspace bans these calls to keep the broker deterministic. A load generator has to measure
+//! real time, so the ban is lifted for these functions.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,7 +20,7 @@ pub(crate) fn now() -> Monotonic {
     Monotonic::from_start(now.saturating_duration_since(*START.get_or_init(|| now)))
 }
 
-/// Returns the time of day, for timestamps in records and names of topics.
+/// Returns the wall clock time, for record timestamps and topic names.
 #[expect(clippy::disallowed_methods, reason = "records carry the real time")]
 pub(crate) fn wall() -> TimestampMs {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -28,7 +28,6 @@ pub(crate) fn wall() -> TimestampMs {
     TimestampMs(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-/// Sleeps for a while.
 #[expect(
     clippy::disallowed_methods,
     reason = "a thread of the generator waits for its turn"
@@ -37,10 +36,10 @@ pub(crate) fn sleep(duration: Duration) {
     std::thread::sleep(duration);
 }
 
-/// Sleeps until a point in time; returns at once if it has passed.
+/// Sleeps until `point`, or returns immediately if it has passed.
 ///
-/// Not spinning is deliberate: on cores that are shared with the broker, a spinning generator
-/// delays what it measures.
+/// This deliberately does not spin, because a spinning generator would delay a broker on the same
+/// cores.
 pub(crate) fn sleep_until(point: Monotonic) {
     let left = point.since(now());
     if !left.is_zero() {
@@ -48,11 +47,10 @@ pub(crate) fn sleep_until(point: Monotonic) {
     }
 }
 
-/// Asks the kernel to end sleeps on time instead of up to 50 us late.
+/// Minimizes the timer slack, which by default lets sleeps end up to 50 us late (see
+/// proc_pid_timerslack_ns(5)). Returns whether it succeeded.
 ///
-/// Threads started afterwards inherit it. Refused, sleeps end later, and the slip says so.
-///
-/// *Source*: proc_pid_timerslack_ns(5).
+/// Threads that start later inherit the setting.
 pub(crate) fn sharpen() -> bool {
     std::fs::write("/proc/self/timerslack_ns", "1").is_ok()
 }

@@ -1,9 +1,9 @@
-//! `cold`: does a reader of cold history move the latency of a consumer at the tail?
+//! `cold` measures how reads of uncached history affect the latency of a tail consumer.
 //!
-//! A producer sends single records at a fixed rate and a consumer reads them at the tail; in every
-//! second round others read a large history, again and again, meanwhile. Rounds come in the order
-//! A B B A, so that a drift of the machine meets both sides alike. The history is put out of the page
-//! cache before each time it is read, and the broker's own disk reads show that it was cold.
+//! A producer sends single records at a fixed rate and a consumer reads them at the tail. In half
+//! of the rounds, other consumers repeatedly read a large history topic. Rounds run in the order A
+//! B B A, so that drift in the machine's speed affects both sides equally. The history is evicted
+//! from the page cache before each pass, and the broker's disk reads confirm that it was cold.
 
 use std::fmt;
 use std::path::Path;
@@ -33,7 +33,7 @@ use crate::topic::Topic;
 use crate::units::mib;
 use crate::usage::{Usage, Work};
 
-/// How long a round sends before it measures; readers start when it measures.
+/// The warm-up time of each round. History readers start when it ends.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
@@ -44,20 +44,20 @@ struct Report {
     options: Value,
     environment: Environment,
     rounds: Vec<Round>,
-    /// All rounds without readers together.
+    /// Latencies of all rounds without history readers.
     quiet: Percentiles,
-    /// All rounds with readers together.
+    /// Latencies of all rounds with history readers.
     disturbed: Percentiles,
-    /// The tail's p99 with readers by that without, over pairs of rounds.
+    /// The ratio of the tail's p99 latency with readers to that without, over pairs of rounds.
     p99_ratio: Ratio,
-    /// The same of the medians.
+    /// The same ratio for the median latency.
     p50_ratio: Ratio,
 }
 
 #[derive(Debug, Serialize)]
 struct Round {
     side: Side,
-    /// From due time to arrival at the tail consumer.
+    /// Latency from due time to delivery to the tail consumer.
     end_to_end: Percentiles,
     slip: Slip,
     /// Bytes of history read.
@@ -66,7 +66,6 @@ struct Round {
     usage: Usage,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
     let history = TopicOptions {
         topic: options.history_topic.clone(),
@@ -89,7 +88,7 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
     }
 }
 
-/// Produces the history, unless there is one.
+/// Fills the history topic if it is empty.
 fn fill(options: &args::Cold, history: &Topic) -> Result<(), Error> {
     let mut connection = Connection::open(&options.target.broker)?;
     let extents = history.extents(&mut connection)?;
@@ -100,7 +99,7 @@ fn fill(options: &args::Cold, history: &Topic) -> Result<(), Error> {
     produce::measure(&filling, history).map(|_| ())
 }
 
-/// Whether history is read meanwhile.
+/// Whether the history is read during a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Side {
@@ -141,7 +140,7 @@ fn measure(options: &args::Cold, history: &Topic, tail: &Topic) -> Result<Report
     })
 }
 
-/// Compares neighbouring rounds: the n-th disturbed one with the n-th quiet one.
+/// Pairs the n-th disturbed round with the n-th quiet round, which is adjacent in time.
 fn ratio(rounds: &[Round], figure: fn(&Percentiles) -> f64) -> Result<Ratio, Error> {
     let figures = |side| {
         let rounds = rounds.iter().filter(move |round| round.side == side);
@@ -198,7 +197,8 @@ fn disturbed_round(
     Ok((round, latencies))
 }
 
-/// Reads from the beginning, again and again, cold every time.
+/// Reads the history repeatedly until `stop` is set, evicting it from the page cache between
+/// passes.
 fn read_until(mut reader: Reader, data: Option<&Path>, stop: &AtomicBool) -> Result<Load, Error> {
     let mut load = Load::default();
     clock::sleep(WARM_UP);

@@ -1,4 +1,4 @@
-//! `compare`: the ratio of one figure over runs of two sides that were taken in turns.
+//! `compare` computes the ratio of one field over two sets of alternating runs.
 
 use std::fmt;
 use std::fs;
@@ -18,15 +18,14 @@ struct Comparison {
     field: String,
     a: Spread,
     b: Spread,
-    /// Of a by b.
+    /// The ratio `a / b`.
     ratio: Ratio,
-    /// Seconds of steal and of other programs' processor time, over all runs.
+    /// Steal time, other programs' CPU time and elapsed time, each summed over all runs.
     steal_s: f64,
     other_cpu_s: f64,
     seconds: f64,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     let (a, b) = (results(&options.a)?, results(&options.b)?);
     let values = |file: &Path, results: &[Value]| figures(file, results, &options.field);
@@ -67,7 +66,7 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
     report::print(&comparison, options.json)
 }
 
-/// Reads a file of one JSON line for each run.
+/// Reads a file with one line of JSON per run.
 fn results(file: &Path) -> Result<Vec<Value>, Error> {
     let text = fs::read_to_string(file).map_err(|source| Error::System {
         doing: format!("cannot read {}", file.display()),

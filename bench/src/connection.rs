@@ -1,7 +1,7 @@
-//! One blocking connection to a broker, as light as a client can be.
+//! A minimal blocking connection to a broker.
 //!
-//! Requests go out as the bytes they were made of, answers come in as whole frames whose memory is
-//! used again. Versions are negotiated once, by ApiVersions version 0, which every broker answers.
+//! Requests are encoded ahead of time, and responses are read into a reused buffer. Versions are
+//! negotiated once with ApiVersions v0, which every broker supports.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, IoSlice, Read, Write};
@@ -20,40 +20,36 @@ use wire::{Call, Message, frame};
 
 use crate::error::Error;
 
-/// What this program calls itself.
 pub(crate) const CLIENT_ID: &str = "riverrun-bench";
 
-/// How long a broker may take for an answer.
+/// The default read and write timeout.
 const ANSWER_WAIT: Duration = Duration::from_mins(1);
 
-/// What one read from the socket may bring; larger frames are read straight into their place.
+/// The size of the read buffer. Larger frames bypass it.
 const READ_SIZE: usize = 64 << 10;
 
-/// A connection: its two halves, and what was negotiated.
+/// The two halves of a connection, and the API versions that the broker supports.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    /// Where requests go.
     pub(crate) outgoing: Socket,
-    /// Where answers come from.
     pub(crate) incoming: Incoming,
     versions: BTreeMap<i16, VersionRange>,
 }
 
-/// The half of a connection that brings answers.
+/// The receiving half of a connection.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     reader: BufReader<Socket>,
-    /// The memory of the last frame.
+    /// The previous frame's buffer, kept for reuse.
     spare: BytesMut,
 }
 
-/// A socket that one thread may write while another one reads, on one file descriptor: a run may
-/// hold 10,000 of them.
+/// A socket that one thread can write while another reads. Clones share one file descriptor,
+/// because a run may have 10,000 connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Socket(Arc<TcpStream>);
 
 impl Socket {
-    /// Makes reads and writes return at once if they would have to wait.
     pub(crate) fn never_wait(&self) -> io::Result<()> {
         self.0.set_nonblocking(true)
     }
@@ -92,12 +88,12 @@ impl Write for Socket {
 }
 
 impl Connection {
-    /// Connects, and asks for the versions that the broker serves.
+    /// Connects and requests the broker's supported API versions.
     pub(crate) fn open(address: &str) -> Result<Self, Error> {
         Self::open_within(address, ANSWER_WAIT)
     }
 
-    /// The same with a limit of its own for every answer.
+    /// Like [`Self::open`], with a custom read and write timeout.
     pub(crate) fn open_within(address: &str, wait: Duration) -> Result<Self, Error> {
         let connect = |source| Error::Connect {
             address: address.to_owned(),
@@ -130,9 +126,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Returns the highest version of an API that both sides know.
-    ///
-    /// *Errors*: [`Error::NotServed`].
+    /// Returns the highest version of an API that both sides support. Fails with
+    /// [`Error::UnsupportedApi`] if there is none.
     pub(crate) fn version(&self, key: ApiKey) -> Result<i16, Error> {
         let theirs = self.versions.get(&key.wire());
         theirs
@@ -140,7 +135,7 @@ impl Connection {
             .ok_or(Error::NotServed { key })
     }
 
-    /// Sends a request and waits for its answer. No other may be on its way.
+    /// Sends a request and waits for the response. No other request may be in flight.
     pub(crate) fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
         self.call_in(request, self.version(C::KEY)?)
     }
@@ -152,11 +147,10 @@ impl Connection {
 }
 
 impl Incoming {
-    /// Waits for the next frame, and reads it as the answer to the request sent as
-    /// `correlation_id`.
+    /// Waits for the next frame and decodes it as the response to `correlation_id`.
     ///
-    /// The response may share the frame's memory; what `read` returns should not, for then the next
-    /// frame needs memory of its own.
+    /// The response may share the frame's buffer. The result of `read` should not, or the buffer
+    /// cannot be reused for the next frame.
     pub(crate) fn answer<C: Call, T>(
         &mut self,
         version: i16,
@@ -175,7 +169,7 @@ impl Incoming {
         })
     }
 
-    /// Returns whether more was read from the socket than was asked for: an answer, or its beginning.
+    /// Returns whether part or all of another response has already been read from the socket.
     pub(crate) fn holds_more(&self) -> bool {
         !self.reader.buffer().is_empty()
     }
@@ -205,25 +199,24 @@ impl Incoming {
     }
 }
 
-/// Where the correlation id stands: behind length, key and version.
+/// The position of the correlation ID in a frame, after the length, API key and version.
 pub(crate) const CORRELATION_AT: std::ops::Range<usize> = 8..12;
 
-/// Up to this size a request is one piece; beyond it, record bytes stay where they are.
+/// Requests up to this size are copied into one buffer. Larger ones keep their records in place.
 const ONE_PIECE_SIZE_MAX: usize = 16 << 10;
 
-/// A request ready to be sent any number of times, each time under another correlation id.
+/// An encoded request that can be sent repeatedly with different correlation IDs.
 ///
-/// *Cost*: sending is one system call, and writes nothing but the correlation id.
+/// Sending it patches the correlation ID and normally takes one system call.
 #[derive(Clone, Debug)]
 pub(crate) struct Outgoing {
-    /// Length and header at least.
+    /// The start of the frame, up to and including the correlation ID at least.
     head: Vec<u8>,
-    /// What follows, in order.
+    /// The remaining pieces, in order.
     rest: Vec<Bytes>,
 }
 
 impl Outgoing {
-    /// Writes a request.
     pub(crate) fn of<C: Call>(request: &C, version: i16) -> Result<Self, Error> {
         let client_id = Text::new(Bytes::from_static(CLIENT_ID.as_bytes()));
         let mut rest = frame::request(request, version, 0, client_id.as_ref())?;
@@ -235,7 +228,6 @@ impl Outgoing {
         Ok(Self { head, rest })
     }
 
-    /// Sends the request.
     pub(crate) fn send(
         &mut self,
         stream: &mut impl Write,
@@ -270,7 +262,7 @@ mod tests {
 
     use super::*;
 
-    /// A request whose record bytes are one batch of this many bytes.
+    /// Returns a request with `size` bytes of records.
     fn request(size: usize) -> produce::Request {
         let partition = produce::PartitionData {
             index: 0,

@@ -1,4 +1,4 @@
-//! `fetch`: reads a topic from its beginning to its end.
+//! `fetch` reads a topic from beginning to end.
 
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use crate::threads;
 use crate::topic::{Extent, Topic};
 use crate::usage::{Usage, Work};
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Fetch) -> Result<(), Error> {
     report::print(&measure(options)?, options.target.json)
 }
@@ -72,8 +71,8 @@ fn measure(options: &args::Fetch) -> Result<Report, Error> {
     })
 }
 
-/// Returns what one of the connections reads; with more connections than partitions some read the
-/// same.
+/// Returns the offset ranges that connection `index` reads. They overlap if there are more
+/// connections than partitions.
 fn share(extents: &[Extent], reads: Reads, connections: usize, index: usize) -> Vec<Extent> {
     let partitions = i32::try_from(extents.len()).unwrap_or(i32::MAX);
     let mine = match reads {
@@ -85,7 +84,7 @@ fn share(extents: &[Extent], reads: Reads, connections: usize, index: usize) -> 
     extents
 }
 
-/// Reads to the end, and then again until the time given.
+/// Reads to the end once, or repeatedly until `repeat_until` if that is set.
 fn drain(
     mut reader: Reader,
     window: &Window,

@@ -1,4 +1,4 @@
-//! `idle`: connections that do nothing, and the memory a broker holds for each.
+//! `idle` measures the broker's memory per idle connection.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::report::{self, Environment};
 use crate::units::{self, real};
 use crate::usage::{Usage, Work};
 
-/// How long the broker may rest after the last connection before its memory is read.
+/// The pause between opening the last connection and the first sample.
 const SETTLE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
@@ -26,17 +26,16 @@ struct Report {
     options: Value,
     environment: Environment,
     connections: u64,
-    /// How long it took to open them, each with its first question answered.
+    /// The time to open all connections, including the ApiVersions exchange on each.
     open_seconds: f64,
-    /// What resident memory grew by, divided by the connections.
+    /// The growth in resident memory, divided by the number of connections.
     #[serde(skip_serializing_if = "Option::is_none")]
     resident_bytes_per_connection: Option<f64>,
-    /// What was used while nothing happened.
+    /// Resource usage while the connections were idle.
     #[serde(flatten)]
     usage: Usage,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
     let probe = options.target.probe();
     let count = options.connections.get();
@@ -47,7 +46,7 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
     let first = probe.sample()?;
     clock::sleep(Duration::from_secs(options.seconds.into()));
     let last = probe.sample()?;
-    // Memory counts only if the connections are still there.
+    // The measurement is only valid if the broker has kept the connections open.
     for connection in &mut connections {
         connection.call(&api_versions::Request::default())?;
     }

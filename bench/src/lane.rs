@@ -14,29 +14,26 @@ use crate::reader::Reader;
 use crate::tally::{Load, Tally, Window};
 use crate::topic::{Extent, Topic};
 
-/// When what is sent, and what of it counts.
+/// The schedule of an open loop, with its warm-up and length.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    /// When each record is due.
     pub(crate) schedule: Schedule,
-    /// Records due before this are warm-up.
+    /// Requests due before this time belong to the warm-up.
     pub(crate) measured_from: Monotonic,
-    /// Records in all, of all connections.
+    /// The total number of requests, across all connections.
     pub(crate) count: u64,
 }
 
-/// The records that are one connection's: every `step`-th from the `first` on.
+/// One sender's share of a schedule, which is every `step`-th request starting at `first`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Turn {
-    /// Its first record.
     pub(crate) first: u64,
-    /// How many connections there are.
+    /// The number of senders.
     pub(crate) step: u64,
 }
 
 impl Turn {
-    /// Walks over the due times of this connection's records, with the correlation ids of their
-    /// requests.
+    /// Returns the due time and correlation ID of each request in this share.
     pub(crate) fn dues(self, timing: &Timing) -> impl Iterator<Item = (Monotonic, i32)> + use<> {
         let schedule = timing.schedule;
         let mut correlation_id: i32 = 0;
@@ -51,27 +48,25 @@ impl Turn {
     }
 }
 
-/// What one thread does.
+/// The role of one thread.
 pub(crate) enum Part {
     Sender(Sender),
-    /// Takes the answers.
     Receiver(Receiver),
-    /// Reads at the tail.
     Tail(Tail),
 }
 
-/// What one thread brought back: its own kind of measurement filled, the others empty.
+/// A thread's measurements. Only the field for its role is filled.
 pub(crate) struct Outcome {
-    /// Of a sender.
+    /// Filled by a sender.
     pub(crate) slips: Slips,
-    /// Of a receiver.
+    /// Filled by a receiver.
     pub(crate) tally: Tally,
-    /// Of a tail reader.
+    /// Filled by the tail consumer.
     pub(crate) end_to_end: Latencies,
 }
 
 impl Part {
-    /// Works until everything due was sent, answered and read.
+    /// Runs until this thread has sent, received or consumed all of its records.
     pub(crate) fn run(self, timing: &Timing, window: &Window) -> Result<Outcome, Error> {
         let mut outcome = Outcome {
             slips: Slips::new(),
@@ -87,19 +82,17 @@ impl Part {
     }
 }
 
-/// Sends one connection's records when they are due.
+/// Sends one connection's records at their due times.
 pub(crate) struct Sender {
     pub(crate) outgoing: Socket,
-    /// The version of Produce.
+    /// The negotiated Produce version.
     pub(crate) version: i16,
-    /// Which records.
     pub(crate) turn: Turn,
     pub(crate) topic: Topic,
-    /// Its partitions that are written in turns.
+    /// The partitions to write to, round-robin.
     pub(crate) partitions: Vec<i32>,
-    /// Leader or all.
+    /// Never [`Acks::None`].
     pub(crate) acks: Acks,
-    /// What a record looks like.
     pub(crate) record: Stamped,
 }
 
@@ -121,15 +114,13 @@ impl Sender {
     }
 }
 
-/// Takes one connection's answers.
+/// Reads one connection's responses.
 pub(crate) struct Receiver {
-    /// Where they come from.
     pub(crate) incoming: Incoming,
-    /// The version of Produce.
+    /// The negotiated Produce version.
     pub(crate) version: i16,
-    /// To which records.
     pub(crate) turn: Turn,
-    /// What each of them moved.
+    /// The size of each request.
     pub(crate) load: Load,
 }
 
@@ -145,13 +136,13 @@ impl Receiver {
     }
 }
 
-/// Reads all partitions at their ends.
+/// Consumes new records from all partitions.
 pub(crate) struct Tail {
     reader: Reader,
 }
 
 impl Tail {
-    /// Starts at the ends that the logs have now.
+    /// Starts at the current end of each partition.
     pub(crate) fn new(mut connection: Connection, topic: &Topic) -> Result<Self, Error> {
         let from_end = |it: Extent| Extent {
             start: it.end,
@@ -187,7 +178,7 @@ impl Tail {
     }
 }
 
-/// Reads the due times that the records of a batch carry.
+/// Appends the due time of each record in `batch` to `dues`.
 fn read_dues(batch: &Batch<'_>, dues: &mut Vec<Monotonic>) -> Result<(), Error> {
     let body =
         record::decompress(batch, DECOMPRESSED_SIZE_MAX).map_err(|_| Error::ForeignRecord)?;

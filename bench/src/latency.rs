@@ -1,4 +1,4 @@
-//! Latencies: recorded in nanoseconds with three significant digits, told as percentiles.
+//! Latency histograms, recorded in nanoseconds with three significant digits.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,42 +8,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::units::real;
 
-/// The longest latency told apart; longer ones count as this.
+/// Longer latencies are clamped to this value.
 const LATENCY_MAX: Duration = Duration::from_mins(10);
 
-/// Latencies of one thread or one run.
+/// A histogram of the latencies of one thread or one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
-/// Percentiles of latencies, in microseconds.
+/// Latency percentiles, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Percentiles {
-    /// How many latencies there are.
+    /// The number of samples.
     pub(crate) count: u64,
-    /// The median.
     pub(crate) p50_us: f64,
-    /// All but one in 100 are at most this.
     pub(crate) p99_us: f64,
-    /// All but one in 1,000 are at most this.
     pub(crate) p999_us: f64,
-    /// The longest.
     pub(crate) max_us: f64,
 }
 
 impl Latencies {
-    /// Makes an empty set.
     pub(crate) fn new() -> Self {
         let max = nanos(LATENCY_MAX);
         let histogram = Histogram::new_with_bounds(1, max, 3);
         Self(histogram.expect("one nanosecond to ten minutes with three digits are valid bounds"))
     }
 
-    /// Adds one latency.
     pub(crate) fn record(&mut self, latency: Duration) {
         self.0.saturating_record(nanos(latency));
     }
 
-    /// Adds one latency that several records have.
+    /// Records the same latency `count` times.
     pub(crate) fn record_many(&mut self, latency: Duration, count: u64) {
         self.0.saturating_record_n(nanos(latency), count);
     }
@@ -53,18 +47,16 @@ impl Latencies {
         &self.0
     }
 
-    /// Adds all latencies of another set.
     pub(crate) fn merge(&mut self, other: &Self) {
         let merged = self.0.add(&other.0);
         merged.expect("all sets have the same bounds");
     }
 
-    /// Returns how many latencies there are.
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// Returns the percentiles; all zero without latencies.
+    /// Returns the percentiles, which are all zero if there are no samples.
     pub(crate) fn percentiles(&self) -> Percentiles {
         let at = |quantile: f64| real(self.0.value_at_quantile(quantile)) / 1000.0;
         Percentiles {
@@ -77,10 +69,10 @@ impl Latencies {
     }
 }
 
-/// Latencies as a whole, in microseconds.
+/// A full latency distribution, in microseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Spectrum {
-    /// How many latencies there are.
+    /// The number of samples.
     pub(crate) count: u64,
     pub(crate) mean_us: f64,
     pub(crate) p50_us: f64,
@@ -90,15 +82,15 @@ pub(crate) struct Spectrum {
     pub(crate) p999_us: f64,
     pub(crate) p9999_us: f64,
     pub(crate) max_us: f64,
-    /// Pairs of a share in percent and the latency that so many stay within.
+    /// Pairs of a percentile and its latency, for plotting.
     pub(crate) curve: Vec<(f64, f64)>,
 }
 
-/// Points of a curve on each halving of the distance to 100 %.
+/// The number of curve points per halving of the distance to 100%.
 const CURVE_TICKS: u32 = 4;
 
 impl Latencies {
-    /// Describes the latencies; `None` if there are none.
+    /// Returns the distribution, or `None` if there are no samples.
     pub(crate) fn spectrum(&self) -> Option<Spectrum> {
         let at = |quantile: f64| real(self.0.value_at_quantile(quantile)) / 1000.0;
         let curve = self.0.iter_quantiles(CURVE_TICKS).map(|step| {
@@ -147,7 +139,7 @@ impl fmt::Display for Percentiles {
     }
 }
 
-/// A time in microseconds, shown in the unit that people would choose.
+/// A time in microseconds that is displayed in a suitable unit.
 pub(crate) struct Micros(pub(crate) f64);
 
 impl fmt::Display for Micros {

@@ -1,16 +1,12 @@
-//! `riverrun-bench`: puts load on a Kafka-compatible broker and measures it.
+//! `riverrun-bench` generates load on a Kafka-compatible broker and measures the results.
 //!
-//! The generator is made to cost next to nothing, so that two shared cores suffice for it and the
-//! broker: what is sent was built before, sockets block, threads sleep. It speaks the protocol through
-//! `wire` alone. What it tells first is the broker's processor time by unit of work, read from /proc:
-//! that repeats from run to run, where throughput is bounded by the client and p99 does not repeat.
+//! The generator is cheap enough to share two cores with the broker. It encodes requests ahead of
+//! time, never spins, and speaks the protocol directly through `wire`. Its primary figure is the
+//! broker's CPU time per unit of work, read from /proc. That figure is repeatable, whereas
+//! throughput is limited by the client and p99 latency varies between runs.
 //!
-//! ```text
-//! args ──► produce, unbatched, open_loop (+ lane), fetch, idle, cold, groups ──► report
-//!               │ batches, reader, topic ──► connection ──► wire                  ▲
-//!               └ threads, pacer, clock      usage ──► procfs ────────────────────┘
-//! compare ──► statistics: medians and ratios of runs taken in turns
-//! ```
+//! The subcommands in `lab` run workload files on the engine in `load`. Each of the others has a
+//! module of the same name.
 
 mod args;
 mod batches;
@@ -54,7 +50,7 @@ use clap::Parser;
 use crate::args::{Arguments, Command, Groups};
 
 fn main() -> ExitCode {
-    // Refused, the slip will say so.
+    // If this fails, late wakeups show up in the reported slip.
     clock::sharpen();
     let outcome = match &Arguments::parse().command {
         Command::Produce(options) => produce::run(options),

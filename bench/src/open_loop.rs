@@ -1,14 +1,14 @@
-//! `open-loop`: single records at a fixed rate, whatever the broker does.
+//! `open-loop` produces single records at a fixed rate, regardless of the broker's speed.
 //!
 //! ```text
-//! schedule ── n-th record due ──► sender of connection n mod C ──► broker ──► receiver: answer - due
+//! schedule ── n-th record due ──► sender of connection n mod C ──► broker ──► receiver: ack - due
 //!                                        │                           │
-//!                                        └─ slip = sent - due        └──► tail reader: arrival - due
+//!                                        └─ slip = sent - due        └──► tail: delivery - due
 //! ```
 //!
-//! Each connection has a thread that sends and one that receives, so that a slow answer holds nothing
-//! up. A record carries the time at which it was due; the tail reader in this same process reads it
-//! with the same clock.
+//! Each connection has a sender thread and a receiver thread, so a slow response does not delay
+//! later requests. Each record carries its due time, which the tail consumer in this process
+//! compares with the same clock.
 
 use std::time::Duration;
 
@@ -31,7 +31,6 @@ use crate::topic::Topic;
 use crate::units;
 use crate::usage::{Sample, Usage, Work};
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::OpenLoop) -> Result<(), Error> {
     let args::Run { target, topic, .. } = &options.run;
     let report = with_topic(target, topic, "open-loop", |topic| measure(options, topic))?;
@@ -51,7 +50,7 @@ fn measure(options: &args::OpenLoop, topic: &Topic) -> Result<Report, Error> {
     let (tally, elapsed) = Tally::sum(&round.window, &round.tallies);
     let work = Work {
         requests: tally.requests,
-        bytes: 0, // a cost by GiB says nothing about single records
+        bytes: 0, // A cost per GiB is meaningless for single records.
     };
     Ok(Report {
         work: "open-loop",
@@ -68,39 +67,35 @@ fn measure(options: &args::OpenLoop, topic: &Topic) -> Result<Report, Error> {
     })
 }
 
-/// An open loop to be run.
+/// The parameters of an open loop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan<'a> {
-    /// The broker.
     pub(crate) target: &'a Target,
     pub(crate) topic: &'a Topic,
-    /// What is sent.
     pub(crate) pace: &'a Pace,
-    /// Leader or all.
+    /// Must not be [`Acks::None`].
     pub(crate) acks: Acks,
-    /// Whether to consume at the tail too.
+    /// Whether to also consume at the tail.
     pub(crate) end_to_end: bool,
 }
 
-/// What an open loop measured.
+/// The measurements of an open loop.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// When it measured.
     pub(crate) window: Window,
-    /// Answers, by connection.
+    /// The acknowledgements that each thread counted.
     pub(crate) tallies: Vec<Tally>,
-    /// Latencies to the tail reader.
+    /// Latencies from due time to delivery to the tail consumer.
     pub(crate) end_to_end: Latencies,
-    /// How late the generator was.
     pub(crate) slips: Slips,
-    /// What was used at the start of measuring.
+    /// Resource counters at the end of the warm-up.
     pub(crate) first: Sample,
-    /// And at the end.
+    /// Resource counters at the end of the run.
     pub(crate) last: Sample,
 }
 
 impl Plan<'_> {
-    /// Sends for the time given, the warm-up first, and waits for everything sent.
+    /// Sends for `warm_up` plus `measured`, and then waits for all responses.
     pub(crate) fn run(&self, warm_up: Duration, measured: Duration) -> Result<Round, Error> {
         if self.acks == Acks::None {
             return Err(Error::Usage("latency needs answers: acks 1 or all"));
@@ -143,7 +138,7 @@ impl Plan<'_> {
         Ok(round)
     }
 
-    /// Opens the connections, and makes a sender and a receiver for each.
+    /// Opens the connections and creates a sender and a receiver for each.
     fn lanes(&self) -> Result<Vec<Part>, Error> {
         let count = self.pace.connections.get();
         let record = Stamped::new(self.pace.record_size.as_usize());

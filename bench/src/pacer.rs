@@ -1,8 +1,9 @@
-//! When requests of an open loop are due, and how late the generator sent them.
+//! The schedule of an open loop, and the generator's delay behind it.
 //!
-//! The n-th request is due at `start + n / rate`, whatever happened to those before it: a slow answer
-//! does not thin out the load, and the wait that it causes counts. What the *generator* adds is told
-//! apart as its slip; a run whose generator slipped says nothing about the broker.
+//! The n-th request is due at `start + n / rate`, regardless of earlier requests. A slow response
+//! therefore does not reduce the load, and the queueing that it causes counts as latency. Delay
+//! that the generator itself adds is reported separately as *slip*. Too much slip makes a run
+//! invalid.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -15,35 +16,35 @@ use crate::latency::{Latencies, Micros};
 use crate::statistics::percent;
 use crate::units::real;
 
-/// A request sent later than this after it was due was sent late.
+/// A request is late if it is sent more than this long after its due time.
 const SLIP_MAX: Duration = Duration::from_millis(1);
 
-/// The share of late requests from which a run is called invalid, in percent.
+/// A run is invalid if a higher percentage of its requests is late.
 const LATE_PERCENT_MAX: f64 = 1.0;
 
-/// When every request of a run is due.
+/// The due times of a run's requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
-    /// When the first request is due.
+    /// The due time of the first request.
     pub(crate) start: Monotonic,
-    /// Requests in a second, of all connections together.
+    /// The total rate, across all connections.
     pub(crate) rate_per_second: NonZeroU32,
 }
 
 impl Schedule {
-    /// Returns when a request is due, counted from 0.
+    /// Returns the due time of request `index`, counting from 0.
     pub(crate) fn due(&self, index: u64) -> Monotonic {
         self.start.after(self.offset(index))
     }
 
-    /// Returns how many requests are due before the time given has passed since the start.
+    /// Returns the number of requests that are due before `start + duration`.
     pub(crate) fn count_within(&self, duration: Duration) -> u64 {
         let nanos = duration.as_nanos();
         let count = (nanos * u128::from(self.rate_per_second.get())).div_ceil(1_000_000_000);
         u64::try_from(count).unwrap_or(u64::MAX)
     }
 
-    /// Each request has its place computed anew, so that rounding does not add up.
+    /// Computes the offset directly from the index, so that rounding errors do not accumulate.
     fn offset(&self, index: u64) -> Duration {
         let rate = u64::from(self.rate_per_second.get());
         let rest_nanos = (index % rate) * 1_000_000_000 / rate;
@@ -51,30 +52,26 @@ impl Schedule {
     }
 }
 
-/// How late requests were sent.
+/// The delays between the due times and send times of requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Slips {
     slips: Latencies,
     late_count: u64,
 }
 
-/// The generator's part in a run.
+/// A summary of [`Slips`].
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Slip {
-    /// Half of the requests were sent at most this long after they were due.
     pub(crate) p50_us: f64,
-    /// All but one in 100.
     pub(crate) p99_us: f64,
-    /// The latest one.
     pub(crate) max_us: f64,
-    /// The share of requests sent more than 1 ms late.
+    /// The percentage of requests sent more than 1 ms late.
     pub(crate) late_percent: f64,
-    /// Whether so few were late that the run counts.
+    /// Whether few enough requests were late for the run to be valid.
     pub(crate) valid: bool,
 }
 
 impl Slips {
-    /// Starts without requests.
     pub(crate) fn new() -> Self {
         Self {
             slips: Latencies::new(),
@@ -82,7 +79,7 @@ impl Slips {
         }
     }
 
-    /// Adds a request that was due and is being sent now; one sent early has no slip.
+    /// Records a request that is sent at `now`. An early request has zero slip.
     pub(crate) fn record(&mut self, due: Monotonic, now: Monotonic) {
         let slip = now.since(due);
         self.slips.record(slip);
@@ -91,13 +88,11 @@ impl Slips {
         }
     }
 
-    /// Adds the requests of another thread.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.slips.merge(&other.slips);
         self.late_count += other.late_count;
     }
 
-    /// Sums up.
     pub(crate) fn slip(&self) -> Slip {
         let percentiles = self.slips.percentiles();
         let late_percent = percent(self.late_count, self.slips.count());

@@ -1,4 +1,4 @@
-//! Which of many connections have something to read, and a timer.
+//! A wrapper around epoll that waits for sockets until a deadline.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -12,23 +12,22 @@ use crate::clock;
 use crate::connection::Socket;
 use crate::error::Error;
 
-/// Connections told of at once; the others are told of by the next call.
+/// The maximum number of events per wait. Any others are returned by the next wait.
 const EVENTS_MAX: usize = 256;
 
-/// A thread's set of connections.
+/// One thread's epoll instance.
 #[derive(Debug)]
 pub(crate) struct Poller {
     epoll: OwnedFd,
 }
 
 impl Poller {
-    /// Makes an empty set.
     pub(crate) fn new() -> Result<Self, Error> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(io::Error::from)?;
         Ok(Self { epoll })
     }
 
-    /// Adds a connection, to be told of as `token` for as long as there is something to read.
+    /// Registers a socket. Its `token` is reported for as long as the socket is readable.
     pub(crate) fn add(&self, socket: &Socket, token: usize) -> Result<(), Error> {
         let token = u64::try_from(token).expect("memory is addressed with 64 bits");
         let data = epoll::EventData::new_u64(token);
@@ -36,7 +35,7 @@ impl Poller {
         Ok(added.map_err(io::Error::from)?)
     }
 
-    /// Also tells, or no longer tells, when the connection takes bytes.
+    /// Enables or disables notifications for writability.
     pub(crate) fn watch_writes(
         &self,
         socket: &Socket,
@@ -54,8 +53,8 @@ impl Poller {
         Ok(changed.map_err(io::Error::from)?)
     }
 
-    /// Sleeps until a connection has something to read or the time has come; puts those that have
-    /// into `ready`, which holds none if it was the time.
+    /// Waits until a socket is ready or `until` passes. Fills `ready` with the tokens of the ready
+    /// sockets, so it is empty after a timeout.
     pub(crate) fn wait(&self, until: Monotonic, ready: &mut Vec<usize>) -> Result<(), Error> {
         ready.clear();
         let left = until.since(clock::now());

@@ -1,29 +1,27 @@
-//! What the kernel tells about a process and about the machine, as text from /proc.
+//! Parsers for files in /proc. See proc(5) for their formats.
 //!
-//! Every function takes the text of one file and returns `None` for a text of another form.
-//!
-//! *Source*: proc(5): proc_pid_stat, proc_pid_status, proc_pid_io, proc_stat, proc_loadavg.
+//! Each function takes the contents of one file and returns `None` if the format is unexpected.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-/// The unit of processor times in /proc is 1/100 s on every architecture we run on (USER_HZ), whatever
-/// the kernel's own tick is.
+/// CPU times in /proc are in USER_HZ, which is 100 on all supported architectures regardless of the
+/// kernel's tick rate.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Processor time and threads of a process.
+/// The CPU time and thread count of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// Time on a core, in user and kernel mode, of all threads, also of those that have ended.
+    /// User and system time of all threads, including those that have exited.
     pub(crate) cpu: Duration,
-    /// Threads alive.
+    /// The number of live threads.
     pub(crate) threads: u64,
 }
 
-/// Reads /proc/PID/stat.
+/// Parses /proc/PID/stat.
 pub(crate) fn process(stat: &str) -> Option<Process> {
-    // The second field is the program's name in parentheses, and may itself hold any character.
+    // The second field is the command name in parentheses, and it can contain any character.
     let (_, behind_name) = stat.rsplit_once(')')?;
     let field = |number: usize| -> Option<u64> {
         behind_name.split_whitespace().nth(number - 3)?.parse().ok()
@@ -35,16 +33,15 @@ pub(crate) fn process(stat: &str) -> Option<Process> {
     })
 }
 
-/// Resident memory of a process.
+/// The resident memory of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Memory {
-    /// Bytes resident now.
     pub(crate) resident_bytes: u64,
-    /// The most bytes ever resident since the process started.
+    /// The peak since the process started.
     pub(crate) resident_bytes_peak: u64,
 }
 
-/// Reads /proc/PID/status.
+/// Parses /proc/PID/status.
 pub(crate) fn memory(status: &str) -> Option<Memory> {
     Some(Memory {
         resident_bytes: kib_field(status, "VmRSS:")?,
@@ -58,16 +55,14 @@ fn kib_field(status: &str, name: &str) -> Option<u64> {
     count.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Bytes that a process moved between memory and disks.
+/// The block I/O of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Storage {
-    /// Bytes that came from a disk.
     pub(crate) read_bytes: u64,
-    /// Bytes that go to a disk.
     pub(crate) write_bytes: u64,
 }
 
-/// Reads /proc/PID/io.
+/// Parses /proc/PID/io.
 pub(crate) fn storage(io: &str) -> Option<Storage> {
     let field = |name: &str| -> Option<u64> {
         let line = io.lines().find_map(|line| line.strip_prefix(name))?;
@@ -79,16 +74,16 @@ pub(crate) fn storage(io: &str) -> Option<Storage> {
     })
 }
 
-/// Processor time of the whole machine.
+/// The CPU time of the whole machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Machine {
-    /// Time in which a core worked: user, kernel and interrupts, without steal.
+    /// User, system and interrupt time, excluding steal.
     pub(crate) busy: Duration,
-    /// Time in which a core wanted to run and the host ran somebody else.
+    /// Time in which a virtual CPU was runnable but the hypervisor ran something else.
     pub(crate) steal: Duration,
 }
 
-/// Reads /proc/stat.
+/// Parses /proc/stat.
 pub(crate) fn machine(stat: &str) -> Option<Machine> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let mut fields = line.split_whitespace().map(str::parse::<u64>);
@@ -102,12 +97,12 @@ pub(crate) fn machine(stat: &str) -> Option<Machine> {
     })
 }
 
-/// Reads the load of the last minute from /proc/loadavg.
+/// Parses the one-minute load average from /proc/loadavg.
 pub(crate) fn load(loadavg: &str) -> Option<f64> {
     loadavg.split_whitespace().next()?.parse().ok()
 }
 
-/// Reads the processor's name from /proc/cpuinfo.
+/// Parses the CPU model name from /proc/cpuinfo.
 pub(crate) fn processor(cpuinfo: &str) -> Option<&str> {
     let line = cpuinfo
         .lines()
@@ -149,7 +144,7 @@ mod tests {
             resident_bytes_peak: 20 << 20,
         };
         assert_eq!(memory(status), Some(want));
-        // A kernel thread and a process that has just ended have no such lines.
+        // Kernel threads and processes that have just exited have no Vm lines.
         assert_eq!(memory("Name:\tkworker\n"), None);
     }
 

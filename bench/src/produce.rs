@@ -1,7 +1,8 @@
-//! `produce`: batches as fast as they are acknowledged, a window of requests on every connection.
+//! `produce` sends batches as fast as they are acknowledged, with a window of requests in flight on
+//! each connection.
 //!
-//! Every request is written before the run. A thread fills its connection's window, takes one
-//! answer, and fills it again; answers come in the order of the requests.
+//! All requests are encoded before the run. Each thread fills its connection's window, reads one
+//! response, and fills the window again. Responses arrive in request order.
 
 use std::collections::VecDeque;
 
@@ -21,14 +22,13 @@ use crate::topic::Topic;
 use crate::usage::{Usage, Work};
 use crate::{clock, units};
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Produce) -> Result<(), Error> {
     let args::Run { target, topic, .. } = &options.run;
     let report = with_topic(target, topic, "produce", |topic| measure(options, topic))?;
     report::print(&report, target.json)
 }
 
-/// Produces into a topic and measures it.
+/// Produces to `topic` and returns the measurements.
 pub(crate) fn measure(options: &args::Produce, topic: &Topic) -> Result<Report, Error> {
     let Target { broker, .. } = &options.run.target;
     let probe = options.run.target.probe();
@@ -65,18 +65,18 @@ pub(crate) fn measure(options: &args::Produce, topic: &Topic) -> Result<Report, 
     })
 }
 
-/// One connection and what it sends.
+/// One connection and its requests.
 struct Producer {
     connection: Connection,
     version: i16,
-    /// Sent in turns.
+    /// Sent round-robin.
     requests: Vec<(Outgoing, Load)>,
     in_flight_max: usize,
     bytes_max: u64,
     acks: Acks,
 }
 
-/// A request on its way.
+/// A request in flight.
 struct Sent {
     correlation_id: i32,
     at: Monotonic,
@@ -149,7 +149,8 @@ impl Producer {
             tally.count(oldest.load, oldest.at, clock::now());
         }
         if self.acks == Acks::None {
-            // Answered behind everything sent before it: then the broker has taken all of it.
+            // The broker handles requests in order, so this response shows that it has processed
+            // all the batches.
             self.connection.call(&metadata::Request {
                 topics: Some(Vec::new()),
                 ..Default::default()

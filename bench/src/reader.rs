@@ -1,4 +1,4 @@
-//! One connection that reads partitions: full fetches, without a session.
+//! Reads partitions over one connection, using full fetches without a fetch session.
 
 use std::time::Duration;
 
@@ -15,22 +15,22 @@ use crate::tally::Load;
 use crate::topic::{Extent, Topic};
 use crate::units;
 
-/// How long the broker may wait for records, in milliseconds.
+/// The `max_wait_ms` of each fetch.
 const FETCH_WAIT_MS: i32 = 500;
 
-/// How long records that are there may take to come.
+/// A reader fails if it receives no records for this long.
 const STALL_MAX: Duration = Duration::from_mins(1);
 
-/// A consumer of some partitions of one topic.
+/// A consumer of some of one topic's partitions.
 #[derive(Debug)]
 pub(crate) struct Reader {
     connection: Connection,
     version: i16,
     topic: Topic,
     sizes: Sizes,
-    /// Those that have something left to read, in the order they are asked for.
+    /// The ranges that are left to read, in the order of the next request.
     positions: Vec<Extent>,
-    /// Where a fetch from the beginning starts again.
+    /// The original ranges, for [`Self::rewind`].
     beginning: Vec<Extent>,
     correlation_id: i32,
     progress_at: Monotonic,
@@ -43,7 +43,7 @@ struct Sizes {
 }
 
 impl Reader {
-    /// Makes a reader of what lies in the extents given.
+    /// Creates a reader for the given offset ranges.
     pub(crate) fn new(
         connection: Connection,
         topic: &Topic,
@@ -68,24 +68,24 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Starts again where the extents start.
+    /// Restarts at the beginning of each range.
     pub(crate) fn rewind(&mut self) {
         self.progress_at = clock::now();
         self.positions.clone_from(&self.beginning);
         self.positions.retain(|it| it.start < it.end);
     }
 
-    /// Returns the socket that answers come from.
+    /// Returns the socket, so that it can be polled.
     pub(crate) fn socket(&self) -> &Socket {
         &self.connection.outgoing
     }
 
-    /// Returns what is left to be read.
+    /// Returns the ranges that are left to read.
     pub(crate) fn rest(&self) -> &[Extent] {
         &self.positions
     }
 
-    /// Ends a partition's extent, which may be read already.
+    /// Sets the end offset of a partition, and drops the partition if it has been read that far.
     pub(crate) fn end_at(&mut self, partition: i32, end: i64) {
         for position in &mut self.positions {
             if position.partition == partition {
@@ -95,14 +95,14 @@ impl Reader {
         self.positions.retain(|it| it.start < it.end);
     }
 
-    /// Returns whether everything was read.
+    /// Returns whether all ranges have been read.
     pub(crate) fn is_drained(&self) -> bool {
         self.positions.is_empty()
     }
 
-    /// Fetches once and hands over every whole batch that is new.
+    /// Fetches once and passes each new, complete batch to `on_batch`.
     ///
-    /// *Errors*: [`Error::Stalled`] after a minute without one.
+    /// Fails with [`Error::Stalled`] after a minute without a batch.
     pub(crate) fn fetch(
         &mut self,
         take: impl FnMut(&Batch<'_>) -> Result<(), Error>,
@@ -111,16 +111,16 @@ impl Reader {
         self.take(take)
     }
 
-    /// Sends a fetch, whose answer is for [`Self::take`].
+    /// Sends a fetch. Call [`Self::receive`] to read the response.
     pub(crate) fn ask(&mut self) -> Result<(), Error> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let mut request = Outgoing::of(&self.request(), self.version)?;
         request.send(&mut self.connection.outgoing, self.correlation_id)
     }
 
-    /// Waits for the answer to a fetch, and hands over every whole batch that is new.
+    /// Waits for a fetch response and passes each new, complete batch to `on_batch`.
     ///
-    /// *Errors*: [`Error::Stalled`] after a minute without one.
+    /// Fails with [`Error::Stalled`] after a minute without a batch.
     pub(crate) fn take(
         &mut self,
         mut take: impl FnMut(&Batch<'_>) -> Result<(), Error>,
@@ -146,8 +146,8 @@ impl Reader {
         Ok(load)
     }
 
-    /// Leaves out what is drained, and asks for the others in another order next time: an answer
-    /// that is full holds only the first of them.
+    /// Drops finished partitions and rotates the rest. Without rotation, the first partitions could
+    /// fill every response and starve the others.
     fn advance(&mut self, load: Load) -> Result<(), Error> {
         let now = clock::now();
         if load.batches > 0 {
@@ -189,14 +189,14 @@ impl Reader {
     }
 }
 
-/// Walks over the batches of one partition's answer, and moves the position behind them.
+/// Iterates over the batches fetched from one partition and advances `position` past them.
 fn walk(
     records: &[u8],
     position: &mut Extent,
     take: &mut impl FnMut(&Batch<'_>) -> Result<(), Error>,
 ) -> Result<Load, Error> {
     let mut load = Load::default();
-    // An answer may cut its last batch off; the walk ends before that one.
+    // The last batch of a response may be truncated. The iterator stops before it.
     for batch in Batches::new(records) {
         let batch = batch?;
         let header = batch.header();
@@ -270,7 +270,7 @@ mod tests {
             end: 1000,
         };
         assert_eq!(read(&bytes, &mut position).records, records);
-        // One that holds the position is, since a fetch is answered with whole batches.
+        // A batch that contains the position is counted, because fetches return whole batches.
         position.start = 1;
         assert_eq!(read(&bytes, &mut position).records, 2 * records);
     }

@@ -1,4 +1,4 @@
-//! Results: a few lines for people, one line of JSON for machines.
+//! Results of the subcommands that take no workload file, printed as text or as one line of JSON.
 
 use std::fmt;
 use std::fs;
@@ -16,7 +16,6 @@ use crate::threads;
 use crate::units::{mib, real};
 use crate::usage::Usage;
 
-/// Tells a result.
 pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Result<(), Error> {
     if json {
         println!("{}", serde_json::to_string(result)?);
@@ -26,19 +25,19 @@ pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Resu
     Ok(())
 }
 
-/// What a result depends on beside its options.
+/// The machine that a result was measured on.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Environment {
-    /// The kernel's release.
+    /// The kernel release.
     kernel: Option<String>,
-    /// The processor's name.
+    /// The CPU model name.
     processor: Option<String>,
-    /// Cores that the generator may use.
+    /// The number of cores available to the generator.
     cores: usize,
 }
 
 impl Environment {
-    /// Looks around.
+    /// Describes this machine.
     pub(crate) fn here() -> Self {
         let text = |path| fs::read_to_string(path).ok();
         let cpuinfo = text("/proc/cpuinfo");
@@ -50,49 +49,46 @@ impl Environment {
     }
 }
 
-/// From when a latency counts.
+/// The starting point of a latency measurement.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Since {
-    /// From the sending: a slow answer delays the next request, which then looks fast.
+    /// The send time. This understates latency, because a slow response also delays the next
+    /// request.
     Sent,
-    /// From when the schedule had it.
+    /// The due time in the schedule.
     Due,
 }
 
-/// The result of a run that moves records.
+/// The result of a run that produces or fetches records.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
-    /// The subcommand.
+    /// The name of the subcommand.
     pub(crate) work: &'static str,
-    /// The label given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<String>,
-    /// The options, defaults included.
+    /// The command-line options, including defaults.
     pub(crate) options: Value,
-    /// Where it ran.
     pub(crate) environment: Environment,
-    /// From the start of measuring to the last answer.
+    /// The time from the end of the warm-up to the last response.
     pub(crate) seconds: f64,
     #[serde(flatten)]
     pub(crate) moved: Moved,
-    /// From when latencies count.
     pub(crate) latency_since: Since,
-    /// Latencies of the requests; absent if there are none (acks 0).
+    /// Request latency. Absent with acks=0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) latency: Option<Percentiles>,
-    /// Latencies from due time to arrival at a consumer.
+    /// Latency from due time to delivery to a consumer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end: Option<Percentiles>,
-    /// How late the generator was.
+    /// The generator's delay behind its schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slip: Option<Slip>,
-    /// What it cost.
     #[serde(flatten)]
     pub(crate) usage: Usage,
 }
 
-/// What a run moved, and how fast.
+/// The totals and rates of a run.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Moved {
     pub(crate) requests: u64,
@@ -101,18 +97,17 @@ pub(crate) struct Moved {
     batches_per_second: f64,
     pub(crate) records: u64,
     pub(crate) records_per_second: f64,
-    /// Bytes of record batches, without the requests around them.
+    /// Bytes of record batches, excluding request overhead.
     pub(crate) bytes: u64,
     pub(crate) mib_per_second: f64,
 }
 
 impl Moved {
-    /// Divides what was counted by the time it took.
     pub(crate) fn of(tally: &Tally, elapsed: Duration) -> Self {
         Self::within(tally.requests, tally.moved, elapsed)
     }
 
-    /// Divides requests and what they moved by the time it took.
+    /// Computes the rates from the totals and the elapsed time.
     pub(crate) fn within(requests: u64, load: Load, elapsed: Duration) -> Self {
         let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
         Self {

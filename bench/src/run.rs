@@ -1,4 +1,4 @@
-//! What every run begins and ends with: its topic, and the looks at what it uses.
+//! Setup and teardown for the subcommands that run against a single topic.
 
 use types::Monotonic;
 
@@ -10,7 +10,7 @@ use crate::topic::{Topic, Wanted};
 use crate::usage::{Probe, Sample};
 
 impl Target {
-    /// Returns what looks at the broker.
+    /// Returns a probe for the broker's process.
     pub(crate) fn probe(&self) -> Probe<'_> {
         Probe {
             brokers: self.pid.as_slice(),
@@ -18,13 +18,14 @@ impl Target {
     }
 }
 
-/// Looks at what is used when the warm-up ends.
+/// Sleeps until `start`, the end of the warm-up, and then samples resource usage.
 pub(crate) fn sample_at(probe: Probe<'_>, start: Monotonic) -> Result<Sample, Error> {
     clock::sleep_until(start);
     probe.sample()
 }
 
-/// Makes a topic, or takes the one named, runs with it, and deletes it if it was made for the run.
+/// Calls `run` with the topic named by `--topic`, or with a new topic that is deleted after a
+/// successful run.
 pub(crate) fn with_topic<T>(
     target: &Target,
     options: &TopicOptions,
@@ -41,7 +42,7 @@ pub(crate) fn with_topic<T>(
     let topic = Topic::ensure(&mut Connection::open(&target.broker)?, &wanted)?;
     let result = run(&topic)?;
     if options.topic.is_none() {
-        // Another connection: the first may have idled for too long.
+        // Reconnect, because an idle connection could have timed out during the run.
         topic.delete(&mut Connection::open(&target.broker)?)?;
     }
     Ok(result)

@@ -1,29 +1,27 @@
-//! Medians, and ratios of runs that were taken side by side.
+//! Medians, and ratios between paired runs.
 //!
-//! Runs on a shared machine drift together, so each run of one side is compared with its neighbour of
-//! the other, and the middle of those ratios is what is told, with an interval that says how far it
-//! would move had other pairs been drawn.
+//! On a shared machine, runs that are close in time drift together. Each run is therefore compared
+//! with the adjacent run of the other side. The result is the median of those ratios, with a
+//! bootstrap confidence interval.
 
 use serde::Serialize;
 
 use crate::units::real;
 
-/// How often the pairs are drawn anew for the interval.
+/// The number of bootstrap resamples.
 const RESAMPLES: usize = 10_000;
 
-/// The middle of some values and their spread.
+/// The median and range of a set of values.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Spread {
-    /// The middle value, or the mean of the two in the middle.
+    /// For an even number of values, the mean of the middle two.
     pub(crate) median: f64,
-    /// The smallest value.
     pub(crate) min: f64,
-    /// The largest value.
     pub(crate) max: f64,
 }
 
 impl Spread {
-    /// Describes some values; `None` if there are none.
+    /// Returns `None` if `values` is empty.
     pub(crate) fn of(values: &[f64]) -> Option<Self> {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -35,21 +33,22 @@ impl Spread {
     }
 }
 
-/// The ratio of two sides over pairs of runs.
+/// The ratio between two sides, over pairs of runs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Ratio {
-    /// The median of the pairs' ratios, taken on the logarithms.
+    /// The median of the pairs' ratios, computed on their logarithms.
     pub(crate) median: f64,
-    /// The lower end of the 95 % bootstrap interval of that median.
+    /// The lower bound of the median's 95% bootstrap confidence interval.
     pub(crate) low: f64,
-    /// Its upper end.
+    /// The upper bound of that interval.
     pub(crate) high: f64,
-    /// How many pairs there were.
+    /// The number of pairs.
     pub(crate) pairs: usize,
 }
 
 impl Ratio {
-    /// Compares pairs `(a, b)` by `a / b`; `None` without pairs, or if a value is not positive.
+    /// Computes `a / b` over pairs `(a, b)`. Returns `None` if there are no pairs or a value is not
+    /// positive.
     pub(crate) fn of(pairs: &[(f64, f64)]) -> Option<Self> {
         if pairs.iter().any(|&(a, b)| !(a > 0.0 && b > 0.0)) {
             return None;
@@ -68,7 +67,7 @@ impl Ratio {
     }
 }
 
-/// Draws as many values as there are, with repetition, again and again, and takes the median of each.
+/// Resamples `values` with replacement and returns the median of each resample.
 fn resampled_medians(values: &[f64]) -> Option<Vec<f64>> {
     let mut random = Random(1);
     let mut drawn = values.to_vec();
@@ -92,11 +91,10 @@ fn middle(sorted: &[f64]) -> Option<f64> {
     Some(f64::midpoint(*sorted.get(lower)?, *sorted.get(upper)?))
 }
 
-/// SplitMix64: repeatable numbers, so that the same runs give the same interval.
+/// A SplitMix64 generator. It is seeded, so the same runs always give the same interval.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    /// Returns the next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -105,7 +103,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a number below `end`, which is not zero.
+    /// Returns a number below `end`, which must not be zero.
     fn below(&mut self, end: usize) -> usize {
         let end = u128::try_from(end).expect("memory is addressed with 64 bits");
         let wide = u128::from(self.next()) * end;
@@ -113,7 +111,7 @@ impl Random {
     }
 }
 
-/// Returns a share of the whole in percent, 0 of nothing.
+/// Returns `part` as a percentage of `whole`, or 0 if `whole` is zero.
 pub(crate) fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         return 0.0;

@@ -1,4 +1,4 @@
-//! What the threads of a run counted.
+//! Totals and latencies within a run's measurement window.
 
 use std::time::Duration;
 
@@ -6,18 +6,16 @@ use types::Monotonic;
 
 use crate::latency::Latencies;
 
-/// Batches, their records and their bytes.
+/// An amount of data, in batches, records and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
-    /// Record batches.
     pub(crate) batches: u64,
     pub(crate) records: u64,
-    /// Bytes of the batches.
+    /// The encoded size of the batches.
     pub(crate) bytes: u64,
 }
 
 impl Load {
-    /// Adds another load.
     pub(crate) fn add(&mut self, other: Self) {
         self.batches += other.batches;
         self.records += other.records;
@@ -25,17 +23,17 @@ impl Load {
     }
 }
 
-/// When a run measures.
+/// The measured part of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
-    /// Answers from here on count.
+    /// The end of the warm-up.
     pub(crate) start: Monotonic,
-    /// No request is sent from here on.
+    /// No new request is sent at or after this time.
     pub(crate) end: Monotonic,
 }
 
 impl Window {
-    /// Opens after a warm-up, for a while.
+    /// Creates a window that starts `warm_up` after `now`.
     pub(crate) fn new(now: Monotonic, warm_up: Duration, measured: Duration) -> Self {
         let start = now.after(warm_up);
         Self {
@@ -45,21 +43,19 @@ impl Window {
     }
 }
 
-/// What one thread, or all of a run, counted within the window.
+/// The counts of one thread, or of a whole run, within the window.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
-    /// Requests answered.
+    /// The number of completed requests.
     pub(crate) requests: u64,
     pub(crate) moved: Load,
-    /// How long they took.
     pub(crate) latencies: Latencies,
-    /// When the last answer came.
+    /// The arrival time of the last response.
     last: Monotonic,
     start: Monotonic,
 }
 
 impl Tally {
-    /// Starts at zero.
     pub(crate) fn new(window: &Window) -> Self {
         Self {
             requests: 0,
@@ -70,7 +66,7 @@ impl Tally {
         }
     }
 
-    /// Counts an answer, unless it came during the warm-up.
+    /// Counts a response, unless it arrived during the warm-up.
     pub(crate) fn count(&mut self, load: Load, since: Monotonic, now: Monotonic) {
         if now < self.start {
             return;
@@ -81,7 +77,8 @@ impl Tally {
         self.last = now;
     }
 
-    /// Sums up the threads of a run, and says how long it took until the last answer.
+    /// Sums the threads' tallies. Also returns the time from the start of the window to the last
+    /// response.
     pub(crate) fn sum(window: &Window, tallies: &[Self]) -> (Self, Duration) {
         let mut sum = Self::new(window);
         for tally in tallies {

@@ -1,13 +1,13 @@
-//! The generator's threads: started together, ended together, the first error wins.
+//! Runs work on scoped threads and collects the results.
 
 use std::thread::{self, ScopedJoinHandle};
 
 use crate::error::Error;
 
-/// Runs `work` once for each item on a thread of its own, and `meanwhile` on this one.
+/// Runs `work` on one thread per item, and `meanwhile` on the current thread.
 ///
-/// Returns the results in the order of the items once every thread has ended.
-/// *Errors*: that of `meanwhile`, else that of the first item that failed.
+/// Waits for all threads and returns their results in the order of the items. An error from
+/// `meanwhile` takes precedence over the error of the first item that failed.
 pub(crate) fn run<I, T, M>(
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> Result<T, Error> + Sync,
@@ -35,7 +35,7 @@ fn join<T>(thread: ScopedJoinHandle<'_, Result<T, Error>>) -> Result<T, Error> {
     thread.join().unwrap_or(Err(Error::ThreadPanicked))
 }
 
-/// Returns how many cores this process may use.
+/// Returns the number of cores available to this process.
 pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }

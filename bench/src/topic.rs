@@ -1,4 +1,4 @@
-//! Topics of a run: made fresh, found ready, deleted afterwards.
+//! Creates, inspects and deletes the topics of a run.
 
 use std::time::Duration;
 
@@ -10,48 +10,44 @@ use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// How long a new topic may take until all of its partitions serve.
+/// The time to wait for all partitions of a new topic to become available.
 const READY_WAIT: Duration = Duration::from_mins(2);
 
-/// The time between two looks at a topic that does not serve yet.
+/// The retry interval while a topic is unavailable.
 const READY_POLL: Duration = Duration::from_millis(50);
 
-/// A topic to be made.
+/// The settings for creating a topic. They are ignored if the topic already exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted<'a> {
     pub(crate) name: &'a str,
-    /// Partitions, if it does not exist.
     pub(crate) partitions: i32,
-    /// Replicas of each, if it does not exist.
+    /// The replication factor.
     pub(crate) replicas: i16,
-    /// Configuration, if it does not exist.
     pub(crate) configs: &'a [(String, String)],
 }
 
-/// A topic that serves.
+/// An existing topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
     pub(crate) name: String,
-    /// Its id; zero on brokers without ids.
+    /// Zero if the broker does not support topic IDs.
     pub(crate) id: TopicId,
-    /// Its partitions are numbered from 0 to this.
+    /// The number of partitions.
     pub(crate) partitions: i32,
 }
 
-/// What a log holds: offsets from start to end, the end excluded.
+/// A half-open range of offsets in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) partition: i32,
-    /// The first offset.
     pub(crate) start: i64,
-    /// The offset behind the last.
     pub(crate) end: i64,
 }
 
 impl Topic {
-    /// Makes a topic unless it exists, and waits until every partition serves.
+    /// Creates the topic if necessary and waits until every partition is available.
     ///
-    /// *Errors*: [`Error::NotReady`] after two minutes; [`Error::OtherLeader`].
+    /// Fails with [`Error::NotReady`] after two minutes, or with [`Error::MultipleLeaders`].
     pub(crate) fn ensure(connection: &mut Connection, wanted: &Wanted<'_>) -> Result<Self, Error> {
         create(connection, wanted)?;
         let deadline = clock::now().after(READY_WAIT);
@@ -60,14 +56,12 @@ impl Topic {
         Ok(topic)
     }
 
-    /// Finds a topic that exists.
-    ///
-    /// *Errors*: as [`Topic::ensure`].
+    /// Looks up an existing topic. Fails like [`Topic::ensure`], but without the long wait.
     pub(crate) fn find(connection: &mut Connection, name: &str) -> Result<Self, Error> {
         Self::described(connection, name, clock::now().after(READY_POLL))
     }
 
-    /// Asks until the broker knows a leader for each partition.
+    /// Polls Metadata until every partition has a leader.
     fn described(
         connection: &mut Connection,
         name: &str,
@@ -110,8 +104,8 @@ impl Topic {
         })
     }
 
-    /// A broker may name a leader in its metadata before that leader serves (Kafka does, for
-    /// seconds with 1,000 partitions), so ask the leaders themselves.
+    /// Polls the leader with ListOffsets. Metadata can name a leader before it serves the
+    /// partition, and with 1,000 partitions Kafka does so for seconds.
     fn wait_for_leaders(
         &self,
         connection: &mut Connection,
@@ -126,7 +120,7 @@ impl Topic {
         }
     }
 
-    /// Asks for the first and the last offset of every partition.
+    /// Requests the earliest and latest offset of every partition.
     pub(crate) fn extents(&self, connection: &mut Connection) -> Result<Vec<Extent>, Error> {
         let all: Vec<i32> = (0..self.partitions).collect();
         let starts = self.offsets(connection, &all, list_offsets::EARLIEST)?;
@@ -139,7 +133,8 @@ impl Topic {
         Ok(extents.collect())
     }
 
-    /// Asks the leader of some partitions for an offset of each, by time.
+    /// Looks up the offset for `timestamp` in each of `partitions`. The broker must be their
+    /// leader.
     pub(crate) fn offsets(
         &self,
         connection: &mut Connection,
@@ -170,7 +165,6 @@ impl Topic {
         Ok(offsets)
     }
 
-    /// Deletes the topic.
     pub(crate) fn delete(&self, connection: &mut Connection) -> Result<(), Error> {
         let version = connection.version(ApiKey::DeleteTopics)?;
         let mut request = delete_topics::Request {
@@ -229,7 +223,7 @@ pub(crate) fn wait_again(topic: &str, code: i16, deadline: Monotonic) -> Result<
     Ok(())
 }
 
-/// Asks for one topic, and does not have it made.
+/// Returns a Metadata request for one topic that does not trigger auto-creation.
 pub(crate) fn question(name: &str) -> metadata::Request {
     metadata::Request {
         topics: Some(vec![metadata::RequestTopic {

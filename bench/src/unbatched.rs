@@ -1,9 +1,10 @@
-//! `unbatched`: one record per request, every connection waiting for its answer: a closed loop.
+//! `unbatched` is a closed loop with one record per request and one request in flight per
+//! connection.
 //!
-//! A few threads serve all connections: each goes round its own, takes the answer that is due there
-//! and sends the next request at once. So all connections but one per thread have a request at the
-//! broker at any time, and the generator costs one read and one write per request. A latency told
-//! here includes the wait until its thread comes round.
+//! A few threads serve all connections. Each visits its connections round-robin, reads the
+//! response, and immediately sends the next request. All but one connection per thread therefore
+//! have a request at the broker, and the generator needs one read and one write per request.
+//! Reported latencies include the wait for the thread to reach the connection.
 
 use types::Monotonic;
 use wire::api::ApiKey;
@@ -21,7 +22,6 @@ use crate::topic::Topic;
 use crate::units;
 use crate::usage::{Usage, Work};
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Unbatched) -> Result<(), Error> {
     if options.acks == Acks::None {
         return Err(Error::Usage(
@@ -59,7 +59,7 @@ fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
     let (tally, elapsed) = Tally::sum(&window, &tallies);
     let work = Work {
         requests: tally.requests,
-        bytes: 0, // a cost by GiB says nothing about single records
+        bytes: 0, // A cost per GiB is meaningless for single records.
     };
     Ok(Report {
         work: "unbatched",
@@ -76,13 +76,13 @@ fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
     })
 }
 
-/// One connection and the one request it sends again and again.
+/// One connection and the request that it sends repeatedly.
 struct Caller {
     connection: Connection,
     version: i16,
     request: Outgoing,
     load: Load,
-    /// Counts the requests, and names the one on its way.
+    /// The ID of the request in flight.
     correlation_id: i32,
     sent_at: Option<Monotonic>,
 }
@@ -96,7 +96,7 @@ impl Caller {
     ) -> Result<Self, Error> {
         let version = connection.version(ApiKey::Produce)?;
         let shape = Shape {
-            batch_size_max: 0, // one record
+            batch_size_max: 0, // One record per batch.
             record_size: options.record_size.as_usize(),
         };
         let batch = shape.batch()?;

@@ -1,4 +1,4 @@
-//! Numbers with units: sizes as people write them, counts as real numbers.
+//! Parsing of sizes and durations, and numeric conversions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,17 +7,15 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use types::ByteCount;
 
-/// A number of bytes, written like `64KiB`, `10GiB` or `900`; a number of bytes in JSON.
+/// A size such as `64KiB`, `10GiB` or `900`. It is serialized as a number of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Size(pub(crate) ByteCount);
 
-/// The text is no size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a size is a number with an optional unit: B, KiB, MiB, GiB or TiB")]
 pub(crate) struct InvalidSize;
 
 impl Size {
-    /// Returns the size for addressing memory.
     pub(crate) fn as_usize(self) -> usize {
         self.0.as_usize()
     }
@@ -55,11 +53,10 @@ impl Serialize for Size {
     }
 }
 
-/// A time, written like `10ms`, `500us` or `2s`.
+/// A duration such as `10ms`, `500us` or `2s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Time(pub(crate) Duration);
 
-/// The text is no time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a time is a whole number with a unit: us, ms or s")]
 pub(crate) struct InvalidTime;
@@ -80,23 +77,23 @@ impl FromStr for Time {
     }
 }
 
-/// Returns a count as a real number, rounded to the nearest one from 2^53 on.
+/// Converts a count to `f64`. Values above 2^53 are rounded to the nearest representable number.
 pub(crate) fn real(count: u64) -> f64 {
     let half = |half: u64| f64::from(u32::try_from(half).expect("half of 64 bits fits 32"));
     half(count >> 32) * 4_294_967_296.0 + half(count & 0xffff_ffff)
 }
 
-/// Returns a number of things in memory as a count.
+/// Converts a length to `u64`.
 pub(crate) fn count(length: usize) -> u64 {
     u64::try_from(length).expect("memory is addressed with 64 bits")
 }
 
-/// Returns how many GiB a number of bytes is.
+/// Converts bytes to GiB.
 pub(crate) fn gib(bytes: u64) -> f64 {
     real(bytes) / real(1 << 30)
 }
 
-/// Returns how many MiB a number of bytes is.
+/// Converts bytes to MiB.
 pub(crate) fn mib(bytes: u64) -> f64 {
     real(bytes) / real(1 << 20)
 }

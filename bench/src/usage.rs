@@ -1,5 +1,5 @@
-//! What a run cost: the broker's processor time and memory, the generator's, and the rest of the
-//! machine's.
+//! Measures the CPU time and memory used during a run by the broker, the generator and the rest of
+//! the machine.
 
 use std::fmt;
 use std::fs;
@@ -13,17 +13,16 @@ use crate::error::Error;
 use crate::procfs::{self, Machine, Memory, Process, Storage};
 use crate::units::{gib, mib, real};
 
-/// Looks at the machine, and at a broker if its process is known.
+/// Samples the resource counters of the machine and of any known broker processes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probe<'a> {
-    /// The broker's process, or those of several brokers, which count as one.
+    /// The process IDs of the brokers. Their usage is summed.
     pub(crate) brokers: &'a [u32],
 }
 
-/// What one look saw.
+/// A snapshot of the resource counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// When.
     pub(crate) at: Monotonic,
     broker: Option<BrokerSample>,
     generator: Process,
@@ -34,14 +33,13 @@ pub(crate) struct Sample {
 struct BrokerSample {
     process: Process,
     memory: Memory,
-    /// Absent if the process belongs to somebody else.
+    /// `None` if the process belongs to another user.
     storage: Option<Storage>,
 }
 
 impl Probe<'_> {
-    /// Looks once.
-    ///
-    /// *Errors*: [`Error::Process`], above all if there is no such process.
+    /// Takes a sample. Fails with [`Error::Process`] if, for example, a broker process does not
+    /// exist.
     pub(crate) fn sample(self) -> Result<Sample, Error> {
         let mut broker: Option<BrokerSample> = None;
         for &pid in self.brokers {
@@ -58,7 +56,7 @@ impl Probe<'_> {
 }
 
 impl BrokerSample {
-    /// Adds another broker of the same cluster.
+    /// Adds the counters of another broker in the same cluster.
     fn plus(self, other: Self) -> Self {
         let storage = self.storage.zip(other.storage);
         Self {
@@ -96,70 +94,65 @@ fn parsed<T>(path: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Err
     parse(&text).ok_or_else(|| error(None))
 }
 
-/// What was done between two looks, for costs by unit of work.
+/// The work done between two samples, used to compute unit costs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Work {
-    /// Requests answered.
+    /// The number of completed requests.
     pub(crate) requests: u64,
     /// Bytes of record batches.
     pub(crate) bytes: u64,
 }
 
-/// What was used between two looks.
+/// The resources used between two samples.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Usage {
-    /// The broker's part.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) broker: Option<BrokerUsage>,
-    /// This program's processor time, in seconds.
+    /// The CPU time of this program.
     pub(crate) generator_cpu_s: f64,
-    /// What else happened on the machine.
     pub(crate) machine: MachineUsage,
 }
 
-/// What a broker used.
+/// The resources that the brokers used.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct BrokerUsage {
-    /// Processor time in seconds, user and kernel, all threads.
+    /// User and system time of all threads.
     pub(crate) cpu_s: f64,
-    /// The same by GiB of record batches.
+    /// CPU time per GiB of record batches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_s_per_gib: Option<f64>,
-    /// The same by request, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_us_per_request: Option<f64>,
-    /// Cores kept busy on average.
+    /// The average number of busy cores.
     pub(crate) cores_busy: f64,
-    /// Resident memory at the start.
     pub(crate) resident_bytes_before: u64,
-    /// Resident memory at the end.
     pub(crate) resident_bytes_after: u64,
-    /// The most ever resident, since the broker's start.
+    /// The peak since the broker started, which may precede the run.
     pub(crate) resident_bytes_peak: u64,
-    /// Threads at the end.
+    /// The thread count at the end of the run.
     pub(crate) threads: u64,
-    /// Bytes that came from its disks; absent if the kernel does not tell us.
+    /// Bytes read from disk. Absent if /proc/PID/io is not readable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) storage_read_bytes: Option<u64>,
-    /// Bytes that went to its disks.
+    /// Bytes written to disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) storage_write_bytes: Option<u64>,
 }
 
-/// What happened on the machine beside broker and generator.
+/// Activity on the machine apart from the broker and the generator.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct MachineUsage {
-    /// Processor time of everybody else, the kernel's own threads included, in seconds.
+    /// The CPU time of all other processes, including kernel threads.
     pub(crate) other_cpu_s: f64,
-    /// Time the host ran somebody else though a core here had work, in seconds.
+    /// Time in which a virtual CPU was runnable but the hypervisor ran something else.
     pub(crate) steal_s: f64,
-    /// The load of the last minute at the end.
+    /// The one-minute load average at the end of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) load_1_minute: Option<f64>,
 }
 
 impl Usage {
-    /// Subtracts an earlier look from a later one.
+    /// Computes the usage from the difference between two samples.
     pub(crate) fn between(first: &Sample, last: &Sample, work: Work) -> Self {
         let elapsed = last.at.since(first.at);
         let generator = last.generator.cpu.saturating_sub(first.generator.cpu);
@@ -305,7 +298,7 @@ mod tests {
             (broker.resident_bytes_before, broker.resident_bytes_after),
             (500, 700)
         );
-        // 15 s busy, less 8 of the broker and 2 of the generator.
+        // The machine was busy for 15 s, of which the broker used 8 and the generator 2.
         assert!(near(usage.machine.other_cpu_s, 5.0) && near(usage.machine.steal_s, 20.0));
     }
 

@@ -1,4 +1,4 @@
-//! The command line as a whole.
+//! The top-level command and its subcommands.
 
 use clap::{Parser, Subcommand};
 
@@ -8,52 +8,51 @@ use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
 use super::perf::ProducerPerf;
 use super::records::{Capacity, Cold, Fetch, Idle, OpenLoop, Produce, Unbatched};
 
-/// Puts load on a Kafka-compatible broker and measures it.
+/// Generates load on a Kafka-compatible broker and measures the results.
 ///
-/// Broker costs need the broker's process id (--pid) and a broker on this machine.
+/// To measure the broker's CPU time and memory, run it on this machine and pass its process ID
+/// (--pid).
 #[derive(Debug, Parser)]
 #[command(name = "riverrun-bench", version)]
 pub(crate) struct Arguments {
-    /// What to do.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a workload from a file, against any number of brokers
+    /// Run a workload file against any number of brokers
     Run(RunWorkload),
     /// Measure the latency of a workload at several rates
     Sweep(Sweep),
-    /// Find the highest rate of a workload that is answered in time
+    /// Find the highest rate of a workload that meets a latency target
     MaxRate(MaxRate),
-    /// Compare two running clusters: ratios over pairs of runs taken in turns
+    /// Compare two running clusters over pairs of alternating runs
     Versus(Versus),
-    /// Produce with the flags and the output of Kafka's kafka-producer-perf-test
+    /// Produce records, with the flags and output of Kafka's kafka-producer-perf-test
     ProducerPerf(ProducerPerf),
-    /// Measure what this machine can do without a broker
+    /// Measure the network, checksum and disk limits of this machine, without a broker
     Floor(Floor),
-    /// Lay results of `run`, `sweep` and `versus` over each other
+    /// Combine results of `run`, `sweep` and `versus` in one HTML page
     Report(Report),
     /// Produce batches as fast as they are acknowledged
     Produce(Produce),
-    /// Read a topic from its beginning to its end
+    /// Read a topic from beginning to end
     Fetch(Fetch),
-    /// Produce one record per request, each connection waiting for its answer (a closed loop)
+    /// Produce one record per request, with one request in flight per connection (closed loop)
     Unbatched(Unbatched),
-    /// Produce single records at a fixed rate; latency counts from when each was due
+    /// Produce single records at a fixed rate, measuring latency from each record's due time
     OpenLoop(OpenLoop),
-    /// Find the highest rate of single records that is answered in time
+    /// Find the highest rate of single records that meets a latency target
     Capacity(Capacity),
-    /// Hold connections that do nothing: memory per connection
+    /// Hold idle connections open and measure the memory per connection
     Idle(Idle),
-    /// Compare a tail consumer's latency with and without a reader of cold history
+    /// Compare a tail consumer's latency with and without readers of uncached history
     Cold(Cold),
-    /// Join consumer groups, and commit offsets
+    /// Benchmark consumer group rebalances and offset commits
     #[command(subcommand)]
     Groups(Groups),
-    /// Compare the JSON results of runs taken in turns: the ratio of one figure
+    /// Compare one field across the JSON results of alternating runs
     Compare(Compare),
 }
 

@@ -7,28 +7,27 @@ use serde::Serialize;
 
 use super::shared::{Run, Target};
 
-/// What to do with groups.
+/// Subcommands of `groups`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Groups {
-    /// Let many groups join at once, until each is stable
+    /// Start many groups at once and wait until all are stable
     Join(Join),
-    /// Let one large group join, then some more members, one after another
+    /// Start one large group, then add members one at a time
     Large(Large),
-    /// Commit offsets at a fixed rate; latency counts from when each commit was due
+    /// Commit offsets at a fixed rate, measuring latency from each commit's due time
     Commit(Commit),
 }
 
 /// Options of `groups join`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Join {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
-    /// Groups that join at once
+    /// The number of groups
     #[arg(long, value_name = "COUNT", default_value = "1000")]
     pub(crate) groups: NonZeroUsize,
-    /// Members of each group, each on a separate connection
+    /// Members per group, each with its own connection
     #[arg(long, value_name = "COUNT", default_value = "3")]
     pub(crate) members: NonZeroUsize,
 }
@@ -36,14 +35,13 @@ pub(crate) struct Join {
 /// Options of `groups large`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Large {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
-    /// Members that join at once, each on a separate connection
+    /// Members that join at once, each with its own connection
     #[arg(long, value_name = "COUNT", default_value = "500")]
     pub(crate) members: NonZeroUsize,
-    /// Members that join afterwards, one after another; each makes the whole group rebalance
+    /// Members that join afterwards, one at a time; each triggers a rebalance
     #[arg(long, value_name = "COUNT", default_value = "10")]
     pub(crate) more: NonZeroUsize,
 }
@@ -51,14 +49,14 @@ pub(crate) struct Large {
 /// Options of `groups commit`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Commit {
-    /// Whom to load, how long, and of what: each commit names every partition of the topic.
+    /// Each commit includes every partition of the topic.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) run: Run,
-    /// Commits per second, of all groups together
+    /// Total commits per second, across all groups
     #[arg(long, value_name = "PER_SECOND", default_value = "5000")]
     pub(crate) rate: NonZeroU32,
-    /// Groups of one member each that commit in turns, each on a separate connection
+    /// The number of single-member groups, each with its own connection
     #[arg(long, value_name = "COUNT", default_value = "100")]
     pub(crate) groups: NonZeroUsize,
 }

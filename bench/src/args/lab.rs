@@ -8,10 +8,10 @@ use clap::Args;
 use crate::units::Time;
 use crate::workload::Rate;
 
-/// Whom a workload loads.
+/// The cluster to run a workload against, and overrides for the workload.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// Addresses of one or more brokers, separated by commas; the others of the cluster are found through them
+    /// Bootstrap brokers, separated by commas; the rest of the cluster is discovered through them
     #[arg(
         short,
         long,
@@ -19,22 +19,24 @@ pub(crate) struct LoadOptions {
         default_value = "127.0.0.1:9092"
     )]
     pub(crate) broker: String,
-    /// The process IDs of the brokers, separated by commas, to measure their CPU time and memory
+    /// Process IDs of the brokers, separated by commas, to measure their CPU time and memory
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pub(crate) pid: Vec<u32>,
-    /// Use this topic, create it if it does not exist, and keep it [default: a new one, deleted at the end]
+    /// Use this topic, creating it if necessary, and keep it [default: a new topic, deleted at the
+    /// end]
     #[arg(long)]
     pub(crate) topic: Option<String>,
-    /// Records per second, or max, instead of the workload's
+    /// Override the workload's rate: records per second, or max
     #[arg(long, value_name = "RATE")]
     pub(crate) rate: Option<Rate>,
-    /// Measure for this long instead of the workload's duration
+    /// Override the workload's duration
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) seconds: Option<u32>,
-    /// Load for this long before measuring instead of the workload's warm-up
+    /// Override the workload's warm-up time
     #[arg(long, value_name = "SECONDS")]
     pub(crate) warm_up: Option<u32>,
-    /// A result of `floor` [default: that of the last `floor` since this machine started, at most a day old]
+    /// A result of `floor` [default: the last result since this machine booted, if at most a day
+    /// old]
     #[arg(long, value_name = "FILE")]
     pub(crate) floor: Option<PathBuf>,
     /// A label for the result
@@ -43,7 +45,7 @@ pub(crate) struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// Loads some brokers through one topic.
+    /// Creates options that set only the brokers and the topic.
     pub(crate) fn of(broker: String, topic: String) -> Self {
         Self {
             broker,
@@ -58,16 +60,16 @@ impl LoadOptions {
     }
 }
 
-/// Where results go.
+/// The files that results are written to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Outputs {
-    /// Write the result as one line of JSON; - is the standard output
+    /// Write the result as one line of JSON; use - for standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write one line for each second
+    /// Write a CSV file with one row per second
     #[arg(long, value_name = "FILE")]
     pub(crate) csv: Option<PathBuf>,
-    /// Write a page with charts that needs no other file
+    /// Write a self-contained HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
 }
@@ -75,16 +77,14 @@ pub(crate) struct Outputs {
 /// Options of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunWorkload {
-    /// A workload: TOML as in bench/workloads, or YAML of the OpenMessaging Benchmark
+    /// A workload file: TOML as in bench/workloads, or OpenMessaging Benchmark YAML
     #[arg(value_name = "FILE")]
     pub(crate) workload: PathBuf,
-    /// Whom to load.
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// Where the result goes.
     #[command(flatten)]
     pub(crate) outputs: Outputs,
-    /// Write every second's latencies as an HdrHistogram log
+    /// Write per-second latencies as an HdrHistogram log
     #[arg(long, value_name = "FILE")]
     pub(crate) hlog: Option<PathBuf>,
 }
@@ -92,10 +92,10 @@ pub(crate) struct RunWorkload {
 /// Options of `report`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Report {
-    /// Results in JSON, one or more in each file
+    /// Files with one or more JSON results each
     #[arg(value_name = "FILE", required = true)]
     pub(crate) results: Vec<PathBuf>,
-    /// The page to write
+    /// The HTML file to write
     #[arg(long, value_name = "FILE")]
     pub(crate) html: PathBuf,
 }
@@ -103,16 +103,15 @@ pub(crate) struct Report {
 /// Options of `sweep`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Sweep {
-    /// A workload, as for `run`; its rate is the first one
+    /// A workload file, as for `run`; the sweep starts at its rate
     #[arg(value_name = "FILE")]
     pub(crate) workload: PathBuf,
-    /// Whom to load.
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// Rates to measure, separated by commas [default: doubled until the broker does not keep up]
+    /// Rates to measure, separated by commas [default: double the rate until the broker falls
+    /// behind]
     #[arg(long, value_name = "PER_SECOND,...", value_delimiter = ',')]
     pub(crate) rates: Vec<NonZeroU32>,
-    /// Where the result goes.
     #[command(flatten)]
     pub(crate) outputs: Outputs,
 }
@@ -120,16 +119,15 @@ pub(crate) struct Sweep {
 /// Options of `max-rate`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MaxRate {
-    /// A workload, as for `run`; the search begins at its rate [default: single records of 100 bytes]
+    /// A workload file, as for `run`; the search starts at its rate [default: single records of 100
+    /// bytes]
     #[arg(value_name = "FILE")]
     pub(crate) workload: Option<PathBuf>,
-    /// Whom to load.
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// A rate holds if 99 of 100 records are acknowledged within this time after they were due
+    /// The target for p99 latency, measured from due time to acknowledgement
     #[arg(long, value_name = "TIME", default_value = "10ms")]
     pub(crate) p99: Time,
-    /// Where the result goes.
     #[command(flatten)]
     pub(crate) outputs: Outputs,
 }
@@ -137,25 +135,23 @@ pub(crate) struct MaxRate {
 /// Options of `versus`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Versus {
-    /// A workload, as for `run`
+    /// A workload file, as for `run`
     #[arg(value_name = "FILE")]
     pub(crate) workload: PathBuf,
-    /// Whom to load.
     #[command(flatten)]
     pub(crate) load: LoadOptions,
-    /// Addresses of the cluster to compare with
+    /// Bootstrap brokers of the cluster to compare with
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) peer: String,
-    /// The process IDs of its brokers
+    /// Process IDs of that cluster's brokers
     #[arg(long, value_name = "PID,...", value_delimiter = ',')]
     pub(crate) peer_pid: Vec<u32>,
-    /// A label for its results
+    /// A label for that cluster's results
     #[arg(long, value_name = "TEXT")]
     pub(crate) peer_label: Option<String>,
-    /// Pairs of runs, in the order A B B A, each with new topics
+    /// Pairs of runs, in the order A B B A; each run uses new topics
     #[arg(long, value_name = "COUNT", default_value = "10")]
     pub(crate) pairs: NonZeroUsize,
-    /// Where the result goes.
     #[command(flatten)]
     pub(crate) outputs: Outputs,
 }
@@ -166,7 +162,7 @@ pub(crate) struct Floor {
     /// Measure the disk in this directory, which should be on the broker's file system
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     pub(crate) data: PathBuf,
-    /// Write the result to this file too, for --floor; - is the standard output
+    /// Also write the result to this file, for use with --floor; use - for standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
 }

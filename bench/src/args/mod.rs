@@ -1,9 +1,4 @@
-//! The command line: what each subcommand can be told.
-//!
-//! ```text
-//! command ──► records, groups ──► shared
-//!        └──► lab, perf, compare
-//! ```
+//! Command-line options. Start at [`Command`], which lists the subcommands.
 
 mod command;
 mod compare;

@@ -1,6 +1,5 @@
-//! Options of `producer-perf`: those of Kafka's `kafka-producer-perf-test`, by the same names.
-//!
-//! *Source*: `ProducerPerformance` of Kafka 4.3.
+//! Options of `producer-perf`. They have the same names as in `kafka-producer-perf-test`
+//! (`ProducerPerformance` in Kafka 4.3).
 
 use std::path::PathBuf;
 
@@ -15,16 +14,16 @@ pub(crate) struct ProducerPerf {
     /// The number of records to produce
     #[arg(long, value_name = "NUM-RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) num_records: u64,
-    /// Bytes of each record, 8 at least
+    /// Record size in bytes, at least 8
     #[arg(long, value_name = "RECORD-SIZE")]
     pub(crate) record_size: Option<u32>,
     /// Records per second, or -1 for as many as possible
     #[arg(long, allow_negative_numbers = true)]
     pub(crate) throughput: f64,
-    /// Addresses of one or more brokers, separated by commas
+    /// Bootstrap brokers, separated by commas
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) bootstrap_server: Option<String>,
-    /// Settings of the producer, such as bootstrap.servers, acks, batch.size and linger.ms
+    /// Producer properties, such as bootstrap.servers, acks, batch.size and linger.ms
     #[arg(
         long,
         alias = "command-property",
@@ -32,25 +31,24 @@ pub(crate) struct ProducerPerf {
         num_args = 1..
     )]
     pub(crate) producer_props: Vec<String>,
-    /// A file of such settings
+    /// A file of producer properties
     #[arg(
         long = "producer.config",
         alias = "command-config",
         value_name = "FILE"
     )]
     pub(crate) producer_config: Option<PathBuf>,
-    /// Print metrics of the producer at the end
+    /// Print producer metrics at the end
     #[arg(long)]
     pub(crate) print_metrics: bool,
-    /// Print a line this often, in whole seconds
+    /// Print a progress line at this interval, rounded up to whole seconds
     #[arg(long, value_name = "INTERVAL-MS", default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) reporting_interval: u64,
-    /// What that tool has and this one refuses by name.
     #[command(flatten)]
     pub(crate) unsupported: Unsupported,
 }
 
-/// Options that are known, to be refused by name.
+/// Options of Kafka's tool that are not supported. They are parsed so that the error can name them.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Unsupported {
     #[arg(long, hide = true)]
@@ -68,7 +66,7 @@ pub(crate) struct Unsupported {
 }
 
 impl Unsupported {
-    /// Returns the names of those that were given.
+    /// Returns the names of the unsupported options on the command line.
     pub(crate) fn given(&self) -> Vec<&'static str> {
         let given = [
             ("--payload-file", self.payload_file.is_some()),

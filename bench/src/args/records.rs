@@ -1,4 +1,4 @@
-//! Options of the subcommands that move records, and of `idle`.
+//! Options of the subcommands that produce or fetch records without a workload file, and of `idle`.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
@@ -12,32 +12,31 @@ use crate::units::Size;
 
 use super::shared::{Length, Run, Target, TopicOptions};
 
-/// How long filling a topic with history may take.
+/// The time limit for filling a history topic.
 const FILL_SECONDS_MAX: u32 = 3600;
 
 /// Options of `produce`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Produce {
-    /// Whom to load, where to, how long.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) run: Run,
-    /// Stop after this many bytes of batches, at the latest after --seconds
+    /// Stop after this many bytes of batches, or after --seconds if that comes first
     #[arg(long, value_name = "SIZE")]
     pub(crate) bytes: Option<Size>,
-    /// Batches are at most this large, but hold at least one record
+    /// Maximum batch size; a batch always holds at least one record
     #[arg(long, value_name = "SIZE", default_value = "64KiB")]
     pub(crate) batch_size: Size,
-    /// Bytes of each record's value
+    /// Size of each record's value
     #[arg(long, value_name = "SIZE", default_value = "1KiB")]
     pub(crate) record_size: Size,
-    /// Connections; partitions are divided among them
+    /// The number of connections; partitions are divided among them
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) connections: NonZeroUsize,
-    /// Requests on their way on each connection
+    /// Requests in flight per connection
     #[arg(long, value_name = "COUNT", default_value = "5")]
     pub(crate) in_flight: NonZeroUsize,
-    /// Partitions in each request, one batch for each
+    /// Batches per request, each for a different partition
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) batches_per_request: NonZeroUsize,
     /// Which acknowledgement to wait for
@@ -46,7 +45,7 @@ pub(crate) struct Produce {
 }
 
 impl Produce {
-    /// Returns what fills a topic with history: large batches, as fast as they are taken.
+    /// Returns options that fill a history topic with large batches as fast as possible.
     pub(crate) fn history(target: &Target, size: Size) -> Self {
         Self {
             run: Run {
@@ -67,7 +66,6 @@ impl Produce {
         }
     }
 
-    /// Returns the shape of the batches.
     pub(crate) fn shape(&self) -> Shape {
         Shape {
             batch_size_max: self.batch_size.as_usize(),
@@ -76,7 +74,7 @@ impl Produce {
     }
 }
 
-/// How connections that read divide the partitions.
+/// The assignment of partitions to fetch connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Reads {
@@ -86,19 +84,19 @@ pub(crate) enum Reads {
     Whole,
 }
 
-/// What a fetch request asks for.
+/// Size limits for fetch requests.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct FetchSizes {
-    /// Bytes asked for from each partition
+    /// Maximum bytes to fetch from each partition
     #[arg(long, value_name = "SIZE", default_value = "1MiB")]
     pub(crate) partition_max: Size,
-    /// Bytes asked for in each answer
+    /// Maximum bytes in each fetch response
     #[arg(long, value_name = "SIZE", default_value = "16MiB")]
     pub(crate) answer_max: Size,
 }
 
 impl FetchSizes {
-    /// What a consumer at the tail asks for.
+    /// The limits that tail consumers use.
     pub(crate) const TAIL: Self = Self {
         partition_max: Size(ByteCount::mib(1)),
         answer_max: Size(ByteCount::mib(16)),
@@ -108,30 +106,28 @@ impl FetchSizes {
 /// Options of `fetch`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Fetch {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
     /// The topic to read
     #[arg(long)]
     pub(crate) topic: String,
-    /// Read from the beginning again and again for this long [default: once]
+    /// Read the topic repeatedly for this long [default: read it once]
     #[arg(long)]
     pub(crate) seconds: Option<u32>,
-    /// Connections
+    /// The number of connections
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) connections: NonZeroUsize,
-    /// What each connection reads
+    /// Which partitions each connection reads
     #[arg(long, value_enum, default_value = "share")]
     pub(crate) reads: Reads,
-    /// What each request asks for.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) sizes: FetchSizes,
-    /// Compare the checksum of every batch
+    /// Verify the checksum of every batch
     #[arg(long)]
     pub(crate) verify: bool,
-    /// Put the files below this directory out of the page cache before reading
+    /// Evict the files under this directory from the page cache before reading
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) cold: Option<PathBuf>,
 }
@@ -139,18 +135,17 @@ pub(crate) struct Fetch {
 /// Options of `unbatched`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Unbatched {
-    /// Whom to load, where to, how long.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) run: Run,
-    /// Connections, each with one request on its way
+    /// The number of connections, each with one request in flight
     #[arg(long, value_name = "COUNT", default_value = "64")]
     pub(crate) connections: NonZeroUsize,
-    /// Threads that the connections are divided among; a thread serves its connections in turn
-    /// [default: one for each core]
+    /// Threads to divide the connections among; each serves its connections round-robin [default:
+    /// one per core]
     #[arg(long, value_name = "COUNT")]
     pub(crate) threads: Option<NonZeroUsize>,
-    /// Bytes of each record's value
+    /// Size of each record's value
     #[arg(long, value_name = "SIZE", default_value = "100")]
     pub(crate) record_size: Size,
     /// Which acknowledgement to wait for
@@ -158,16 +153,16 @@ pub(crate) struct Unbatched {
     pub(crate) acks: Acks,
 }
 
-/// What an open loop sends.
+/// The rate and size of the records in an open loop.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Pace {
-    /// Records in a second, each a request of its own
+    /// Records per second; each record is a separate request
     #[arg(long, value_name = "PER_SECOND", default_value = "1000")]
     pub(crate) rate: NonZeroU32,
-    /// Connections that the records are dealt out to
+    /// The number of connections to spread the records over
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) connections: NonZeroUsize,
-    /// Bytes of each record's value, 8 at least: it carries the time it was due
+    /// Size of each record's value; at least 8 bytes, which hold its due time
     #[arg(long, value_name = "SIZE", default_value = "100")]
     pub(crate) record_size: Size,
 }
@@ -175,18 +170,16 @@ pub(crate) struct Pace {
 /// Options of `open-loop`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct OpenLoop {
-    /// Whom to load, where to, how long.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) run: Run,
-    /// What is sent.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) pace: Pace,
     /// Which acknowledgement to wait for, 1 or all
     #[arg(long, value_enum, default_value = "all")]
     pub(crate) acks: Acks,
-    /// Also consume at the tail, and tell the latency from due time to arrival
+    /// Also consume at the tail, and report the latency from due time to delivery
     #[arg(long)]
     pub(crate) end_to_end: bool,
 }
@@ -194,22 +187,21 @@ pub(crate) struct OpenLoop {
 /// Options of `capacity`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Capacity {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
-    /// The topic that all rates are sent to.
+    /// All rates are measured on the same topic.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) topic: TopicOptions,
-    /// What is sent; the search begins at this rate.
+    /// The search starts at this rate.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) pace: Pace,
     /// Which acknowledgement to wait for, 1 or all
     #[arg(long, value_enum, default_value = "all")]
     pub(crate) acks: Acks,
-    /// A rate holds if 99 of 100 answers come within this time after they were due
+    /// The target for p99 latency, measured from due time to acknowledgement
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 10.0)]
     pub(crate) p99_ms: f64,
     /// How long to measure each rate
@@ -220,14 +212,13 @@ pub(crate) struct Capacity {
 /// Options of `idle`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Idle {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
-    /// Connections to hold
+    /// The number of connections to open
     #[arg(long, value_name = "COUNT", default_value = "10000")]
     pub(crate) connections: NonZeroUsize,
-    /// How long to hold them
+    /// How long to keep them open
     #[arg(long, default_value_t = 10)]
     pub(crate) seconds: u32,
 }
@@ -235,37 +226,36 @@ pub(crate) struct Idle {
 /// Options of `cold`.
 #[derive(Clone, Debug, Args, Serialize)]
 pub(crate) struct Cold {
-    /// Whom to load.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) target: Target,
-    /// Use this topic as the history and keep it [default: a fresh one, deleted at the end]
+    /// Use this topic as the history and keep it [default: a new topic, deleted at the end]
     #[arg(long, value_name = "TOPIC")]
     pub(crate) history_topic: Option<String>,
-    /// Bytes to produce into a history topic that is empty
+    /// Bytes to produce to the history topic if it is empty
     #[arg(long, value_name = "SIZE", default_value = "10GiB")]
     pub(crate) history: Size,
-    /// The broker's data directory: its files leave the page cache before each reading
+    /// The broker's data directory; its files are evicted from the page cache before each pass
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data: Option<PathBuf>,
-    /// Consumers that read the history at once
+    /// The number of consumers that read the history concurrently
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub(crate) readers: NonZeroUsize,
-    /// What the readers ask for.
+    /// Applies to the readers of the history.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) sizes: FetchSizes,
-    /// What the producer at the tail sends.
+    /// Applies to the producer at the tail.
     #[command(flatten)]
     #[serde(flatten)]
     pub(crate) pace: Pace,
-    /// How long each round measures; the readers read the history again and again meanwhile
+    /// How long to measure each round; the history is read repeatedly during this time
     #[arg(long, default_value_t = 20)]
     pub(crate) seconds: u32,
     /// Pairs of rounds, one without and one with the readers, in the order A B B A
     #[arg(long, value_name = "PAIRS", default_value = "3")]
     pub(crate) pairs: NonZeroUsize,
-    /// Fail if the ratio of the tail's p99 is above this
+    /// Fail if the ratio of the tail consumer's p99 latencies exceeds this
     #[arg(long, value_name = "RATIO")]
     pub(crate) ratio_max: Option<f64>,
 }

@@ -1,4 +1,8 @@
-//! The result of `floor`, and what it says about another result.
+//! `floor` measures what this machine can do without a broker. Other results are reported as
+//! multiples of these lower bounds.
+//!
+//! Each measurement does only the work that no broker can avoid. The last result is cached for
+//! later runs.
 
 use std::env;
 use std::fmt;
@@ -17,60 +21,59 @@ use crate::latency::{Micros, Percentiles};
 use crate::procfs;
 use crate::threads;
 
-/// An older measurement may be of other days: hosts, disks and neighbours change.
+/// Older results are ignored, because hosts, disks and neighboring loads change.
 const AGE_MAX: Duration = Duration::from_hours(24);
 
-/// What this machine can do.
+/// The measured limits of this machine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Floor {
-    /// When it was measured, in milliseconds since 1970.
+    /// The time of the measurement, in milliseconds since the Unix epoch.
     at_ms: i64,
     machine: Machine,
-    /// A byte there and back over loopback.
+    /// The latency of a one-byte round trip over loopback.
     round_trip: Percentiles,
-    /// Processor time of sending over loopback, in seconds per GiB.
+    /// The CPU time to send over loopback.
     tcp_send_s_per_gib: f64,
     tcp_receive_s_per_gib: f64,
     sendfile_s_per_gib: f64,
     crc32c_s_per_gib: f64,
     direct_write_s_per_gib: f64,
     direct_write_mib_per_second: f64,
-    /// A direct write of 4 KiB over written blocks, and a sync.
+    /// The latency of a 4 KiB direct write over existing blocks, followed by a sync.
     synced_write: Percentiles,
 }
 
-/// What a measurement is valid for.
+/// The identity of the machine that a measurement applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Machine {
     kernel: String,
     processor: String,
     cores: usize,
-    /// A new one after every start.
+    /// Changes on every boot.
     boot_id: String,
 }
 
-/// How far a result is from the floor.
+/// A result expressed as multiples of the floor.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Distance {
-    /// When the floor was measured, in milliseconds since 1970.
+    /// The time of the floor measurement, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// The least that an acknowledgement takes: a round trip.
+    /// The minimum acknowledgement latency, which is one round trip.
     pub(crate) latency_us: f64,
-    /// The same with a synced write.
+    /// One round trip plus a synced write.
     pub(crate) synced_latency_us: f64,
-    /// The median latency by the least latency.
+    /// The median latency divided by the minimum latency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) latency_times: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) synced_latency_times: Option<f64>,
-    /// The least processor time that a broker needs to receive, check and write a GiB.
+    /// The minimum CPU time to receive, checksum and write one GiB.
     pub(crate) cpu_s_per_gib: f64,
-    /// The broker's processor time by that.
+    /// The broker's CPU time divided by that minimum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_times: Option<f64>,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Floor) -> Result<(), Error> {
     let (tcp_send_s_per_gib, tcp_receive_s_per_gib) = measure::stream()?;
     let disk = measure::disk(&options.data)?;
@@ -112,7 +115,7 @@ fn write(path: &Path, line: &str) -> std::io::Result<()> {
     fs::write(path, format!("{line}\n"))
 }
 
-/// Where the last measurement is kept; `None` without a home.
+/// Returns the path of the cached result, or `None` if there is no cache directory.
 fn kept_at() -> Option<PathBuf> {
     let folder = |name| {
         env::var_os(name)
@@ -137,9 +140,9 @@ impl Machine {
 }
 
 impl Floor {
-    /// Finds the measurement to compare with: the file given, or the one that was kept, if it is fresh.
+    /// Loads the given file, or else the cached result if that is still valid.
     ///
-    /// *Errors*: a file that was given and is not of this machine, today.
+    /// Fails if the given file is from another machine or boot, or is more than a day old.
     pub(crate) fn find(given: Option<&Path>) -> Result<Option<Self>, Error> {
         let Some(path) = given else {
             let kept = kept_at().and_then(|path| fs::read_to_string(path).ok());
@@ -165,7 +168,7 @@ impl Floor {
         self.machine == *here && age.is_ok_and(|age| age <= AGE_MAX)
     }
 
-    /// Compares a median latency and the brokers' processor time per GiB with what is possible.
+    /// Compares a median latency and the brokers' CPU time per GiB with the floor.
     pub(crate) fn distance(&self, p50_us: Option<f64>, cpu_s_per_gib: Option<f64>) -> Distance {
         let latency_us = self.round_trip.p50_us;
         let synced_latency_us = latency_us + self.synced_write.p50_us;
@@ -183,7 +186,7 @@ impl Floor {
     }
 }
 
-/// Returns whether all of the addresses are this machine's own.
+/// Returns whether all of the comma-separated addresses resolve to loopback.
 pub(crate) fn is_here(addresses: &str) -> bool {
     let mut addresses = addresses.split(',').map(str::trim);
     addresses.all(|address| {

@@ -15,26 +15,26 @@ use crate::latency::{Latencies, Percentiles};
 use crate::threads;
 use crate::units::{gib, real};
 
-/// Round trips measured.
+/// The number of round trips to measure.
 const ROUND_TRIPS: u32 = 20_000;
 
-/// Bytes sent over loopback, and summed.
+/// The number of bytes to send over loopback, and to checksum.
 const STREAM_SIZE: u64 = 2 << 30;
 
-/// What one call sends, receives or writes.
+/// Bytes per system call.
 const CHUNK_SIZE: usize = 1 << 20;
 
-/// The file that is sent and written.
+/// The size of the scratch file.
 const FILE_SIZE: u64 = 256 << 20;
 
-/// Synced writes measured, and the size of each.
+/// The number of synced writes to measure.
 const SYNCS: u64 = 1000;
 const SYNC_SIZE: usize = 4096;
 
-/// Direct writes begin and end at multiples of this, in memory and on disk.
+/// Direct I/O needs buffers, offsets and lengths with this alignment.
 const ALIGNMENT: usize = 4096;
 
-/// Sends a byte there and back.
+/// Measures one-byte round trips over loopback.
 pub(super) fn round_trip() -> Result<Percentiles, Error> {
     let (mut ours, mut theirs) = pair()?;
     let mut latencies = Latencies::new();
@@ -59,7 +59,7 @@ pub(super) fn round_trip() -> Result<Percentiles, Error> {
     Ok(latencies.percentiles())
 }
 
-/// Processor time of sending and of receiving over loopback, in seconds per GiB.
+/// Returns the CPU time to send and to receive over loopback, in seconds per GiB.
 pub(super) fn stream() -> Result<(f64, f64), Error> {
     let (mut ours, theirs) = pair()?;
     let (received, sent) = threads::run([theirs], receive, || {
@@ -90,7 +90,7 @@ fn receive(mut theirs: TcpStream) -> Result<f64, Error> {
     Ok(used.as_secs_f64() / gib(size))
 }
 
-/// Processor time of sending a cached file over loopback, in seconds per GiB.
+/// Returns the CPU time to send a cached file over loopback, in seconds per GiB.
 pub(super) fn send_file(directory: &Path) -> Result<f64, Error> {
     let scratch = Scratch::create(directory, 0)?;
     let chunk = vec![7; CHUNK_SIZE];
@@ -117,7 +117,7 @@ pub(super) fn send_file(directory: &Path) -> Result<f64, Error> {
     Ok(used.as_secs_f64() / gib(STREAM_SIZE))
 }
 
-/// Processor time of CRC-32C, in seconds per GiB.
+/// Returns the time to compute CRC-32C, in seconds per GiB.
 pub(super) fn checksum() -> f64 {
     let chunk = vec![7; 64 << 10];
     let started = clock::now();
@@ -129,16 +129,15 @@ pub(super) fn checksum() -> f64 {
     clock::now().since(started).as_secs_f64() / gib(STREAM_SIZE)
 }
 
-/// What the disk does.
+/// The results of the disk measurements.
 pub(super) struct Disk {
     pub(super) write_mib_per_second: f64,
-    /// Processor time.
     pub(super) write_cpu_s_per_gib: f64,
-    /// Writing 4 KiB over what is there, and syncing.
+    /// The latency of overwriting 4 KiB and syncing.
     pub(super) synced_write: Percentiles,
 }
 
-/// Writes past the page cache.
+/// Measures writes that bypass the page cache.
 pub(super) fn disk(directory: &Path) -> Result<Disk, Error> {
     let direct = i32::try_from(OFlags::DIRECT.bits()).unwrap_or_default();
     let scratch = Scratch::create(directory, direct)?;
@@ -154,7 +153,7 @@ pub(super) fn disk(directory: &Path) -> Result<Disk, Error> {
         }
         scratch.file.sync_data().map_err(failed)
     };
-    // The first time, the file system finds the room.
+    // The first pass allocates the blocks and is not measured.
     write_all()?;
     let (started, before) = (clock::now(), processor_time()?);
     write_all()?;
@@ -176,7 +175,7 @@ pub(super) fn disk(directory: &Path) -> Result<Disk, Error> {
     })
 }
 
-/// A file that goes when it is dropped.
+/// A temporary file that is deleted on drop.
 struct Scratch {
     path: std::path::PathBuf,
     file: File,
@@ -209,7 +208,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Nothing is lost if it stays: its name says what it was for.
+        // A leftover file is harmless, and its name shows where it came from.
         drop(fs::remove_file(&self.path));
     }
 }
@@ -227,9 +226,8 @@ fn real_size(size: usize) -> u64 {
     crate::units::count(size)
 }
 
-/// Returns how long this thread has run on a core.
-///
-/// *Source*: Documentation/scheduler/sched-stats of the kernel: the first number, in nanoseconds.
+/// Returns this thread's CPU time. It is the first field of `schedstat`, in nanoseconds (see the
+/// kernel's Documentation/scheduler/sched-stats).
 fn processor_time() -> Result<Duration, Error> {
     let path = "/proc/thread-self/schedstat";
     let error = |source| Error::Process {
@@ -244,7 +242,7 @@ fn processor_time() -> Result<Duration, Error> {
     nanos.map(Duration::from_nanos).ok_or_else(|| error(None))
 }
 
-/// Returns a time in seconds as a rate in GiB a second.
+/// Converts seconds per GiB to GiB per second.
 pub(super) fn per_second(seconds_per_gib: f64) -> f64 {
     real(1) / seconds_per_gib
 }

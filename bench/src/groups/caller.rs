@@ -9,17 +9,17 @@ use crate::error::Error;
 
 use super::group::{Answer, Request};
 
-/// One member's connection.
+/// A member's connection, which has at most one request in flight.
 #[derive(Debug)]
 pub(crate) struct Caller {
     pub(crate) connection: Connection,
-    /// What the request on its way is, if there is one.
+    /// The API of the request in flight.
     asked: Option<ApiKey>,
     correlation_id: i32,
 }
 
 impl Caller {
-    /// Begins with a connection on which nothing is on its way.
+    /// Wraps a connection that has no request in flight.
     pub(crate) fn new(connection: Connection) -> Self {
         Self {
             connection,
@@ -28,7 +28,7 @@ impl Caller {
         }
     }
 
-    /// Sends a request; the one before was answered.
+    /// Sends a request. The previous response must have been received.
     pub(crate) fn send(&mut self, request: &Request) -> Result<(), Error> {
         match request {
             Request::Join(request) => self.ask(request),
@@ -38,9 +38,10 @@ impl Caller {
         }
     }
 
-    /// Reads the answer, and waits for the rest of it.
+    /// Reads the response, blocking until it is complete.
     ///
-    /// *Errors*: [`Error::Disconnected`] if nothing was asked: then all that can come is the end.
+    /// Fails with [`Error::Disconnected`] if no request is in flight, because the socket can then
+    /// only be readable at EOF.
     pub(crate) fn take(&mut self) -> Result<Answer, Error> {
         match self.asked.take() {
             Some(ApiKey::JoinGroup) => self.answer::<join_group::Request>().map(Answer::Join),

@@ -1,9 +1,8 @@
-//! `groups commit`: offsets committed at a fixed rate, whatever the broker does, by members of stable
-//! groups.
+//! `groups commit` commits offsets at a fixed rate from members of stable groups.
 //!
-//! The commits are dealt out to the threads, and by each of them to its groups, in turns. A thread
-//! sends what is due, and sleeps until something is due or an answer has come: a slow answer holds
-//! nothing up, for a connection may have several commits on their way.
+//! Commits are assigned round-robin to threads, and within a thread to its groups. A thread sends
+//! the commits that are due and sleeps until the next due time or response. A connection can have
+//! several commits in flight, so a slow response does not delay later commits.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,7 +35,7 @@ use super::group::SESSION_TIMEOUT;
 use super::join;
 use crate::poller::Poller;
 
-/// How long the broker may take for an answer once nothing more is to be sent.
+/// The time to wait for a response after the last commit has been sent.
 const ANSWER_WAIT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Serialize)]
@@ -46,19 +45,18 @@ struct Report {
     label: Option<String>,
     options: Value,
     environment: Environment,
-    /// From the start of measuring to the last answer.
+    /// The time from the end of the warm-up to the last response.
     seconds: f64,
     commits: u64,
     commits_per_second: f64,
     latency_since: Since,
     latency: Percentiles,
     slip: Slip,
-    /// What it cost; a request is a commit.
+    /// Resource usage, where each commit counts as one request.
     #[serde(flatten)]
     usage: Usage,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
     let args::Run {
         target,
@@ -121,7 +119,7 @@ fn measure(
     let (tally, elapsed) = Tally::sum(&window, &tallies);
     let work = Work {
         requests: tally.requests,
-        bytes: 0, // commits move none
+        bytes: 0, // Commits carry no records.
     };
     let seconds = elapsed.as_secs_f64();
     let report = Report {
@@ -140,22 +138,22 @@ fn measure(
     Ok((crowds, report))
 }
 
-/// One thread, and the members that it commits for.
+/// The state of one committing thread.
 struct Thread<'a> {
     poller: &'a Poller,
     committers: Vec<Committer<'a>>,
 }
 
-/// A member that commits.
+/// A group member that commits offsets.
 struct Committer<'a> {
     connection: &'a mut Connection,
     version: i16,
     request: offset_commit::Request,
-    /// When those on their way were due and the ids they were sent under, the oldest first.
+    /// The due time and correlation ID of each commit in flight, oldest first.
     in_flight: VecDeque<(Monotonic, i32)>,
 }
 
-/// A commit to be sent when it is due.
+/// An encoded commit that is waiting for its due time.
 struct Next {
     due: Monotonic,
     correlation_id: i32,
@@ -164,7 +162,7 @@ struct Next {
 }
 
 impl<'a> Thread<'a> {
-    /// Takes the one member of each of a crowd's groups.
+    /// Creates a committer for the single member of each of the worker's groups.
     fn new(crowd: &'a mut Crowd, topic: &Topic) -> Result<Self, Error> {
         let Crowd {
             poller, circles, ..
@@ -213,7 +211,7 @@ impl<'a> Thread<'a> {
         }
     }
 
-    /// Writes the next commit before it is due.
+    /// Encodes the next commit ahead of its due time.
     fn next(
         &mut self,
         dues: &mut impl Iterator<Item = ((Monotonic, i32), usize)>,
@@ -262,7 +260,7 @@ impl<'a> Committer<'a> {
         })
     }
 
-    /// Writes a commit of offsets beyond those of the one before.
+    /// Encodes a commit that advances every offset by one.
     fn request(&mut self) -> Result<Outgoing, Error> {
         let topics = &mut self.request.topics;
         for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
@@ -278,7 +276,7 @@ impl<'a> Committer<'a> {
         commit.request.send(outgoing, commit.correlation_id)
     }
 
-    /// Takes the answers that are there.
+    /// Reads all available responses.
     fn take(&mut self, timing: &Timing, tally: &mut Tally) -> Result<(), Error> {
         let incoming = &mut self.connection.incoming;
         loop {

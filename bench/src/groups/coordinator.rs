@@ -1,4 +1,4 @@
-//! The coordinator of a run's groups: found ready before, its groups deleted afterwards.
+//! Waits for the group coordinator before a run, and deletes the run's groups afterwards.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// How long the topic of the groups may take until all of it serves.
+/// The time to wait for the offsets topic to become available.
 const READY_WAIT: Duration = Duration::from_mins(2);
 
-/// The time between two looks at a coordinator that does not serve yet.
+/// The retry interval while the coordinator is unavailable.
 const READY_POLL: Duration = Duration::from_millis(50);
 
-/// From this version on FindCoordinator is about many keys.
+/// The first version of FindCoordinator that accepts multiple keys.
 const BATCHED_VERSION: i16 = 4;
 
-/// Names the groups of a run, so that no two runs share one.
+/// Returns group IDs that are unique to this run.
 pub(crate) fn names(work: &str, count: usize) -> Vec<String> {
     let run = clock::wall().0;
     let name = |index| format!("bench-{work}-{run}-{index}");
     (0..count).map(name).collect()
 }
 
-/// Waits until the broker serves the groups; a broker without any makes the topic for them now.
+/// Waits until the broker can coordinate `groups`. On a new broker, this creates the offsets topic.
 ///
-/// *Errors*: [`Error::Refused`] with the last code after two minutes.
+/// Fails with the last error code after two minutes.
 pub(crate) fn wait_until_ready(
     connection: &mut Connection,
     groups: &[String],
@@ -69,7 +69,7 @@ fn ask(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes groups that have no members.
+/// Deletes groups, which must be empty.
 pub(crate) fn delete(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     let answer = connection.call(&delete_groups::Request {
         groups_names: groups.to_vec(),
@@ -80,7 +80,7 @@ pub(crate) fn delete(connection: &mut Connection, groups: &[String]) -> Result<(
     Ok(())
 }
 
-/// A group that nobody knows is as good as an empty one.
+/// Like [`Error::check`], but treats an unknown group as an empty one.
 fn check(key: ApiKey, code: i16) -> Result<(), Error> {
     match ErrorCode::from_wire(code) {
         Some(ErrorCode::GroupIdNotFound) => Ok(()),

@@ -1,4 +1,4 @@
-//! One thread's share of a run's groups: their connections, and the loop that serves them.
+//! One thread's share of the groups, with their connections and the event loop that drives them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,34 +16,32 @@ use super::group::{Group, Request, Turn};
 use super::phase::Formed;
 use crate::poller::Poller;
 
-/// How long groups may take to become stable, or empty.
+/// The time to wait for groups to become stable, or empty.
 const DONE_WAIT: Duration = Duration::from_mins(2);
 
-/// Some groups and the connections of their members.
+/// A set of groups that one thread drives.
 #[derive(Debug)]
 pub(crate) struct Crowd {
-    /// Tells of connections by their places.
+    /// Its tokens are indexes into `members`.
     pub(crate) poller: Poller,
-    /// The groups, the `n`-th of them in `groups[n]`.
     pub(crate) circles: Vec<Circle>,
-    /// The circle and the member of every connection, as the poller counts them.
+    /// The owner of each connection, indexed by poller token.
     places: Vec<Place>,
-    /// What the poller told last.
+    /// A reusable buffer for the poller's results.
     ready: Vec<usize>,
-    /// Requests that wait for their time. All wait equally long, so the first is due first.
+    /// Delayed requests. All have the same delay, so the queue is sorted by due time.
     later: VecDeque<(Monotonic, Place, Request)>,
 }
 
 /// A group and its members' connections.
 #[derive(Debug)]
 pub(crate) struct Circle {
-    /// What its members ask.
     pub(crate) group: Group,
-    /// How they ask it, in the order of the members.
+    /// Indexed by member.
     pub(crate) callers: Vec<Caller>,
 }
 
-/// Whose a connection is.
+/// Identifies a member by its group's index and its index in that group.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     circle: usize,
@@ -51,7 +49,7 @@ struct Place {
 }
 
 impl Crowd {
-    /// Deals groups out to one crowd for each core, and opens a connection for every member.
+    /// Divides the groups among one worker per core, and opens a connection for every member.
     pub(crate) fn gather(broker: &str, names: &[String], size: usize) -> Result<Vec<Self>, Error> {
         let count = threads::cores().min(names.len());
         let mut crowds = Vec::new();
@@ -77,7 +75,7 @@ impl Crowd {
         Ok(crowds)
     }
 
-    /// Gives a group the connection of its next member.
+    /// Adds the connection for a group's next member.
     pub(crate) fn admit(&mut self, circle: usize, connection: Connection) -> Result<(), Error> {
         let callers = &mut self.circle(circle).callers;
         let member = callers.len();
@@ -88,9 +86,9 @@ impl Crowd {
         Ok(())
     }
 
-    /// Lets every member join, and waits until every group is stable; latencies count from `due`.
+    /// Joins every member and waits until all groups are stable. Latencies are measured from `due`.
     ///
-    /// *Errors*: [`Error::Unsettled`] after two minutes.
+    /// Fails with [`Error::RebalanceTimeout`] after two minutes.
     pub(crate) fn join(&mut self, due: Monotonic) -> Result<Formed, Error> {
         let mut formed = Formed::new(due);
         for circle in 0..self.circles.len() {
@@ -101,10 +99,10 @@ impl Crowd {
         Ok(formed)
     }
 
-    /// Lets one more member of the first group join, whose connection was admitted, and waits until
-    /// the group is stable again.
+    /// Joins one more member to the first group and waits until the group is stable again. The
+    /// member's connection must already have been added.
     ///
-    /// *Errors*: [`Error::Unsettled`] after two minutes.
+    /// Fails with [`Error::RebalanceTimeout`] after two minutes.
     pub(crate) fn join_one_more(&mut self, due: Monotonic) -> Result<Formed, Error> {
         let mut formed = Formed::new(due);
         let turns = self.circle(0).group.join_one_more();
@@ -113,9 +111,9 @@ impl Crowd {
         Ok(formed)
     }
 
-    /// Lets every member leave.
+    /// Makes every member leave its group.
     ///
-    /// *Errors*: [`Error::Unsettled`] after two minutes.
+    /// Fails with [`Error::RebalanceTimeout`] after two minutes.
     pub(crate) fn leave(&mut self) -> Result<(), Error> {
         let now = clock::now();
         let mut ignored = Formed::new(now);
@@ -145,7 +143,7 @@ impl Crowd {
         Ok(())
     }
 
-    /// Waits until some answers are there, takes them and sends what follows from each.
+    /// Waits for responses, handles them, and sends the follow-up requests.
     fn take(
         &mut self,
         deadline: Monotonic,
@@ -211,7 +209,7 @@ impl Crowd {
     }
 }
 
-/// Lets the members of all groups leave, each thread its own.
+/// Makes the members of all groups leave, with one thread per worker.
 pub(crate) fn disperse(crowds: Vec<Crowd>) -> Result<(), Error> {
     threads::run(crowds, |mut crowd| crowd.leave(), || Ok(()))?;
     Ok(())

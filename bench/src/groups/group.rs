@@ -1,19 +1,19 @@
-//! One group as its members see it: what each asks next. No input or output.
+//! The client side of the group protocol for all members of one group, without I/O.
 //!
 //! ```text
-//!            79: an id                       0: in a generation            0: of all members
-//! apart ──► naming ──► joining ──────────────► syncing ──────────────────────► settled
-//!                        ▲  ▲                    │  │ 0: somebody is missing
-//!                        │  └──── 27: again ─────┘  ▼
-//!                        └─────── 27 ──────────── partial ◄──► asking (Heartbeat)
+//! Unjoined ──► AwaitingId ──► Joining ──► Syncing ──► Stable
+//!                                ▲           │ the generation lacks a member
+//!                                │           ▼
+//!                          Heartbeating ◄─► Partial
 //! ```
 //!
-//! A member of a generation that lacks somebody learns by a heartbeat that it must join again. Ours
-//! send one as soon as there is a reason, when another member has joined since, and again after a
-//! short pause until they are told so: with the 3 s that real consumers pause, the pause would be
-//! measured, and without any the broker would answer heartbeats instead of forming the group.
+//! MEMBER_ID_REQUIRED (KIP-394) gives a new member its ID, and REBALANCE_IN_PROGRESS sends a member
+//! back to `Joining`. Requests follow the same order as in Kafka's consumer.
 //!
-//! *Source*: KIP-394 (an id is required), Kafka's consumer for the order of requests.
+//! A member of an incomplete generation learns from a heartbeat that it must rejoin. It sends one
+//! as soon as another member is joining, and repeats it after a short pause until the broker
+//! reports the rebalance. The 3 s interval of real consumers would dominate the measurement, while
+//! no pause at all would flood the broker with heartbeats.
 
 use std::time::Duration;
 
@@ -25,37 +25,33 @@ use wire::messages::{heartbeat, join_group, leave_group, sync_group};
 
 use crate::error::Error;
 
-/// How long a member lives without a heartbeat: as long as a run, so that none but the needed are sent.
+/// Longer than any run, so that members need no periodic heartbeats.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// How long a member may take to join again.
+/// The time that the coordinator waits for a member to rejoin.
 const REBALANCE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The pause before a heartbeat that comes after one that brought no news.
+/// The pause before repeating a heartbeat that did not report a rebalance.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(5);
 
-/// What every member wants to read, and the leader assigns; no broker looks whether it exists.
+/// The topic that members subscribe to. Brokers do not check that it exists.
 const TOPIC: &str = "bench-groups";
 
-/// The one protocol of every member.
+/// The only assignor that members offer.
 const ASSIGNOR: &str = "range";
 
-/// The version of the consumer protocol that is spoken.
 const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 
-/// A request of a member.
+/// A request that a member sends to the coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Request {
-    /// Enters the group, or answers a call to rebalance.
     Join(join_group::Request),
-    /// Asks for its part, the leader with everybody's.
     Sync(sync_group::Request),
-    /// Asks whether the group rebalances.
     Heartbeat(heartbeat::Request),
     Leave(leave_group::Request),
 }
 
-/// An answer to a member.
+/// The coordinator's response to a [`Request`].
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
     Join(join_group::Response),
@@ -64,18 +60,18 @@ pub(crate) enum Answer {
     Leave(leave_group::Response),
 }
 
-/// What is to be sent next.
+/// A request that a member must send next.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Turn {
-    /// The member whose request it is.
+    /// The index of the member.
     pub(crate) member: usize,
     pub(crate) request: Request,
-    /// How long to wait before.
+    /// The delay before sending.
     pub(crate) pause: Duration,
 }
 
 impl Turn {
-    /// Makes a turn that is to be sent at once.
+    /// Creates a request to be sent without delay.
     fn now(member: usize, request: Request) -> Self {
         Self {
             member,
@@ -85,18 +81,18 @@ impl Turn {
     }
 }
 
-/// A group and its members, numbered from 0.
+/// A group and its members, which are indexed from 0.
 #[derive(Debug)]
 pub(crate) struct Group {
     id: String,
     members: Vec<Member>,
-    /// The generation that has all of the members, once its leader was told so.
+    /// The generation that contains all members, known once the leader has its JoinGroup response.
     whole: Option<i32>,
 }
 
 #[derive(Clone, Debug)]
 struct Member {
-    /// Empty until the coordinator gave it one.
+    /// Empty until the coordinator assigns an ID.
     id: String,
     generation: i32,
     state: State,
@@ -123,7 +119,7 @@ impl Member {
 }
 
 impl Group {
-    /// Makes a group whose members have not joined.
+    /// Creates a group of `size` members that have not joined yet.
     pub(crate) fn new(id: String, size: usize) -> Self {
         Self {
             id,
@@ -132,24 +128,23 @@ impl Group {
         }
     }
 
-    /// Returns the group's id.
     pub(crate) fn id(&self) -> &str {
         &self.id
     }
 
-    /// Returns the id and the generation of a member.
+    /// Returns a member's ID and generation.
     pub(crate) fn membership(&self, index: usize) -> Option<(&str, i32)> {
         let member = self.members.get(index)?;
         Some((&member.id, member.generation))
     }
 
-    /// Returns whether a member has its part in a generation of all members.
+    /// Returns whether a member has its assignment in a generation that contains all members.
     pub(crate) fn is_settled(&self, index: usize) -> bool {
         let member = self.members.get(index);
         member.is_some_and(|member| member.state == State::Settled)
     }
 
-    /// Returns whether every member has.
+    /// Returns whether every member is stable.
     pub(crate) fn is_stable(&self) -> bool {
         self.members.iter().all(|it| it.state == State::Settled)
     }
@@ -159,13 +154,14 @@ impl Group {
         self.members.iter().all(|it| it.state == State::Apart)
     }
 
-    /// Lets all members join.
+    /// Returns the first JoinGroup request of every member.
     pub(crate) fn join(&mut self) -> Vec<Turn> {
         let members = 0..self.members.len();
         members.map(|index| self.name(index)).collect()
     }
 
-    /// Lets one more member join; the others learn of it once it has an id.
+    /// Adds a member and returns its first JoinGroup request. The other members send heartbeats
+    /// once it has an ID.
     pub(crate) fn join_one_more(&mut self) -> Vec<Turn> {
         self.whole = None;
         for member in &mut self.members {
@@ -175,7 +171,7 @@ impl Group {
         vec![self.name(self.members.len() - 1)]
     }
 
-    /// Lets all members leave.
+    /// Returns a LeaveGroup request for every member.
     pub(crate) fn leave(&mut self) -> Vec<Turn> {
         self.whole = None;
         let leaving = self.members.iter_mut().enumerate().map(|(index, member)| {
@@ -193,9 +189,10 @@ impl Group {
         leaving.collect()
     }
 
-    /// Takes the answer to a member's request, and returns what is asked next, by it and by others.
+    /// Handles a response to member `index`, and returns the next requests of that member and of
+    /// others.
     ///
-    /// *Errors*: [`Error::Refused`] for any code that does not belong to a group's forming.
+    /// Fails on any error code that is not part of a normal rebalance.
     pub(crate) fn answered(&mut self, index: usize, answer: Answer) -> Result<Vec<Turn>, Error> {
         match answer {
             Answer::Join(answer) => self.joined(index, &answer),
@@ -248,7 +245,8 @@ impl Group {
         Ok(vec![Turn::now(index, Request::Sync(request))])
     }
 
-    /// Goes on after a SyncGroup or a Heartbeat: whether the generation still is, and has everybody.
+    /// Handles a SyncGroup or Heartbeat response. The next step depends on whether the member's
+    /// generation is still current and contains all members.
     fn told(&mut self, index: usize, key: ApiKey, code: i16) -> Result<Vec<Turn>, Error> {
         if ErrorCode::from_wire(code) == Some(ErrorCode::RebalanceInProgress) {
             return Ok(vec![self.enter(index)]);
@@ -275,7 +273,7 @@ impl Group {
         }])
     }
 
-    /// Joins for the first time, without an id.
+    /// Returns a member's first JoinGroup request, which has no member ID.
     fn name(&mut self, index: usize) -> Turn {
         let turn = self.enter(index);
         self.member(index).state = State::Naming;
@@ -331,7 +329,7 @@ impl Group {
     }
 }
 
-/// Gives every member one partition.
+/// Assigns one partition to each member.
 fn assign(members: &[join_group::Member]) -> Result<Vec<sync_group::Assignment>, Error> {
     let part = |(partition, member): (i32, &join_group::Member)| {
         let assignment = Assignment {
@@ -358,7 +356,8 @@ fn millis(duration: Duration) -> i32 {
 mod tests {
     use super::*;
 
-    /// An answer to JoinGroup for member `m{index}`; the leader's names the members.
+    /// Returns a JoinGroup response for member `m{index}`. Only the leader's response lists
+    /// `members`.
     fn joined(code: i16, generation_id: i32, index: usize, members: &[usize]) -> Answer {
         let names = members.iter().map(|index| join_group::Member {
             member_id: format!("m{index}"),
@@ -388,7 +387,7 @@ mod tests {
         })
     }
 
-    /// Turns in short: whose, what, and whether after a pause.
+    /// Summarizes each request as its member, its kind and whether it is delayed.
     fn short(turns: &[Turn]) -> Vec<String> {
         let turns = turns.iter().map(|turn| {
             let what = match &turn.request {
@@ -403,7 +402,7 @@ mod tests {
         turns.collect()
     }
 
-    /// A group with the answers that it got, each with the turns that must follow.
+    /// Feeds responses to a group and checks the requests that follow each one.
     fn play(group: &mut Group, answers: Vec<(usize, Answer, &[&str])>) {
         for (index, answer, want) in answers {
             let told = format!("{index}: {answer:?}");
@@ -442,7 +441,7 @@ mod tests {
             vec![
                 (0, joined(79, -1, 0, &[]), &["0: join as \"m0\""]),
                 (0, joined(0, 1, 0, &[0]), &["0: sync 1 parts"]),
-                // Nobody else has an id yet: nothing to ask for.
+                // No other member has an ID yet, so there is no reason for a heartbeat.
                 (0, synced(0), &[]),
                 (
                     1,

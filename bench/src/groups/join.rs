@@ -1,7 +1,8 @@
-//! `groups join`: many groups join at once, as after the restart of a fleet or of its broker.
+//! `groups join` starts many groups at once, as after a restart of the clients or the broker.
 //!
-//! All are due at one time, so latencies count the generator's own sending too: a thread first sends
-//! the requests of all of its groups, and only then takes answers. Connections are open before.
+//! All groups have the same due time, so latencies include the generator's own time to send. Each
+//! thread sends the requests of all its groups before it reads any response. Connections are opened
+//! beforehand.
 
 use std::fmt;
 
@@ -31,7 +32,6 @@ struct Report {
     phase: Phase,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
     let broker = &options.target.broker;
     let names = coordinator::names("join", options.groups.get());
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
     report::print(&report, options.target.json)
 }
 
-/// Lets all groups join at once, each thread its own.
+/// Joins all groups at once, with one thread per worker.
 pub(crate) fn join(
     crowds: Vec<Crowd>,
     target: &args::Target,

@@ -1,8 +1,8 @@
-//! `groups large`: one large group joins, then more members, one after another: each makes all of them
-//! join again, which is what a large group costs a broker.
+//! `groups large` starts one large group and then adds members one at a time. Each addition makes
+//! every member rejoin, which is the main cost of a large group.
 //!
-//! The old members ask for the new one as soon as it has an id, without the pause between the
-//! heartbeats of real consumers.
+//! Existing members send a heartbeat as soon as the new member has an ID, without waiting for a
+//! heartbeat interval.
 
 use std::fmt;
 
@@ -28,19 +28,18 @@ struct Report {
     label: Option<String>,
     options: Value,
     environment: Environment,
-    /// Of both phases.
+    /// The duration of both phases.
     seconds: f64,
     latency_since: Since,
-    /// All members at once.
+    /// The initial rebalance.
     join: Phase,
-    /// The rebalances that more members made, all of them together.
+    /// The total of the rebalances that the added members caused.
     more: Phase,
-    /// Of both phases, and what little was between them.
+    /// Resource usage from the start of the first phase to the end of the second.
     #[serde(flatten)]
     usage: Usage,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
     let broker = &options.target.broker;
     let names = coordinator::names("large", 1);
@@ -75,7 +74,7 @@ pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
     report::print(&report, options.target.json)
 }
 
-/// Adds rebalances up that followed each other.
+/// Sums the statistics of consecutive rebalances.
 fn sum(rebalances: &[Formed]) -> Formed {
     let mut rebalances = rebalances.iter();
     let first = rebalances.next().expect("at least one member joins later");

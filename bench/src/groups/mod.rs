@@ -1,15 +1,9 @@
-//! `groups`: consumer groups that join, grow and commit, as applications make them.
+//! `groups` benchmarks consumer group rebalances and offset commits.
 //!
-//! ```text
-//! join, large, commit ──► crowd: a thread's share of the groups ──► group: what each member asks next
-//!          │                │ poller: which of the connections have answers
-//!          │                └ caller ──► connection ──► wire
-//!          └ coordinator: the groups' coordinator serves; groups deleted afterwards
-//! ```
-//!
-//! Every member has a connection of its own, since the answer to a JoinGroup holds up what is behind it.
-//! One thread for each core serves them all: it sleeps until some have answers, so that a latency ends
-//! when its answer comes and not when its turn does. A group belongs to one thread.
+//! `group` is the protocol state machine and `worker` drives it over sockets. Every member has its
+//! own connection, because a pending JoinGroup blocks the requests behind it. There is one thread
+//! per core, and each group belongs to one thread. Threads wait with epoll, so a latency ends when
+//! the response arrives and not when a round-robin loop reaches it.
 
 pub(crate) mod commit;
 pub(crate) mod join;

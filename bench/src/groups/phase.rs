@@ -1,4 +1,4 @@
-//! What groups did until they were stable, and how it is told.
+//! Statistics of a rebalance, and their report.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,12 +11,11 @@ use crate::usage::{Sample, Usage, Work};
 
 use super::group::Request;
 
-/// Requests that groups sent on their way to a stable generation, by kind.
+/// The number of requests that groups sent until they were stable, by API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Asked {
-    /// JoinGroup, those without an id included.
+    /// Includes the first requests, which have no member ID.
     pub(crate) joins: u64,
-    /// SyncGroup.
     pub(crate) syncs: u64,
     pub(crate) heartbeats: u64,
 }
@@ -42,19 +41,18 @@ impl Asked {
     }
 }
 
-/// What one thread's groups did until they were stable.
+/// Latencies and request counts of one thread's groups until they were stable.
 #[derive(Clone, Debug)]
 pub(crate) struct Formed {
     due: Monotonic,
     last: Monotonic,
     groups: Latencies,
     members: Latencies,
-    /// What was sent for it.
     pub(crate) asked: Asked,
 }
 
 impl Formed {
-    /// Begins when the groups are due to join.
+    /// Starts measuring at `due`, the time at which the groups should start to join.
     pub(crate) fn new(due: Monotonic) -> Self {
         Self {
             due,
@@ -65,7 +63,8 @@ impl Formed {
         }
     }
 
-    /// Counts a member that has its part in a generation of all, `is_last` if its group has now.
+    /// Records that a member has become stable. `is_last` is set if that makes its whole group
+    /// stable.
     pub(crate) fn settled(&mut self, now: Monotonic, is_last: bool) {
         let latency = now.since(self.due);
         self.members.record(latency);
@@ -75,7 +74,7 @@ impl Formed {
         self.last = now;
     }
 
-    /// Adds what other groups did at the same time or later.
+    /// Adds the statistics of concurrent or later rebalances.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.groups.merge(&other.groups);
         self.members.merge(&other.members);
@@ -83,11 +82,11 @@ impl Formed {
         self.last = self.last.max(other.last);
     }
 
-    /// Sums up, with what was used meanwhile.
+    /// Summarizes the statistics, with the resource usage between the two samples.
     pub(crate) fn phase(&self, first: &Sample, last: &Sample) -> Phase {
         let work = Work {
             requests: self.asked.total(),
-            bytes: 0, // groups move none
+            bytes: 0, // Rebalances carry no records.
         };
         Phase {
             seconds: self.elapsed().as_secs_f64(),
@@ -103,18 +102,17 @@ impl Formed {
     }
 }
 
-/// What groups did until they were stable, and what it cost.
+/// The report of one or more rebalances.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Phase {
-    /// From the time the first group was due to the last member's part.
+    /// The time from the first group's due time to the last member's assignment.
     pub(crate) seconds: f64,
-    /// What was sent for it.
     asked: Asked,
-    /// By group: from when it was due until its last member had its part.
+    /// Per group, from its due time to the assignment of its last member.
     latency: Percentiles,
-    /// By member: from when its group was due until it had its part.
+    /// Per member, from its group's due time to its assignment.
     member_latency: Percentiles,
-    /// What it cost; requests are those of `asked`.
+    /// Resource usage. The cost per request is based on the total of `requests`.
     #[serde(flatten)]
     usage: Usage,
 }

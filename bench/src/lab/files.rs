@@ -10,7 +10,8 @@ use crate::args::Outputs;
 use crate::error::Error;
 use crate::output::{self, Row};
 
-/// Writes a result, and its seconds if it has some; people get it as text unless a machine reads the output.
+/// Writes a result to the requested files. Also prints it as text, unless the JSON goes to standard
+/// output.
 pub(crate) fn write<R: Serialize + fmt::Display>(
     outputs: &Outputs,
     result: &R,
@@ -37,7 +38,6 @@ pub(crate) fn write<R: Serialize + fmt::Display>(
     Ok(())
 }
 
-/// Writes a file anew.
 pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), Error> {
     fs::write(path, text).map_err(|source| Error::System {
         doing: format!("cannot write {}", path.display()),

@@ -1,4 +1,4 @@
-//! `max-rate`: the highest rate of a workload that is acknowledged in time.
+//! `max-rate` finds the highest rate of a workload that meets a latency target.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -14,24 +14,23 @@ use crate::error::Error;
 use crate::output::{Heading, RunResult};
 use crate::workload::{Rate, Workload};
 
-/// The result.
+/// The result of a search.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct MaxRate {
     #[serde(flatten)]
     heading: Heading,
-    /// What the p99 latency had to stay within.
+    /// The target for p99 latency.
     p99_us_max: f64,
-    /// The highest rate that held; 0 if none did.
+    /// The highest passing rate, or 0 if none passed.
     rate_per_second: u32,
-    /// Whether it was the broker that did not hold a higher one, not the generator.
+    /// Whether the broker, rather than the generator, limited the rate.
     valid: bool,
-    /// What was tried, in this order.
+    /// All runs, in order.
     points: Vec<RunResult>,
 }
 
-/// Runs the subcommand.
-///
-/// *Errors*: [`Error::GeneratorLimit`] after the result is written.
+/// Runs `max-rate`. If the generator limited the rate, this writes the result and then fails with
+/// [`Error::GeneratorLimit`].
 pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     let mut workload = match &options.workload {
         Some(path) => stage::workload(path, &options.load)?,
@@ -50,7 +49,7 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     let stage = Stage::set(&options.load, &workload)?;
     let mut points: Vec<RunResult> = Vec::new();
     let highest = capacity::search(first, |rate| {
-        // A machine that stops for a moment fails any rate: a rate gets two chances.
+        // Try each rate twice, because a short stall of the machine would fail any rate.
         for _ in 0..2 {
             let workload = Workload {
                 rate: Rate::PerSecond(rate),
@@ -86,7 +85,8 @@ fn holds(point: &RunResult, bound: Duration) -> bool {
     point.unanswered_records == 0 && p99_us.is_some_and(|it| it <= bound.as_secs_f64() * 1e6)
 }
 
-/// Looks at the lowest rate that failed: without the generator's own lateness, was it still too slow?
+/// Returns whether the lowest failing rate still misses the target after subtracting the
+/// generator's slip.
 fn is_brokers_limit(points: &[RunResult], bound: Duration) -> bool {
     let failed = points.iter().filter(|point| !holds(point, bound));
     let rate = |point: &RunResult| match point.heading.workload.rate {

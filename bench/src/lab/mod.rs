@@ -1,9 +1,5 @@
-//! The subcommands that run workloads and show their results.
-//!
-//! ```text
-//! run, sweep, max_rate, versus, producer_perf ──► stage: topics for a workload, runs of it ──► load
-//!                                  report ──► files ──► output
-//! ```
+//! The subcommands that run workloads and report their results. They create topics through
+//! `testbed` and generate load with [`crate::load`].
 
 mod files;
 mod stage;

@@ -1,8 +1,8 @@
-//! `producer-perf`: the flags and the output of Kafka's `kafka-producer-perf-test`, with this generator.
+//! `producer-perf` emulates the flags and output of `kafka-producer-perf-test`
+//! (`ProducerPerformance` and `ToolsUtils` in Kafka 4.3).
 //!
-//! One thing differs on purpose: with a throughput given, a latency counts from when a record was due.
-//!
-//! *Source*: `ProducerPerformance` and `ToolsUtils` of Kafka 4.3.
+//! Unlike that tool, it deliberately measures latency from each record's due time when a throughput
+//! is set.
 
 use std::fs;
 use std::path::Path;
@@ -18,17 +18,16 @@ use crate::report::Moved;
 use crate::units::{Size, mib, real};
 use crate::workload::{Rate, Workload};
 
-/// What Kafka's producer does unless it is told otherwise.
+/// The default of Kafka's producer.
 const LINGER_MS: u32 = 5;
 
-/// What a list of settings came to.
+/// The effect of the producer properties read so far.
 #[derive(Debug)]
 struct Settings {
     bootstrap: Option<String>,
     workload: Workload,
 }
 
-/// Runs the subcommand.
 pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     if let Some(name) = options.unsupported.given().first() {
         return Err(Error::Unsupported((*name).to_owned()));
@@ -80,7 +79,7 @@ fn rate(throughput: f64) -> Result<Rate, Error> {
 }
 
 impl Settings {
-    /// Reads a file of properties.
+    /// Applies a properties file.
     fn read(&mut self, path: &Path) -> Result<(), Error> {
         let text = fs::read_to_string(path).map_err(|source| Error::System {
             doing: format!("cannot read {}", path.display()),
@@ -91,7 +90,8 @@ impl Settings {
         lines.try_for_each(|line| self.set(line))
     }
 
-    /// Takes one setting over, says so if it has no effect here, and refuses what would change the load.
+    /// Applies one property. Warns if it has no effect here, and fails if ignoring it would change
+    /// the load.
     fn set(&mut self, property: &str) -> Result<(), Error> {
         let invalid = || Error::InvalidProperty(property.to_owned());
         let (name, value) = property.split_once('=').ok_or_else(invalid)?;
@@ -117,10 +117,10 @@ impl Settings {
     }
 }
 
-/// The seconds since the last line.
+/// Accumulates the seconds since the last progress line.
 struct Window {
     record_size: u32,
-    /// How many seconds a line is for.
+    /// Seconds per progress line.
     length: u64,
     counts: Counts,
     seconds: u64,
@@ -160,7 +160,7 @@ impl Window {
     }
 }
 
-/// The last line. Latencies of less than a millisecond are 0, as there.
+/// Formats the summary line. Percentiles are truncated to whole milliseconds, as in Kafka's tool.
 fn total(result: &RunResult, record_size: u32) -> String {
     let Moved {
         records,
@@ -182,7 +182,7 @@ fn total(result: &RunResult, record_size: u32) -> String {
     )
 }
 
-/// Prints what is known of the metrics that Kafka's producer has, in the same form.
+/// Prints the subset of Kafka's producer metrics that is available here, in Kafka's format.
 fn print_metrics(result: &RunResult) {
     let moved = &result.moved;
     let requests = real(moved.requests.max(1));

@@ -9,7 +9,7 @@ use crate::args;
 use crate::error::Error;
 use crate::output;
 
-/// Runs the subcommand.
+/// Runs `report`, which combines earlier results in one HTML page.
 pub(crate) fn run(options: &args::Report) -> Result<(), Error> {
     let mut results = Vec::new();
     for path in &options.results {

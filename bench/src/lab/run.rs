@@ -1,4 +1,4 @@
-//! `run`: one workload, once.
+//! The `run` and `report` subcommands, and the writing of result files.
 
 use super::files;
 use super::stage::{self, Stage};
@@ -6,9 +6,8 @@ use crate::args;
 use crate::error::Error;
 use crate::output::Log;
 
-/// Runs the subcommand.
-///
-/// *Errors*: [`Error::Slipped`] after the result is written.
+/// Runs a workload once. If the generator was late, this writes the result and then fails with
+/// [`Error::Slipped`].
 pub(crate) fn run(options: &args::RunWorkload) -> Result<(), Error> {
     let workload = stage::workload(&options.workload, &options.load)?;
     let mut log = options.hlog.as_deref().map(Log::create).transpose()?;

@@ -1,4 +1,4 @@
-//! A cluster with the topics of a workload: made for it, and removed afterwards.
+//! Creates the topics of a workload, runs it, and deletes the topics afterwards.
 
 use std::path::Path;
 
@@ -12,35 +12,34 @@ use crate::topic::{Topic, Wanted};
 use crate::usage::Probe;
 use crate::workload::{self, Workload};
 
-/// Topics that serve.
+/// A cluster on which the workload's topics are ready.
 #[derive(Debug)]
 pub(crate) struct Stage<'a> {
     options: &'a LoadOptions,
     cluster: Cluster,
     topics: Vec<Topic>,
-    /// What to compare results with, on this machine.
+    /// The baseline for results. It is only set if the brokers are on this machine.
     floor: Option<Floor>,
 }
 
-/// How many partitions and replicas a new topic gets.
+/// The source of a new topic's partition count and replication factor.
 #[derive(Clone, Copy, Debug)]
 enum Extent {
-    /// Those of the workload.
     Workload,
     /// The broker's defaults.
     Defaults,
 }
 
-/// What every second of a run is handed to.
+/// A callback that receives the counts of each second during a run.
 pub(crate) type Told<'a> = &'a mut dyn FnMut(&Second) -> Result<(), Error>;
 
 impl<'a> Stage<'a> {
-    /// Makes the topics of a workload, or takes those that have the name given.
+    /// Creates the workload's topics. Topics that already exist are reused.
     pub(crate) fn set(options: &'a LoadOptions, workload: &Workload) -> Result<Self, Error> {
         Self::set_as(options, workload, Extent::Workload)
     }
 
-    /// The same, but new topics get as many partitions and replicas as the broker has for default.
+    /// Like [`Self::create`], but with the broker's default partition count and replication factor.
     pub(crate) fn set_with_defaults(
         options: &'a LoadOptions,
         workload: &Workload,
@@ -94,7 +93,8 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// Runs the workload once.
+    /// Runs the workload once. If `records` is set, the run ends after that many records instead of
+    /// after its duration.
     pub(crate) fn run(
         &self,
         workload: &Workload,
@@ -112,7 +112,7 @@ impl<'a> Stage<'a> {
                 brokers: &self.options.pid,
             },
         };
-        // Who asks for a number of records prints lines of its own.
+        // Only `producer-perf` sets `records`, and it prints its own progress lines.
         let live = records
             .is_none()
             .then(|| Live::new(workload.warm_up.into(), workload.duration.get().into()));
@@ -135,7 +135,7 @@ impl<'a> Stage<'a> {
         Ok(result)
     }
 
-    /// Deletes the topics, unless they were named.
+    /// Deletes the topics, unless `--topic` named them.
     pub(crate) fn clear(self) -> Result<(), Error> {
         if self.options.topic.is_none() {
             let mut connection = self.cluster.connect()?;
@@ -147,7 +147,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// Reads a workload, says which keys are ignored, and changes what the command line says otherwise.
+/// Loads a workload, warns about ignored keys, and applies the command-line overrides.
 pub(crate) fn workload(path: &Path, options: &LoadOptions) -> Result<Workload, Error> {
     let (mut workload, ignored) = workload::load(path)?;
     for line in ignored {
@@ -157,7 +157,7 @@ pub(crate) fn workload(path: &Path, options: &LoadOptions) -> Result<Workload, E
     Ok(workload)
 }
 
-/// Changes what the command line says otherwise.
+/// Applies the command-line overrides to a workload.
 pub(crate) fn adjust(options: &LoadOptions, workload: &mut Workload) {
     if let Some(rate) = options.rate {
         workload.rate = rate;
@@ -170,7 +170,7 @@ pub(crate) fn adjust(options: &LoadOptions, workload: &mut Workload) {
     }
 }
 
-/// Refuses a result that says more about the generator than about the broker.
+/// Fails if the generator was late so often that the result does not describe the broker.
 pub(crate) fn check(result: &RunResult) -> Result<(), Error> {
     match result.slip {
         Some(slip) if !slip.valid => Err(Error::Slipped {

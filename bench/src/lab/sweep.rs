@@ -1,4 +1,4 @@
-//! `sweep`: the latency of a workload at several rates.
+//! `sweep` measures the latency of a workload at several rates.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -12,13 +12,13 @@ use crate::error::Error;
 use crate::output::{Heading, RunResult};
 use crate::workload::{Rate, Workload};
 
-/// A search without rates given ends after so many.
+/// The maximum number of rates to try if `--rates` is not set.
 const STEPS_MAX: usize = 16;
 
-/// The broker keeps up if it acknowledges this share of the rate within the run.
+/// The broker is keeping up if it acknowledges at least this fraction of the requested rate.
 const KEPT_UP: f64 = 0.95;
 
-/// The result: one run for each rate.
+/// The result of a sweep, with one run per rate.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Sweep {
     #[serde(flatten)]
@@ -26,9 +26,8 @@ pub(crate) struct Sweep {
     points: Vec<RunResult>,
 }
 
-/// Runs the subcommand.
-///
-/// *Errors*: [`Error::Slipped`] after the result is written, if the generator was late at a rate that was asked for.
+/// Runs `sweep`. If the generator was late at a requested rate, this writes the result and then
+/// fails with [`Error::Slipped`].
 pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
     let workload = stage::workload(&options.workload, &options.load)?;
     let first = match workload.rate {
@@ -54,7 +53,7 @@ pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
     sweep.points.iter().try_for_each(stage::check)
 }
 
-/// Doubles the rate until the broker does not keep up.
+/// Doubles the rate until the broker falls behind.
 fn search(
     stage: &Stage<'_>,
     workload: &Workload,

@@ -1,6 +1,7 @@
-//! `versus`: two running clusters, taken in turns for the same workload.
+//! `versus` runs the same workload alternately on two running clusters.
 //!
-//! A machine drifts, so runs that are compared are neighbours, and the order A B B A lets a drift meet both sides alike.
+//! A machine's speed drifts, so only adjacent runs are compared. The order A B B A makes the drift
+//! affect both sides equally.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,12 +16,12 @@ use crate::output::{Heading, RunResult};
 use crate::statistics::{Ratio, Spread};
 use crate::workload::Workload;
 
-/// The result.
+/// The result of a comparison.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Versus {
     #[serde(flatten)]
     heading: Heading,
-    /// The figures that both sides have, by name.
+    /// The figures that both sides reported, by name.
     ratios: BTreeMap<&'static str, Comparison>,
     a: Side,
     b: Side,
@@ -33,16 +34,16 @@ struct Side {
     runs: Vec<RunResult>,
 }
 
-/// One figure of both sides.
+/// One figure, compared between the two sides.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Comparison {
     a: Spread,
     b: Spread,
-    /// Of a by b.
+    /// The ratio `a / b`.
     ratio: Ratio,
 }
 
-/// A figure and where it stands in a result.
+/// A figure's name, and a function that extracts it from a result.
 type Figure = (&'static str, fn(&RunResult) -> Option<f64>);
 
 const FIGURES: [Figure; 7] = [
@@ -63,9 +64,8 @@ const FIGURES: [Figure; 7] = [
     }),
 ];
 
-/// Runs the subcommand.
-///
-/// *Errors*: [`Error::Slipped`] after the result is written.
+/// Runs `versus`. If the generator was late in any run, this writes the result and then fails with
+/// [`Error::Slipped`].
 pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     let workload = stage::workload(&options.workload, &options.load)?;
     let peer = LoadOptions {
@@ -76,7 +76,7 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     };
     let sides = [&options.load, &peer];
     let mut runs = [Vec::new(), Vec::new()];
-    // Neither side is measured cold.
+    // Warm up both sides with a run that is discarded.
     for side in sides {
         once(side, &workload)?;
     }
@@ -110,7 +110,7 @@ fn once(side: &LoadOptions, workload: &Workload) -> Result<RunResult, Error> {
     Ok(result)
 }
 
-/// Compares the pairs whose generator was on time.
+/// Compares the pairs of runs in which the generator was on time.
 fn ratios(a: &[RunResult], b: &[RunResult]) -> BTreeMap<&'static str, Comparison> {
     let pairs: Vec<_> = a
         .iter()

@@ -1,5 +1,4 @@
-//! A connection that is never waited for: what the socket does not take at once is kept, answers are put together
-//! from what has come.
+//! A non-blocking connection that buffers partial writes and reassembles response frames.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 
@@ -10,21 +9,21 @@ use wire::frame::LENGTH_SIZE;
 use crate::connection::Socket;
 use crate::error::Error;
 
-/// What one read may bring.
+/// The maximum number of bytes per read.
 const READ_SIZE: usize = 4 << 10;
 
-/// A socket with what is on its way in and out.
+/// A non-blocking socket with its send and receive buffers.
 #[derive(Debug)]
 pub(crate) struct Channel {
     socket: Socket,
-    /// The rest of a request that the socket did not take.
+    /// The remainder of a partially written request.
     unsent: BytesMut,
-    /// Answers that are not whole yet.
+    /// Received bytes that have not been returned as a frame yet.
     received: BytesMut,
 }
 
 impl Channel {
-    /// Takes over a connection on which nothing is on its way.
+    /// Takes over a socket that has no request in flight.
     pub(crate) fn new(socket: Socket) -> Result<Self, Error> {
         socket.never_wait()?;
         Ok(Self {
@@ -38,7 +37,8 @@ impl Channel {
         &self.socket
     }
 
-    /// Sends pieces as one, and returns whether the socket took all of them; the rest is for [`Self::flush`].
+    /// Writes `pieces` as one request and returns whether all of it was written. Call
+    /// [`Self::flush`] to write the remainder.
     pub(crate) fn send(&mut self, pieces: [&[u8]; 3]) -> io::Result<bool> {
         assert!(self.unsent.is_empty(), "a blocked socket gets no request");
         let size: usize = pieces.iter().map(|piece| piece.len()).sum();
@@ -55,7 +55,7 @@ impl Channel {
         self.flush()
     }
 
-    /// Sends what is left, and returns whether the socket took all of it.
+    /// Writes buffered bytes and returns whether the buffer is now empty.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
         while !self.unsent.is_empty() {
             match written(self.socket.write(&self.unsent))? {
@@ -66,7 +66,7 @@ impl Channel {
         Ok(true)
     }
 
-    /// Reads what has come.
+    /// Reads available bytes into the receive buffer.
     pub(crate) fn receive(&mut self) -> Result<(), Error> {
         let mut buffer = [0; READ_SIZE];
         match self.socket.read(&mut buffer) {
@@ -80,7 +80,7 @@ impl Channel {
         }
     }
 
-    /// Takes the next answer that is whole, without its length.
+    /// Returns the next complete frame, without its length prefix.
     pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(length) = self.received.first_chunk::<LENGTH_SIZE>() else {
             return Ok(None);
@@ -100,7 +100,7 @@ impl Channel {
     }
 }
 
-/// Nothing written is no error.
+/// Maps `WouldBlock` to a write of zero bytes.
 fn written(result: io::Result<usize>) -> io::Result<usize> {
     match result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),

@@ -1,4 +1,4 @@
-//! Brokers, topics and leaders, as Metadata tells them.
+//! Discovers brokers, topics and partition leaders through Metadata requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,32 +12,32 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::topic::{self, Topic, Wanted};
 
-/// How long new topics may take until they serve.
+/// The time to wait for new topics to become available.
 const READY_WAIT: Duration = Duration::from_mins(2);
 
-/// How long a broker that may be gone gets for each answer.
+/// The response timeout for a broker that may be down.
 const PROBE_WAIT: Duration = Duration::from_secs(1);
 
-/// One partition of a run: the topic's place in the list of topics, and the partition's number.
+/// An index into the run's list of topics, and a partition number.
 pub(crate) type Place = (usize, i32);
 
-/// How to reach a cluster: through any of these brokers.
+/// The known broker addresses of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     addresses: Vec<String>,
 }
 
-/// Who leads what.
+/// A snapshot of the cluster's brokers and partition leaders.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
-    /// Address by node.
+    /// Broker addresses by node ID.
     pub(crate) nodes: BTreeMap<i32, String>,
-    /// Node by partition; partitions without a leader are missing.
+    /// The leader's node ID for each partition that has a leader.
     pub(crate) leaders: BTreeMap<Place, i32>,
 }
 
 impl Cluster {
-    /// Takes addresses separated by commas, as in Kafka's `bootstrap.servers`.
+    /// Parses comma-separated addresses, as in Kafka's `bootstrap.servers`.
     pub(crate) fn new(addresses: &str) -> Self {
         let addresses = addresses.split(',').map(|it| it.trim().to_owned());
         Self {
@@ -45,9 +45,8 @@ impl Cluster {
         }
     }
 
-    /// Connects to the first broker that answers.
-    ///
-    /// *Errors*: that of the last one.
+    /// Connects to the first reachable broker. If there is none, fails with the last broker's
+    /// error.
     pub(crate) fn connect(&self) -> Result<Connection, Error> {
         let mut result = Err(Error::Usage("no address of a broker is given"));
         for address in &self.addresses {
@@ -59,13 +58,13 @@ impl Cluster {
         result
     }
 
-    /// Connects to a broker that answers at once.
+    /// Like [`Self::connect`], but with a short response timeout.
     pub(crate) fn connect_quickly(&self) -> Option<Connection> {
         let mut connections = self.addresses.iter();
         connections.find_map(|address| Connection::open_within(address, PROBE_WAIT).ok())
     }
 
-    /// Remembers the other brokers, in case those given are gone.
+    /// Adds the brokers in `topology`, in case the bootstrap brokers fail.
     pub(crate) fn learn(&mut self, layout: &Layout) {
         for address in layout.nodes.values() {
             if !self.addresses.contains(address) {
@@ -76,7 +75,7 @@ impl Cluster {
 }
 
 impl Layout {
-    /// Asks one broker.
+    /// Requests the metadata of `topics` from one broker.
     pub(crate) fn ask(connection: &mut Connection, topics: &[Topic]) -> Result<Self, Error> {
         let name = |topic: &Topic| metadata::RequestTopic {
             name: Some(topic.name.clone()),
@@ -89,7 +88,7 @@ impl Layout {
         })?;
         let mut layout = Self::default();
         for broker in answer.brokers {
-            // An IPv6 address has colons of its own.
+            // IPv6 addresses need brackets.
             let address = if broker.host.contains(':') {
                 format!("[{}]:{}", broker.host, broker.port)
             } else {
@@ -114,7 +113,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Returns the partitions that a node leads, of one topic.
+    /// Returns the partitions of `topic` that `node` leads.
     fn led_by(&self, node: i32, topic: usize) -> Vec<i32> {
         let led = self.leaders.iter();
         led.filter(|(place, leader)| place.0 == topic && **leader == node)
@@ -122,7 +121,7 @@ impl Layout {
             .collect()
     }
 
-    /// Asks every leader for the ends of its logs.
+    /// Requests the latest offset of every partition from its leader.
     pub(crate) fn ends(&self, topics: &[Topic]) -> Result<BTreeMap<Place, i64>, Error> {
         let mut ends = BTreeMap::new();
         let leading: BTreeSet<i32> = self.leaders.values().copied().collect();
@@ -141,9 +140,9 @@ impl Layout {
     }
 }
 
-/// Makes topics unless they exist, and waits until every partition has a leader that serves.
+/// Creates any missing topics and waits until the leader of every partition serves requests.
 ///
-/// *Errors*: [`Error::NotReady`] after two minutes.
+/// Fails with [`Error::NotReady`] after two minutes.
 pub(crate) fn ensure(
     connection: &mut Connection,
     wanted: &[Wanted<'_>],
@@ -162,7 +161,7 @@ pub(crate) fn ensure(
             .iter()
             .map(|it| usize::try_from(it.partitions).unwrap_or_default())
             .sum();
-        // A broker may be named as the leader before it serves.
+        // Metadata can name a leader before that broker serves the partition.
         let code = if layout.leaders.len() < all {
             ErrorCode::LeaderNotAvailable.code()
         } else {
@@ -176,7 +175,7 @@ pub(crate) fn ensure(
     }
 }
 
-/// Asks until the broker knows a topic and its partitions.
+/// Polls Metadata until the broker knows the topic and its partitions.
 fn described(
     connection: &mut Connection,
     name: &str,
@@ -199,7 +198,7 @@ fn described(
     }
 }
 
-/// Returns whether another try, perhaps at another broker, can succeed.
+/// Returns whether a retry, possibly on another broker, can succeed.
 pub(crate) fn is_passing(error: &Error) -> bool {
     match error {
         Error::Refused { code, .. } => {
@@ -210,7 +209,7 @@ pub(crate) fn is_passing(error: &Error) -> bool {
     }
 }
 
-/// Returns an error unless a code is success or passing.
+/// Returns `true` for success and `false` for a retriable error code. Fails on any other code.
 pub(crate) fn check(code: i16) -> Result<bool, Error> {
     match Error::check(ApiKey::Produce, code) {
         Ok(()) => Ok(true),

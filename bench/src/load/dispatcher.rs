@@ -1,16 +1,16 @@
-//! Which batch goes over which connection next: the loop's decisions, without sockets and without a clock.
+//! Chooses the next batch to send and its connection. This module uses no sockets and no clock.
 //!
 //! ```text
-//! open loop    due ──► waiting at its connection ──► in flight ──► answered
-//! closed loop  a connection takes the next batch when one in flight is answered
+//! open loop    due ──► queued on its connection ──► in flight ──► acknowledged
+//! closed loop  a connection sends the next batch when one in flight is acknowledged
 //! ```
 //!
-//! A batch that a broker refuses, or whose connection breaks, is stray until its partition has a connection
-//! again. Its latency counts from the first due time all the same.
+//! If a broker rejects a batch or its connection breaks, the batch is unrouted until its partition
+//! has a connection again. Its latency is still measured from the original due time.
 //!
 //! Invariants:
-//! 1. Whatever happens, a batch that was due is answered or handed over by [`Dispatcher::abandon`].
-//! 2. The generator's lateness is told apart from waiting for a broker that takes nothing.
+//! 1. Every batch that was due is either acknowledged or reported by [`Dispatcher::abandon`].
+//! 2. Time spent waiting for a broker that accepts no data does not count as generator slip.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -23,57 +23,57 @@ use super::rhythm::{Beat, Rhythm};
 use crate::pacer::Slips;
 use crate::units;
 
-/// Batches that wait at one connection; when there are more, the schedule waits, and their latencies grow all
-/// the same.
+/// The maximum number of batches queued on one connection. At the limit the schedule stalls, but
+/// latencies are still measured from the original due times.
 const WAITING_MAX: usize = 1 << 16;
 
-/// Requests in flight on one connection of an open loop.
+/// The maximum number of requests in flight per connection in an open loop.
 const IN_FLIGHT_MAX: usize = 1 << 13;
 
-/// One batch: of which flow, and which of its batches.
+/// A batch that is due but not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// The producer and partition.
+    /// The index of its flow, which is a pair of a producer and a partition.
     pub(crate) flow: usize,
-    /// Counted from 0.
+    /// The index of the batch within the flow.
     pub(crate) batch: u64,
     pub(crate) records: u64,
-    /// Set if a broker, not the generator, keeps it waiting.
+    /// Set if a broker, rather than the generator, delayed the batch.
     held: bool,
 }
 
-/// A batch on its way.
+/// A batch in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
     pub(crate) item: Item,
-    /// When it was sent.
+    /// The time at which it was sent.
     pub(crate) at: Monotonic,
 }
 
-/// What decides when a batch is sent.
+/// The rule that decides when a batch is sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Drive {
-    /// A schedule.
+    /// Batches follow a fixed schedule.
     Open(Beat),
-    /// Answers.
+    /// Each acknowledgement allows another batch.
     Closed(Closed),
 }
 
-/// A closed loop.
+/// The parameters of a closed loop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Closed {
-    /// Requests in flight on each connection.
+    /// The limit per connection.
     pub(crate) in_flight_max: usize,
-    /// No batch is sent from here on.
+    /// No new batch is sent at or after this time.
     pub(crate) end: Monotonic,
-    /// Records of a batch.
+    /// Records per batch.
     pub(crate) batch_records: u64,
-    /// No more records than these are sent.
+    /// The number of records that may still be sent.
     pub(crate) records_left: u64,
 }
 
 impl Drive {
-    /// Returns how many records a batch has.
+    /// Returns the number of records in a full batch.
     pub(crate) fn batch_records(&self) -> u64 {
         match self {
             Self::Open(beat) => beat.batch_records,
@@ -81,7 +81,8 @@ impl Drive {
         }
     }
 
-    /// Tells how long the records of an answered batch took; `first` is the place of its first one.
+    /// Passes the latencies of an acknowledged batch to `report`, each with a record count. `first`
+    /// is the schedule index of the batch's first record.
     pub(crate) fn latencies(
         &self,
         first: u64,
@@ -99,7 +100,8 @@ impl Drive {
         }
     }
 
-    /// Returns one thread's part: a closed loop divides its records, a schedule has divided them already.
+    /// Returns the mode for one thread. A closed loop splits its record limit among the threads,
+    /// whereas a schedule is already split by flow.
     pub(crate) fn part(&self, thread: usize, threads: usize) -> Self {
         match *self {
             Self::Open(beat) => Self::Open(beat),
@@ -120,30 +122,30 @@ struct Flow {
     rhythm: Rhythm,
     next_batch: u64,
     link: Option<usize>,
-    /// Batches that have no connection to go over.
+    /// Batches that are waiting for the flow to get a connection.
     strays: Vec<Item>,
 }
 
-/// What a connection can take.
+/// Whether a connection can accept requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Nothing, ever.
+    /// Closed connections are never reopened.
     #[default]
     Closed,
     Open,
-    /// Nothing until its socket takes bytes again.
+    /// The socket's send buffer is full.
     Blocked,
 }
 
 #[derive(Debug, Default)]
 struct Link {
     state: State,
-    /// It was blocked, and what waited since is not all sent.
+    /// Set from the time the connection stops accepting requests until its backlog has been sent.
     is_behind: bool,
     is_queued: bool,
     waiting: VecDeque<Item>,
     in_flight: VecDeque<Sent>,
-    /// Closed loop: whose turn it is.
+    /// The flows on this connection, in the round-robin order of a closed loop.
     turns: VecDeque<usize>,
 }
 
@@ -154,9 +156,9 @@ pub(crate) struct Dispatcher {
     measured_from: Monotonic,
     flows: Vec<Flow>,
     links: Vec<Link>,
-    /// The next batch of each flow, by time.
+    /// The send time of each flow's next batch, earliest first.
     due: BinaryHeap<Reverse<(Monotonic, usize)>>,
-    /// Connections that may have something to send.
+    /// Connections that may have a batch to send.
     able: VecDeque<usize>,
     stray_count: usize,
     in_flight_count: usize,
@@ -165,7 +167,7 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Starts with the flows given, none of which has a connection yet.
+    /// Creates one flow per schedule. No flow has a connection yet.
     pub(crate) fn new(drive: Drive, measured_from: Monotonic, rhythms: Vec<Rhythm>) -> Self {
         let mut dispatcher = Self {
             drive,
@@ -191,7 +193,7 @@ impl Dispatcher {
         dispatcher
     }
 
-    /// Adds a connection.
+    /// Adds a connection and returns its index.
     pub(crate) fn add_link(&mut self) -> usize {
         self.links.push(Link {
             state: State::Open,
@@ -200,7 +202,7 @@ impl Dispatcher {
         self.links.len() - 1
     }
 
-    /// Sends a flow's batches over a connection from now on, those that strayed first.
+    /// Routes a flow to a connection and queues the flow's unrouted batches on it.
     pub(crate) fn attach(&mut self, flow: usize, link: usize) {
         assert!(
             self.links[link].state != State::Closed,
@@ -215,9 +217,8 @@ impl Dispatcher {
         self.queue(link);
     }
 
-    /// Takes a flow from its connection, because the partition's leader is another one.
-    ///
-    /// Returns whether it had one.
+    /// Detaches a flow from its connection after a leader change. Returns whether the flow was
+    /// attached.
     pub(crate) fn detach(&mut self, flow: usize) -> bool {
         let Some(link) = self.flows[flow].link.take() else {
             return false;
@@ -234,8 +235,8 @@ impl Dispatcher {
         true
     }
 
-    /// Gives up a connection, and returns the flows that need another one, and how many batches were in flight on
-    /// it: they are sent again.
+    /// Closes a connection. Returns the flows that need a new one, and the number of batches that
+    /// were in flight and will be resent.
     pub(crate) fn close_link(&mut self, link: usize) -> (Vec<usize>, u64) {
         let closed = mem::take(&mut self.links[link]);
         let in_flight_count = closed.in_flight.len();
@@ -255,14 +256,14 @@ impl Dispatcher {
         (flows, units::count(in_flight_count))
     }
 
-    /// Returns when the next batch is due; `None` if none will be.
+    /// Returns the time at which the next batch is due, if there is one.
     pub(crate) fn wake_at(&self) -> Option<Monotonic> {
         self.due.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// Returns the next batch to be sent now, and over which connection.
+    /// Returns the next batch to send and its connection.
     ///
-    /// It counts as sent: [`Self::sent`] must follow.
+    /// The batch is removed from its queue, so the caller must call [`Self::sent`].
     pub(crate) fn next(&mut self, now: Monotonic) -> Option<(usize, Item)> {
         self.let_due_ones_wait(now);
         while let Some(link) = self.able.pop_front() {
@@ -275,7 +276,7 @@ impl Dispatcher {
         None
     }
 
-    /// Notes that a batch was sent, and whether the socket took all of it.
+    /// Records that a batch was sent. `is_blocked` is set if the socket accepted only part of it.
     pub(crate) fn sent(&mut self, link: usize, item: Item, now: Monotonic, is_blocked: bool) {
         if !item.held
             && let Drive::Open(beat) = &self.drive
@@ -293,18 +294,18 @@ impl Dispatcher {
         }
     }
 
-    /// Returns whether a connection's socket takes nothing.
+    /// Returns whether a connection's send buffer is full.
     pub(crate) fn is_blocked(&self, link: usize) -> bool {
         self.links[link].state == State::Blocked
     }
 
-    /// Notes that a connection's socket takes bytes again.
+    /// Records that a connection's socket is writable again.
     pub(crate) fn unblocked(&mut self, link: usize) {
         self.links[link].state = State::Open;
         self.queue(link);
     }
 
-    /// Takes the oldest batch of a connection that is not answered.
+    /// Removes and returns the oldest batch in flight on a connection.
     pub(crate) fn answered(&mut self, link: usize) -> Option<Sent> {
         let sent = self.links[link].in_flight.pop_front()?;
         self.in_flight_count -= 1;
@@ -312,7 +313,7 @@ impl Dispatcher {
         Some(sent)
     }
 
-    /// Sends a refused batch again.
+    /// Queues a rejected batch to be sent again.
     pub(crate) fn again(&mut self, item: Item) {
         match self.flows[item.flow].link {
             Some(link) => {
@@ -325,17 +326,17 @@ impl Dispatcher {
         }
     }
 
-    /// Returns when the oldest unanswered batch of a connection was sent.
+    /// Returns the send time of the oldest batch in flight on a connection.
     pub(crate) fn oldest(&self, link: usize) -> Option<Monotonic> {
         self.links[link].in_flight.front().map(|sent| sent.at)
     }
 
-    /// Returns the place of a batch's first record in the schedule.
+    /// Returns the schedule index of a batch's first record.
     pub(crate) fn place(&self, item: Item) -> u64 {
         self.flows[item.flow].rhythm.place(item.batch)
     }
 
-    /// Returns whether every batch was sent and answered.
+    /// Returns whether every batch has been sent and acknowledged.
     pub(crate) fn is_done(&self, now: Monotonic) -> bool {
         let is_over = match &self.drive {
             Drive::Open(_) => self.due.is_empty(),
@@ -344,7 +345,7 @@ impl Dispatcher {
         is_over && self.in_flight_count + self.waiting_count + self.stray_count == 0
     }
 
-    /// Gives up: hands over every batch that was due by now and has no answer.
+    /// Closes all connections and reports every unacknowledged batch that was due by `now`.
     pub(crate) fn abandon(&mut self, now: Monotonic, mut hand_over: impl FnMut(&Self, Item)) {
         for link in 0..self.links.len() {
             drop(self.close_link(link));
@@ -387,14 +388,14 @@ impl Dispatcher {
         }
     }
 
-    /// Keeps a batch until its flow has a connection.
+    /// Holds a batch until its flow has a connection.
     fn stray(&mut self, item: Item) {
         self.stray_count += 1;
         let item = Item { held: true, ..item };
         self.flows[item.flow].strays.push(item);
     }
 
-    /// Counts a flow's next batch, and has the one behind it come when it is due.
+    /// Takes a flow's next batch and schedules the one after it.
     fn begin(&mut self, flow: usize) -> Item {
         let Flow {
             rhythm,

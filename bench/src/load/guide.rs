@@ -1,7 +1,7 @@
-//! Finds the leaders of partitions and connects to them, while the load goes on.
+//! A background thread that finds partition leaders and connects to them during a run.
 //!
-//! A thread that sends must not wait for Metadata or for a connection to be made: everything else it sends would
-//! be late. So it asks the guide, which waits instead.
+//! Sender threads must not block on Metadata or on a connect, because that would delay all their
+//! other batches.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError};
@@ -13,37 +13,38 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::topic::Topic;
 
-/// The time between two looks at the metadata.
+/// The interval between Metadata requests.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a leader may take to greet.
+/// The time to wait for a leader's ApiVersions response.
 const GREETING_WAIT: Duration = Duration::from_secs(1);
 
-/// A flow that needs the leader of its partition.
+/// A request to find the leader of a flow's partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Wish {
-    /// The thread that asks.
+    /// The index of the requesting sender thread.
     pub(crate) thread: usize,
     pub(crate) flow: usize,
-    /// Its producer: each has connections of its own.
+    /// Each producer has its own connections.
     pub(crate) producer: usize,
     pub(crate) place: Place,
-    /// The nodes that the producer is connected to.
+    /// The nodes that the producer is already connected to.
     pub(crate) connected: Vec<i32>,
 }
 
-/// Where a flow goes.
+/// The result of a [`Lookup`].
 #[derive(Debug)]
 pub(crate) struct Home {
     pub(crate) flow: usize,
     pub(crate) producer: usize,
-    /// The leader.
+    /// The node ID of the leader.
     pub(crate) node: i32,
-    /// A new connection, unless the producer has one or another flow of it got one.
+    /// A new connection to the leader. `None` if the producer already has one, or gets one with the
+    /// route of another flow.
     pub(crate) connection: Option<Connection>,
 }
 
-/// The guide of a run.
+/// Resolves lookups for all sender threads of a run.
 #[derive(Debug)]
 pub(crate) struct Guide {
     pub(crate) cluster: Cluster,
@@ -51,7 +52,7 @@ pub(crate) struct Guide {
 }
 
 impl Guide {
-    /// Finds homes until nobody can wish any more.
+    /// Resolves lookups until all sender threads have exited.
     pub(crate) fn run(mut self, wishes: &Receiver<Wish>, homes: &[Sender<Home>]) {
         let mut open = Vec::new();
         let mut control = None;
@@ -71,7 +72,7 @@ impl Guide {
             }
             if let Some(layout) = self.look(&mut control) {
                 open = Self::lead_home(open, &layout, |thread, home| {
-                    // Refused if the thread has ended.
+                    // This fails only if the sender thread has exited.
                     drop(homes[thread].send(home));
                 });
             }
@@ -79,7 +80,7 @@ impl Guide {
         }
     }
 
-    /// Asks for the leaders, over another connection if the last one broke.
+    /// Fetches the topology, reconnecting first if the previous request failed.
     fn look(&mut self, control: &mut Option<Connection>) -> Option<Layout> {
         if control.is_none() {
             *control = self.cluster.connect_quickly();
@@ -93,7 +94,8 @@ impl Guide {
         layout.ok()
     }
 
-    /// Hands over a home for every wish whose leader answers, and returns the other wishes.
+    /// Delivers a route for every lookup whose leader is reachable, and returns the remaining
+    /// lookups.
     pub(crate) fn lead_home(
         wishes: Vec<Wish>,
         layout: &Layout,

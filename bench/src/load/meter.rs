@@ -1,7 +1,7 @@
-//! What the threads of a run count, second by second.
+//! Per-second counters for the threads of a run.
 //!
-//! Each thread counts for itself and hands its counts over when a second ends, so that a thread never waits for
-//! another one. The collector puts the threads' seconds together.
+//! Each thread counts on its own and sends its counts to the collector when a second ends, so
+//! threads never wait for each other.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -13,33 +13,32 @@ use types::Monotonic;
 use crate::latency::Latencies;
 use crate::tally::{Load, Window};
 
-/// The length of the intervals that counts are told by.
+/// The reporting interval.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Answers that come so soon after the end belong to the last second.
+/// Responses that arrive within this time after the end count towards the last second.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Which latencies a thread records.
+/// The kind of latency that a thread records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Until a broker acknowledged.
+    /// The time until the broker's acknowledgement.
     Answers,
-    /// Until a consumer had the record.
+    /// The time until a consumer receives the record.
     EndToEnd,
 }
 
-/// What was counted in one second.
+/// Latencies and totals for a period of time.
 #[derive(Clone, Debug)]
 pub(crate) struct Counts {
     pub(crate) latencies: Latencies,
     pub(crate) requests: u64,
     pub(crate) moved: Load,
-    /// When the last of it came.
+    /// The time at which the last request was counted.
     pub(crate) last: Monotonic,
 }
 
 impl Counts {
-    /// Starts at zero.
     pub(crate) fn new() -> Self {
         Self {
             latencies: Latencies::new(),
@@ -49,7 +48,6 @@ impl Counts {
         }
     }
 
-    /// Adds what was counted elsewhere.
     pub(crate) fn add(&mut self, other: &Self) {
         self.latencies.merge(&other.latencies);
         self.requests += other.requests;
@@ -58,7 +56,7 @@ impl Counts {
     }
 }
 
-/// One thread's counts of one second.
+/// One thread's counts for one second.
 #[derive(Debug)]
 pub(crate) struct Portion {
     thread: usize,
@@ -67,7 +65,7 @@ pub(crate) struct Portion {
     counts: Counts,
 }
 
-/// One thread's counter.
+/// One thread's counters.
 #[derive(Debug)]
 pub(crate) struct Meter {
     window: Window,
@@ -76,7 +74,6 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Makes the counter of a thread.
     pub(crate) fn new(
         window: Window,
         thread: usize,
@@ -95,7 +92,7 @@ impl Meter {
         }
     }
 
-    /// Counts one request and what it moved.
+    /// Counts one request and its size.
     pub(crate) fn count(&mut self, moved: Load, now: Monotonic) {
         self.turn(now);
         let counts = &mut self.portion.counts;
@@ -104,12 +101,12 @@ impl Meter {
         counts.last = now;
     }
 
-    /// Records how long some records took.
+    /// Records the same latency for `records` records.
     pub(crate) fn record(&mut self, latency: Duration, records: u64) {
         self.portion.counts.latencies.record_many(latency, records);
     }
 
-    /// Hands over what was counted when its second is over.
+    /// Sends the counts to the collector if their second has ended.
     pub(crate) fn turn(&mut self, now: Monotonic) {
         let second = second(&self.window, now);
         if second > self.portion.second {
@@ -117,13 +114,13 @@ impl Meter {
         }
     }
 
-    /// Returns when [`Self::turn`] has something to do next.
+    /// Returns the end of the current second, when [`Self::rotate`] should be called.
     pub(crate) fn turn_at(&self) -> Monotonic {
         let seconds = u32::try_from(self.portion.second + 1).unwrap_or(u32::MAX);
         self.window.start.after(INTERVAL * seconds)
     }
 
-    /// Hands over the rest.
+    /// Sends the remaining counts to the collector.
     pub(crate) fn finish(mut self) {
         self.hand_over(u64::MAX);
     }
@@ -135,7 +132,7 @@ impl Meter {
             ..self.portion
         };
         self.portion.second = next;
-        // Without a collector the run has failed, and says why elsewhere.
+        // The collector is only gone if the run has failed, and that error is reported elsewhere.
         drop(self.collector.send(portion));
     }
 }
@@ -150,27 +147,26 @@ fn second(window: &Window, now: Monotonic) -> u64 {
     u64::try_from(nanos / INTERVAL.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What all threads counted in one second.
+/// The counts of all threads for one second.
 #[derive(Clone, Debug)]
 pub(crate) struct Second {
-    /// Counted from the end of the warm-up, from 0.
+    /// Seconds since the end of the warm-up.
     pub(crate) index: u64,
-    /// What brokers acknowledged.
+    /// Records that brokers acknowledged.
     pub(crate) answers: Counts,
-    /// What consumers received.
+    /// Records that consumers received.
     pub(crate) end_to_end: Counts,
 }
 
-/// Puts the threads' seconds together.
+/// Merges the samples of all threads, second by second.
 #[derive(Debug)]
 pub(crate) struct Collector {
-    /// Up to which second each thread has handed over.
+    /// The last second that each thread has reported.
     handed_over: Vec<Option<u64>>,
     open: BTreeMap<u64, Second>,
 }
 
 impl Collector {
-    /// Waits for this many threads with every second.
     pub(crate) fn new(threads: usize) -> Self {
         Self {
             handed_over: vec![None; threads],
@@ -178,7 +174,6 @@ impl Collector {
         }
     }
 
-    /// Adds a thread's second.
     pub(crate) fn add(&mut self, portion: &Portion) {
         let index = portion.second;
         let second = self.open.entry(index).or_insert_with(|| Second {
@@ -193,7 +188,7 @@ impl Collector {
         self.handed_over[portion.thread] = Some(index);
     }
 
-    /// Takes the next second that every thread has handed over.
+    /// Returns the next second that every thread has reported or moved past.
     pub(crate) fn take(&mut self) -> Option<Second> {
         let first = self.open.first_entry()?;
         let is_whole = |it: &Option<u64>| it.is_some_and(|second| second >= *first.key());
@@ -203,7 +198,7 @@ impl Collector {
             .then(|| first.remove())
     }
 
-    /// Takes what is left at the end.
+    /// Returns the incomplete seconds that remain at the end of a run.
     pub(crate) fn rest(self) -> impl Iterator<Item = Second> {
         self.open.into_values()
     }
@@ -249,7 +244,8 @@ mod tests {
         assert_eq!(told(&mut collector), [], "the other thread is still in it");
         other.turn(at(2000));
         assert_eq!(told(&mut collector), [(0, 5, 7)]);
-        // What comes just after the end is of the last second; what comes late has one of its own.
+        // A response just after the end counts towards the last second. A much later one gets its
+        // own second.
         one.count(load, at(4400));
         one.count(load, at(6100));
         one.finish();

@@ -1,15 +1,8 @@
-//! The engine of `run`: any number of producers and consumers, on a thread for each core.
+//! The workload engine, which runs any number of producers and consumers on a few threads.
 //!
-//! ```text
-//! session ──► sender: a thread's producers ──► dispatcher: which batch goes next ──► rhythm: the schedule
-//!    │          │    └ parcel, channel: batches and connections that cost next to nothing
-//!    │          └► guide: finds leaders, connects ──► cluster ──► Metadata
-//!    ├────────► tail: consumers
-//!    └ meter: what all of them count, second by second
-//! ```
-//!
-//! `rhythm` and `dispatcher` know neither sockets nor a clock, so that a test can play a broker that stands still
-//! in simulated time.
+//! Start at `session`, which sets up the `sender` and `tail` threads. `batching` and `dispatcher`
+//! decide what to send and when. They use no sockets and no clock, so tests can simulate a stalled
+//! broker.
 
 mod channel;
 mod cluster;

@@ -1,5 +1,5 @@
-//! Requests that cost next to nothing to send again: one batch that is changed in place, and what stands around
-//! it for each partition.
+//! Reusable Produce requests. One batch is patched in place for each send, and each partition has a
+//! pre-encoded envelope around it.
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
@@ -13,49 +13,49 @@ use crate::connection::{CLIENT_ID, CORRELATION_AT};
 use crate::error::Error;
 use crate::statistics::Random;
 
-/// Digits of a key.
+/// The length of a key, in decimal digits.
 const KEY_SIZE: usize = 8;
 
-/// Bytes of a value that say where its batch stands in the schedule.
+/// The length of the stamp at the start of the first value. The stamp is the record's schedule
+/// index, or its send time in a closed loop.
 const STAMP_SIZE: usize = 8;
 
-/// Where a batch says its checksum, and what the checksum covers.
-///
-/// *Source*: docs/formats/record_batch.md.
+/// The position of the checksum, which covers everything after it. See
+/// docs/formats/record_batch.md.
 const CRC_AT: std::ops::Range<usize> = 17..21;
 const BASE_TIMESTAMP_AT: std::ops::Range<usize> = 27..35;
 const MAX_TIMESTAMP_AT: std::ops::Range<usize> = 35..43;
 
-/// A key as it is written.
+/// A record key in ASCII digits.
 pub(crate) type Key = [u8; KEY_SIZE];
 
-/// What records look like.
+/// The layout of the generated records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordShape {
-    /// Bytes of the value.
     pub(crate) value_size: usize,
     pub(crate) keyed: bool,
 }
 
-/// A batch whose stamp, keys and times are written anew for each sending.
+/// A batch whose stamp, keys and timestamps are overwritten before each send.
 #[derive(Clone, Debug)]
 pub(crate) struct Parcel {
     shape: RecordShape,
     bytes: Vec<u8>,
-    /// How many records it has.
+    /// The number of records.
     pub(crate) records: u64,
     stamp_at: usize,
     keys_at: Vec<usize>,
     constant: Constant,
 }
 
-/// The end of a batch that is never written again, and what it does to a checksum: so a batch costs the checksum of
-/// its first record only.
+/// The precomputed checksum of the part of a batch that never changes. Without keys, only the
+/// header and the start of the first record need to be checksummed for each send.
 #[derive(Clone, Debug)]
 struct Constant {
     start: usize,
     crc: u32,
-    /// What becomes of each bit of the checksum before when so many bytes follow: checksums are linear.
+    /// The effect of each bit of the prefix checksum on the total. These can be combined with XOR,
+    /// because a CRC is linear.
     shifted: [u32; 32],
 }
 
@@ -69,7 +69,7 @@ impl Constant {
         }
     }
 
-    /// Returns the checksum of everything, given that of what stands before.
+    /// Returns the checksum of the whole batch, given the checksum of the prefix.
     fn append_to(&self, before: u32) -> u32 {
         let bits = self.shifted.iter().enumerate();
         let set = bits.filter(|(bit, _)| before >> bit & 1 == 1);
@@ -78,7 +78,7 @@ impl Constant {
 }
 
 impl Parcel {
-    /// Returns how many records fill a batch of some size; at least one.
+    /// Returns the number of records that fit in `batch_size` bytes, or 1 if none fits.
     pub(crate) fn records_within(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
         let mut builder = BatchBuilder::new(Compression::None);
         let value = vec![0; shape.value_size];
@@ -90,12 +90,12 @@ impl Parcel {
         }
     }
 
-    /// Builds a batch like this one with another number of records.
+    /// Builds a batch of the same shape with a different number of records.
     pub(crate) fn with_records(&self, records: u64) -> Result<Self, Error> {
         Self::new(self.shape, records)
     }
 
-    /// Builds a batch of random values, which no codec and no file system makes smaller.
+    /// Builds a batch of random values, which neither a codec nor a file system can compress.
     pub(crate) fn new(shape: RecordShape, records: u64) -> Result<Self, Error> {
         if shape.value_size < STAMP_SIZE {
             return Err(Error::Usage("records have 8 bytes at least"));
@@ -110,7 +110,7 @@ impl Parcel {
                 eight.copy_from_slice(&noise[..eight.len()]);
             }
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
-            // A record ends in its value and the count of its headers.
+            // A record ends with its value and a one-byte header count.
             let value_at = builder.plain_size() - 1 - value.len();
             if index == 0 {
                 stamp_at = value_at;
@@ -135,7 +135,7 @@ impl Parcel {
         })
     }
 
-    /// Writes stamp, time and keys, and the checksum over them.
+    /// Overwrites the stamp, timestamps and keys, and updates the checksum.
     pub(crate) fn stamp<'a>(
         &mut self,
         stamp: u64,
@@ -154,7 +154,7 @@ impl Parcel {
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// Reads a stamp back; `None` if the value was not made here.
+    /// Reads the stamp from a value. Returns `None` if the value is too short.
     pub(crate) fn read_stamp(value: &[u8]) -> Option<u64> {
         value.first_chunk().copied().map(u64::from_be_bytes)
     }
@@ -173,13 +173,15 @@ fn push(builder: &mut BatchBuilder, value: &[u8], key: Option<&Key>) -> Result<(
     })?)
 }
 
-/// Returns how many bytes a length takes: zigzag coding doubles it, a byte holds seven bits.
+/// Returns the encoded size of a length. Zigzag encoding doubles the value, and each byte holds
+/// seven bits.
 fn varint_size(length: usize) -> usize {
     let bits = usize::BITS - (length * 2).leading_zeros();
     usize::try_from(bits.div_ceil(7).max(1)).expect("a few bytes")
 }
 
-/// Returns the keys by the partition that Kafka's clients send them to.
+/// Generates `count` keys and groups them by the partition that Kafka's default partitioner
+/// chooses.
 pub(crate) fn keys_by_partition(count: u32, partitions: usize) -> Vec<Vec<Key>> {
     let mut keys = vec![Vec::new(); partitions];
     for number in 0..count {
@@ -196,17 +198,16 @@ pub(crate) fn keys_by_partition(count: u32, partitions: usize) -> Vec<Vec<Key>> 
     keys
 }
 
-/// What stands around the batch in a request to one partition.
+/// The bytes before and after the batch in a Produce request for one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelope {
-    /// From the length on.
+    /// Includes the length prefix.
     pub(crate) head: Vec<u8>,
-    /// Behind the batch.
     pub(crate) tail: Vec<u8>,
 }
 
 impl Envelope {
-    /// Writes a request for one batch, and takes the batch out.
+    /// Encodes a request with one batch and then removes the batch.
     pub(crate) fn new(
         topic: &crate::topic::Topic,
         partition: i32,
@@ -232,7 +233,7 @@ impl Envelope {
         for piece in frame::request(&request, version, 0, client_id.as_ref())? {
             head.extend_from_slice(&piece);
         }
-        // Behind the batch there are only empty lists of tags.
+        // Only empty tagged field sections follow the batch.
         let end = (0..TAIL_SIZE_MAX)
             .filter_map(|tail| head.len().checked_sub(tail))
             .find(|&end| head[..end].ends_with(&parcel.bytes))
@@ -242,13 +243,12 @@ impl Envelope {
         Ok(Self { head, tail })
     }
 
-    /// Gives the request the number that its answer will have.
     pub(crate) fn number(&mut self, correlation_id: i32) {
         self.head[CORRELATION_AT].copy_from_slice(&correlation_id.to_be_bytes());
     }
 }
 
-/// More bytes than any version has behind the records.
+/// An upper bound for the number of bytes after the records, in any Produce version.
 const TAIL_SIZE_MAX: usize = 16;
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
-//! Which records of a schedule make a batch, and when it is sent.
+//! Groups the records of a schedule into batches and computes when each batch is sent.
 //!
-//! The schedule gives every record of a run its due time. Records are dealt out to the producers in turn, and
-//! each producer collects its own into batches, as clients do:
+//! The schedule gives every record an index and a due time. Records go to the producers
+//! round-robin, and each producer batches its records as Kafka's clients do:
 //!
 //! ```text
-//! without keys  one batch at a time: it fills, goes to a partition, the next one goes to the next partition
-//! with keys     a batch for each partition at a time, all filling side by side
+//! without keys  one batch fills at a time, and each batch goes to the next partition
+//! with keys     every partition has a batch, and all of them fill concurrently
 //! ```
 //!
-//! All of it is arithmetic, so that a late batch does not move those behind it.
+//! All times are computed from indexes, so a late batch does not delay later ones.
 
 use std::time::Duration;
 
@@ -17,51 +17,52 @@ use types::Monotonic;
 use crate::pacer::Schedule;
 use crate::units;
 
-/// What one producer sends to one partition: places in the schedule.
+/// The schedule indexes of the batches that one producer sends to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rhythm {
-    /// The place of the first record of the first batch.
+    /// The index of the first record of the first batch.
     first: u64,
-    /// From a batch's first record to the next batch's.
+    /// The distance between the first records of consecutive batches.
     batch_step: u64,
 }
 
-/// What a run's batches have in common.
+/// The batching parameters that all flows of a run share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beat {
-    /// When each record is due.
     pub(crate) schedule: Schedule,
-    /// How many records are due in all.
+    /// The total number of records.
     pub(crate) count: u64,
-    /// Records of a batch.
+    /// Records per batch.
     pub(crate) batch_records: u64,
-    /// From a record to the next one of the same batch, in places of the schedule.
+    /// The distance in the schedule between consecutive records of a batch.
     record_step: u64,
-    /// How long a batch waits for its last record; `None` if it goes when that one is due.
+    /// The delay from a batch's first record until it is sent. If `None`, the batch is sent when
+    /// its last record is due.
     linger: Option<Duration>,
 }
 
-/// Who collects records, and how.
+/// The distribution of records over producers and partitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Dealing {
-    /// Producers of all topics together.
+    /// The total number of producers, across all topics.
     pub(crate) producers: usize,
-    /// Partitions that each of them writes.
+    /// The number of partitions that each producer writes to.
     pub(crate) partitions: usize,
-    /// Whether all partitions' batches fill side by side.
+    /// Whether records have keys, so that the batches of all partitions fill concurrently.
     pub(crate) keyed: bool,
 }
 
 impl Dealing {
-    /// Returns how many producers, or how many batches in all, take turns.
+    /// Returns the number of batches that fill concurrently, across all producers.
     fn record_step(self) -> u64 {
         let side_by_side = if self.keyed { self.partitions } else { 1 };
         units::count(self.producers * side_by_side)
     }
 
-    /// Returns what a producer sends to one of its partitions.
+    /// Returns the schedule of one producer for one partition.
     ///
-    /// Producers begin with different partitions, so that they do not go round in step.
+    /// Producers start at different partitions, so that they do not all write to the same one at
+    /// once.
     pub(crate) fn rhythm(self, producer: usize, partition: usize, batch_records: u64) -> Rhythm {
         let round = units::count(self.producers * self.partitions);
         let turn = (partition + self.partitions - producer % self.partitions) % self.partitions;
@@ -79,7 +80,7 @@ impl Dealing {
 }
 
 impl Beat {
-    /// Decides how many records a batch gets: as many as come within `linger`, but not more than fill it.
+    /// Sizes each batch to the records that are due within `linger`, up to `full` records.
     pub(crate) fn new(
         schedule: Schedule,
         count: u64,
@@ -99,7 +100,7 @@ impl Beat {
         }
     }
 
-    /// Returns when a batch is sent; `None` if it begins after the end.
+    /// Returns a batch's send time, or `None` if the batch starts after the end of the schedule.
     pub(crate) fn send_at(&self, rhythm: Rhythm, batch: u64) -> Option<Monotonic> {
         let first = rhythm.place(batch);
         if first >= self.count {
@@ -111,20 +112,21 @@ impl Beat {
         })
     }
 
-    /// Returns how many records a batch has: all, unless it is a flow's last one.
+    /// Returns the number of records in a batch. Only a flow's last batch can be short.
     pub(crate) fn records(&self, rhythm: Rhythm, batch: u64) -> u64 {
         let left = self.count.saturating_sub(rhythm.place(batch));
         left.div_ceil(self.record_step).min(self.batch_records)
     }
 
-    /// Returns when a record of the batch was due whose first record has the place given.
+    /// Returns the due time of the `record`-th record in the batch that starts at schedule index
+    /// `first`.
     pub(crate) fn due(&self, first: u64, record: u64) -> Monotonic {
         self.schedule.due(first + record * self.record_step)
     }
 }
 
 impl Rhythm {
-    /// Returns the place of a batch's first record in the schedule.
+    /// Returns the schedule index of a batch's first record.
     pub(crate) fn place(self, batch: u64) -> u64 {
         self.first + batch * self.batch_step
     }
@@ -145,7 +147,6 @@ mod tests {
         Beat::new(schedule, 1200, dealing, full, linger)
     }
 
-    /// Every record of the schedule is in one batch of one flow, whoever collects them.
     #[test]
     fn the_batches_of_all_producers_and_partitions_are_the_schedule() {
         for (producers, partitions, keyed, full) in [
@@ -188,7 +189,7 @@ mod tests {
         };
         let rhythm = |beat: &Beat| dealing.rhythm(0, 0, beat.batch_records);
         let at = |millis| Some(Monotonic::from_start(Duration::from_millis(millis)));
-        // A producer has a record every 2 ms.
+        // Each producer gets a record every 2 ms.
         let single = beat(1000, dealing, 10, 0);
         assert_eq!(single.batch_records, 1);
         assert_eq!(single.send_at(rhythm(&single), 1), at(2));

@@ -1,4 +1,5 @@
-//! A thread that sends: it serves its producers' connections, and sleeps when nothing is due and nothing has come.
+//! A sender thread. It drives the connections of its producers, and sleeps until a batch is due or
+//! a response arrives.
 
 use std::sync::mpsc::{Receiver, Sender as Channels};
 use std::time::Duration;
@@ -25,31 +26,32 @@ use crate::tally::{Load, Window};
 use crate::topic::Topic;
 use crate::units;
 
-/// Requests sent before the answers are looked at again.
+/// The maximum number of requests to send before polling for responses.
 const BURST_MAX: usize = 64;
 
-/// How long the thread sleeps while it waits for a leader.
+/// The longest sleep while a flow is waiting for a route.
 const HOMELESS_PAUSE: Duration = Duration::from_millis(2);
 
-/// A connection that does not answer for this long is given up, as Kafka's clients do.
+/// A connection is closed if a response takes this long, as in Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A closed loop ends when nothing was acknowledged for this long, as a record expires in Kafka's producer.
+/// A closed loop fails if nothing is acknowledged for this long. This matches the delivery timeout
+/// of Kafka's producer.
 const STALL_MAX: Duration = Duration::from_mins(2);
 
-/// What one producer sends to one partition.
+/// The stream of batches from one producer to one partition.
 #[derive(Debug)]
 pub(crate) struct Flow {
     pub(crate) producer: usize,
     pub(crate) place: Place,
-    /// Keys of this partition, if records have keys.
+    /// The keys that map to this partition. Empty if records have no keys.
     pub(crate) keys: Vec<Key>,
-    /// Made for the leader's version of Produce.
+    /// Encoded for the leader's Produce version once the flow has a route.
     pub(crate) envelope: Option<Envelope>,
 }
 
 impl Flow {
-    /// Writes what stands around a batch for this flow's partition.
+    /// Encodes the request envelope for this flow's partition.
     fn envelope(
         &self,
         common: &Common<'_>,
@@ -68,34 +70,34 @@ struct Link {
     producer: usize,
     node: i32,
     version: i16,
-    /// Counts the requests and the answers.
+    /// The correlation IDs of the next request and of the next expected response.
     sent: i32,
     answered: i32,
 }
 
-/// What the threads of a run share.
+/// The settings that all threads of a run share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Common<'a> {
     pub(crate) topics: &'a [Topic],
     pub(crate) acks: Acks,
-    /// When the first record is due.
+    /// The due time of the first record.
     pub(crate) start: Monotonic,
     pub(crate) window: Window,
-    /// When the run gives up what is not answered.
+    /// The time at which the run abandons unacknowledged batches.
     pub(crate) deadline: Monotonic,
 }
 
-/// What a thread found out beside its counts.
+/// A sender thread's results, apart from its per-second counts.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) slips: Slips,
-    /// Batches sent again.
+    /// The number of batches that were resent.
     pub(crate) resent: u64,
-    /// Records without an answer.
+    /// The number of records that were never acknowledged.
     pub(crate) unanswered: u64,
 }
 
-/// How a thread reaches the guide.
+/// A sender thread's channels to and from the connector.
 #[derive(Debug)]
 pub(crate) struct Post {
     pub(crate) thread: usize,
@@ -103,7 +105,7 @@ pub(crate) struct Post {
     pub(crate) homes: Receiver<Home>,
 }
 
-/// A thread that sends.
+/// The state of one sender thread.
 #[derive(Debug)]
 pub(crate) struct Sender<'a> {
     common: Common<'a>,
@@ -116,13 +118,14 @@ pub(crate) struct Sender<'a> {
     meter: Meter,
     post: Post,
     homeless: usize,
-    /// When a batch was acknowledged last.
+    /// The time of the last acknowledgement.
     progress_at: Monotonic,
     outcome: Outcome,
 }
 
 impl<'a> Sender<'a> {
-    /// Makes the thread's state; its flows get their first homes by [`Self::settle`].
+    /// Creates the thread's state. The caller supplies the initial routes with
+    /// [`Self::apply_route`].
     pub(crate) fn new(
         common: Common<'a>,
         drive: Drive,
@@ -150,7 +153,7 @@ impl<'a> Sender<'a> {
         })
     }
 
-    /// Sends a flow's batches to the leader found.
+    /// Routes a flow's batches to the leader that the connector found.
     pub(crate) fn settle(&mut self, home: Home) -> Result<(), Error> {
         let Home {
             flow,
@@ -169,7 +172,7 @@ impl<'a> Sender<'a> {
             link = Some(self.open(producer, node, connection)?);
         }
         let Some(link) = link else {
-            // It broke again before the answer came.
+            // The connection broke while the lookup was pending.
             drop(self.post.wishes.send(self.wish(flow)));
             return Ok(());
         };
@@ -197,7 +200,7 @@ impl<'a> Sender<'a> {
         Ok(link)
     }
 
-    /// Sends until everything due was sent and answered, or the deadline has come.
+    /// Runs until every batch has been acknowledged or the deadline passes.
     pub(crate) fn run(mut self) -> Result<Outcome, Error> {
         clock::sleep_until(self.common.start);
         let mut ready = Vec::new();
@@ -243,7 +246,7 @@ impl<'a> Sender<'a> {
         until
     }
 
-    /// Sends what is due, and returns whether more may be.
+    /// Sends a burst of due batches and returns whether more may be due.
     fn send_due(&mut self) -> Result<bool, Error> {
         for _ in 0..BURST_MAX {
             let Some((link, item)) = self.dispatcher.next(clock::now()) else {
@@ -301,7 +304,7 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Sends what a socket did not take before, and takes the answers that have come.
+    /// Flushes a blocked socket and handles the responses that have arrived.
     fn serve(&mut self, index: usize) -> Result<(), Error> {
         let Some(link) = &mut self.links[index] else {
             return Ok(());
@@ -341,7 +344,7 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Counts a batch that arrived, unless it is part of the warm-up.
+    /// Counts an acknowledged batch, unless it belongs to the warm-up.
     fn count(&mut self, sent: Sent, now: Monotonic) {
         self.progress_at = now;
         let window = &self.common.window;
@@ -369,7 +372,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Looks for the leader anew.
+    /// Requeues a rejected batch and looks up its partition's leader again.
     fn refused(&mut self, item: Item) {
         self.outcome.resent += 1;
         if self.dispatcher.detach(item.flow) {
@@ -379,7 +382,8 @@ impl<'a> Sender<'a> {
         self.dispatcher.again(item);
     }
 
-    /// Gives up a connection that broke, and looks for the leaders of its partitions.
+    /// Closes a broken connection and looks up the leaders of its partitions. Fails if `error` is
+    /// not retriable.
     fn lose(&mut self, link: usize, error: Error) -> Result<(), Error> {
         if !cluster::is_passing(&error) {
             return Err(error);
@@ -414,7 +418,8 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Counts what will not be answered with the time it has waited: left out, it would make the result better.
+    /// Records unacknowledged batches with the time that they have waited so far. Omitting them
+    /// would make the result look better than it is.
     fn abandon(&mut self, now: Monotonic) {
         let Self {
             dispatcher,
@@ -453,7 +458,7 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Returns a time as the stamp of a closed loop.
+/// Converts a send time to the stamp used in a closed loop.
 pub(crate) fn nanos(at: Monotonic) -> u64 {
     u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! One run of a workload: its threads are made, started together and put together again.
+//! One run of a workload. Sets up the threads, starts them together and merges their results.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,24 +26,24 @@ use crate::units;
 use crate::usage::{Probe, Sample};
 use crate::workload::{Rate, Workload};
 
-/// How long a run waits after its end for what is not answered.
+/// The time to wait for outstanding responses after the end of a run.
 const DRAIN: Duration = Duration::from_secs(10);
 
-/// Before the first record is due, every flow needs its requests written.
+/// The delay before the first record is due, which leaves time to encode every flow's envelope.
 const LEAD: Duration = Duration::from_millis(100);
 const LEAD_OF_FLOW: Duration = Duration::from_micros(50);
 
-/// Bytes of batches that are written in a microsecond, at least.
+/// A conservative encoding speed, used to extend the start delay for large batches.
 const LEAD_BYTES: usize = 1000;
 
-/// A run without an end in time.
+/// The duration of a run that has no time limit.
 const FOREVER: Duration = Duration::from_hours(24 * 365);
 
-/// A run to be made.
+/// The inputs of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job<'a> {
     pub(crate) workload: &'a Workload,
-    /// Ends the run after so many records instead of after its duration.
+    /// If set, the run ends after this many records instead of after its duration.
     pub(crate) records: Option<u64>,
     pub(crate) cluster: &'a Cluster,
     pub(crate) topics: &'a [Topic],
@@ -51,47 +51,48 @@ pub(crate) struct Job<'a> {
     pub(crate) probe: Probe<'a>,
 }
 
-/// What a run found out.
+/// The measurements of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// From the end of the warm-up to the last answer.
+    /// The time from the end of the warm-up to the last acknowledgement.
     pub(crate) elapsed: Duration,
-    /// What brokers acknowledged.
+    /// Records that brokers acknowledged.
     pub(crate) answers: Counts,
-    /// What consumers received.
+    /// Records that consumers received.
     pub(crate) end_to_end: Counts,
     pub(crate) slips: Slips,
-    /// Batches sent again, because a broker refused them or a connection broke.
+    /// The number of batches that were resent after a retriable error or a broken connection.
     pub(crate) resent: u64,
-    /// Records that were due and have no answer; their latencies count as what they had waited.
+    /// The number of records that were due but never acknowledged. Their latency is the time that
+    /// they had waited.
     pub(crate) unanswered: u64,
-    /// Records that consumers did not get in time.
+    /// The number of records that consumers did not receive in time.
     pub(crate) unread: u64,
     pub(crate) first: Sample,
     pub(crate) last: Sample,
 }
 
-/// What one thread does.
+/// The role of one thread.
 enum Part<'a> {
     Sender(Box<Sender<'a>>),
     Guide(Guide, Receiver<Wish>, Vec<Channel<Home>>),
     Tail(Box<Tail<'a>>),
 }
 
-/// What one thread brought back.
+/// The result of one thread. For consumers it is the number of unread records.
 enum Done {
     Sent(sender::Outcome),
     Guided,
     Read(u64),
 }
 
-/// Whom a thread serves: its flows, and where each stands in the schedule.
+/// The flows of one sender thread, and their dispatcher.
 struct Team {
     flows: Vec<Flow>,
     dispatcher: Dispatcher,
 }
 
-/// How often, how long and how many.
+/// The start time, loop mode and measurement window of a run.
 struct Timing {
     start: Monotonic,
     drive: Drive,
@@ -99,7 +100,7 @@ struct Timing {
 }
 
 impl Job<'_> {
-    /// Runs the workload, and tells each second when it is over.
+    /// Runs the workload and calls `on_second` after each second.
     pub(crate) fn run(
         &self,
         mut tell: impl FnMut(&Second) -> Result<(), Error>,
@@ -172,7 +173,7 @@ impl Job<'_> {
         self.sum_up(done, watched, window)
     }
 
-    /// Producers of all topics together.
+    /// Returns the total number of producers, across all topics.
     fn producers(&self) -> usize {
         self.topics.len() * usize::from(self.workload.producers.get())
     }
@@ -190,7 +191,7 @@ impl Job<'_> {
         }
     }
 
-    /// Decides when the run begins, ends and sends.
+    /// Computes the schedule. `full` is the number of records in a full batch.
     fn timing(&self, full: u64, flows: usize) -> Timing {
         let workload = self.workload;
         let written = flows * workload.batch_size.as_usize() / LEAD_BYTES;
@@ -229,7 +230,7 @@ impl Job<'_> {
         }
     }
 
-    /// Lists who sends where: producer, topic and partition, without those that no key belongs to.
+    /// Lists the producer and partition of every flow. Partitions that no key maps to are skipped.
     fn routes(&self) -> Vec<(usize, (usize, i32))> {
         let keys = self.keys();
         let mut routes = Vec::new();
@@ -310,7 +311,7 @@ impl Job<'_> {
         teams.map(team).collect()
     }
 
-    /// Deals the consumers of all subscriptions out to threads.
+    /// Distributes the consumers of all subscriptions over threads.
     fn consumers(&self) -> Result<Vec<Vec<Share>>, Error> {
         let workload = self.workload;
         if workload.subscriptions == 0 {
@@ -327,7 +328,7 @@ impl Job<'_> {
                     start: ends.get(&(topic, partition)).copied().unwrap_or_default(),
                     end: i64::MAX,
                 };
-                // More consumers than partitions: some have nothing to do, as in a group.
+                // As in a consumer group, consumers beyond the partition count stay idle.
                 if consumer % consumers < usize::try_from(it.partitions).unwrap_or_default() {
                     let extents = partitions.into_iter().map(extent).collect();
                     shares.push(Share { topic, extents });
@@ -394,8 +395,8 @@ impl Part<'_> {
     }
 }
 
-/// Puts the threads' counts together until the last thread has ended, and looks at what is used when the warm-up
-/// ends.
+/// Merges the threads' samples until the last thread exits. Also samples resource usage when the
+/// warm-up ends.
 fn watch(
     portions: &Receiver<Portion>,
     threads: usize,

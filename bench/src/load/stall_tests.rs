@@ -1,5 +1,5 @@
-//! A broker that stands still for 200 ms in every second, in simulated time: what an open loop tells of it, and what a
-//! closed loop hides.
+//! Simulates a broker that stalls for 200 ms of every second. An open loop reports the stall, and a
+//! closed loop hides it.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -13,11 +13,11 @@ use crate::latency::Latencies;
 use crate::pacer::Schedule;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long the broker works in each of them.
+/// The part of each period in which the broker runs.
 const AWAKE: Duration = Duration::from_millis(800);
 const LENGTH: Duration = Duration::from_mins(1);
 
-/// What a request costs a broker that works.
+/// The service time of one request.
 const SERVICE: Duration = Duration::from_micros(100);
 
 const ONE: Dealing = Dealing {
@@ -26,7 +26,8 @@ const ONE: Dealing = Dealing {
     keyed: false,
 };
 
-/// Returns when the broker has served a request that it begins at a time: the last 200 ms of each second it does nothing.
+/// Returns the completion time of a request that starts at `begun`, allowing for the stall at the
+/// end of each second.
 fn served(begun: Monotonic) -> Monotonic {
     let into = Duration::from_nanos(
         u64::try_from(begun.since_start().as_nanos() % PERIOD.as_nanos()).unwrap(),
@@ -39,7 +40,7 @@ fn served(begun: Monotonic) -> Monotonic {
     awake.after(SERVICE)
 }
 
-/// Plays one producer with one connection against that broker.
+/// Simulates one producer with one connection to the stalling broker.
 fn play(drive: Drive) -> Latencies {
     let rhythm = ONE.rhythm(0, 0, drive.batch_records());
     let mut dispatcher = Dispatcher::new(drive, Monotonic::ZERO, vec![rhythm]);
@@ -78,8 +79,8 @@ fn open(rate: u32) -> Drive {
     Drive::Open(Beat::new(schedule, count, ONE, 1, Duration::ZERO))
 }
 
-/// Of 1,000 records a second those of 200 ms wait, evenly from 200 ms down to nothing: one in a hundred waits longer than
-/// 190 ms.
+/// The records that are due during a stall wait between 0 and 200 ms, evenly distributed. They are
+/// 20% of all records, so 1% wait longer than 190 ms.
 #[test]
 fn an_open_loop_tells_the_p99_that_can_be_computed() {
     let latency = play(open(1000)).percentiles();
@@ -90,7 +91,7 @@ fn an_open_loop_tells_the_p99_that_can_be_computed() {
     assert!(latency.p50_us < 200.0, "{latency:?}");
 }
 
-/// The same broker, the same second: only one request in thousands meets the stall, because the others are not sent.
+/// Only one request in thousands sees the stall, because no others are sent during it.
 #[test]
 fn a_closed_loop_hides_the_same_stall() {
     let latency = play(Drive::Closed(Closed {
@@ -123,7 +124,7 @@ fn what_waits_for_a_blocked_socket_is_not_the_generators_lateness() {
     }
     assert_eq!(sent, 500);
     assert!(dispatcher.slips.slip().valid);
-    // From here on it is on time again, and its lateness is its own.
+    // The backlog is gone, so further delays count as generator slip.
     let (_, item) = dispatcher.next(at(510)).unwrap();
     dispatcher.sent(link, item, at(510), false);
     assert!(dispatcher.slips.slip().max_us > 8000.0);
@@ -148,13 +149,13 @@ fn batches_of_a_broken_connection_are_sent_again_over_another_one() {
     assert_eq!(dispatcher.answered(link).unwrap().item.batch, 0);
     let (flows, resent) = dispatcher.close_link(link);
     assert_eq!((flows.as_slice(), resent), (&[0][..], 2));
-    // One more comes while there is no connection.
+    // Another batch becomes due while there is no connection.
     assert_eq!(dispatcher.next(at(3)), None);
     let other = dispatcher.add_link();
     dispatcher.attach(0, other);
     send(&mut dispatcher, at(3));
     assert_eq!(batches, [0, 1, 2, 1, 2, 3]);
-    // Given up, every batch that was due is told once.
+    // Abandoning reports each outstanding batch exactly once.
     let mut left = Vec::new();
     dispatcher.abandon(at(5), |_, item| left.push(item.batch));
     left.sort_unstable();

@@ -1,7 +1,6 @@
-//! Consumers at the tail: they tell how long records take from their due time until somebody has them.
+//! Tail consumers, which measure the latency from a record's due time to its delivery.
 //!
-//! One thread serves several consumers. Each has one fetch on its way, which the broker answers when there are new
-//! records.
+//! One thread runs several consumers. Each has one long-polling fetch in flight per leader.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,48 +24,48 @@ use crate::tally::Load;
 use crate::topic::Extent;
 use crate::units;
 
-/// How long the thread sleeps at most.
+/// The longest time that the thread sleeps.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// How long a leader may take to greet.
+/// The time to wait for a leader's ApiVersions response.
 const GREETING_WAIT: Duration = Duration::from_secs(1);
 
-/// What consumers get beyond the producers' deadline.
+/// The extra time that consumers get after the producers' deadline.
 const EXTRA: Duration = Duration::from_secs(1);
 
-/// What one consumer reads of one topic.
+/// The partitions of one topic that a consumer reads.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
     pub(crate) topic: usize,
     pub(crate) extents: Vec<Extent>,
 }
 
-/// A connection to one leader.
+/// A consumer's connection to one leader.
 #[derive(Debug)]
 struct Reading {
     topic: usize,
     reader: Reader,
 }
 
-/// A thread of consumers.
+/// The state of one consumer thread.
 #[derive(Debug)]
 pub(crate) struct Tail<'a> {
     common: Common<'a>,
     drive: Drive,
     cluster: Cluster,
-    /// Threads that still produce.
+    /// The number of sender threads that are still running.
     producing: &'a AtomicUsize,
     readings: Vec<Option<Reading>>,
-    /// What has no connection.
+    /// Assignments that need a connection.
     lost: Vec<Share>,
-    /// Where the logs end, once nobody produces.
+    /// The final end offsets, fetched after all senders have finished.
     ends: Option<BTreeMap<Place, i64>>,
     poller: Poller,
     meter: Meter,
 }
 
 impl<'a> Tail<'a> {
-    /// Makes a thread of consumers, which connect when it runs.
+    /// Creates the thread's state. Consumers connect in [`Self::run`].
     pub(crate) fn new(
         common: Common<'a>,
         drive: Drive,
@@ -87,7 +86,7 @@ impl<'a> Tail<'a> {
         })
     }
 
-    /// Reads everything that is produced, and returns how many records it left unread.
+    /// Consumes until the final end offsets or the deadline. Returns the number of unread records.
     pub(crate) fn run(mut self) -> Result<u64, Error> {
         let mut ready = Vec::new();
         let deadline = self.common.deadline.after(EXTRA);
@@ -123,7 +122,7 @@ impl<'a> Tail<'a> {
         Ok(unread.map(|it| (it.end - it.start).unsigned_abs()).sum())
     }
 
-    /// Takes an answer and sends the next fetch.
+    /// Handles a response and sends the next fetch.
     fn read(&mut self, reading: &mut Reading) -> Result<(), Error> {
         let Self {
             meter,
@@ -151,7 +150,7 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// Connects to the leaders of what has no connection; what fails is tried again with the next look.
+    /// Connects pending assignments to their leaders. Those that fail are retried on the next call.
     fn connect_lost(&mut self) -> Result<(), Error> {
         if self.lost.is_empty() {
             return Ok(());
@@ -202,7 +201,7 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// Asks where the logs end, and gives up what is read to there.
+    /// Fetches the final end offsets and drops the fetchers that have already reached them.
     fn find_ends(&mut self) -> Result<(), Error> {
         let topics = self.common.topics;
         let layout = self.cluster.connect_quickly();
@@ -234,9 +233,10 @@ impl<'a> Tail<'a> {
     }
 }
 
-/// Records how long the records of a batch took.
+/// Records the end-to-end latencies of a batch.
 ///
-/// Only the first record is looked at: it says where the batch stands in the schedule, which knows the others.
+/// Only the first record is parsed. Its stamp is a schedule index, from which the due times of the
+/// other records follow.
 fn record_batch(
     batch: &Batch<'_>,
     drive: &Drive,

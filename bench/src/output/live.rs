@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use super::result::Row;
 use crate::latency::Micros;
 
-/// The line.
+/// A progress line on standard error. It is only shown on a terminal.
 #[derive(Debug)]
 pub(crate) struct Live {
     is_watched: bool,
@@ -14,7 +14,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Begins a line for a run of some seconds, after a warm-up of others.
+    /// Shows the warm-up message for a run that then measures for `seconds`.
     pub(crate) fn new(warm_up: u64, seconds: u64) -> Self {
         let live = Self {
             is_watched: io::stderr().is_terminal(),
@@ -24,7 +24,7 @@ impl Live {
         live
     }
 
-    /// Shows a second.
+    /// Replaces the line with the figures of one second.
     pub(crate) fn show(&self, row: &Row) {
         let second = row.second + 1;
         let mut line = match second.checked_sub(self.seconds) {
@@ -44,7 +44,7 @@ impl Live {
 
     fn write(&self, line: &str) {
         if self.is_watched {
-            // A terminal that is gone is no reason to stop a measurement.
+            // A closed terminal must not abort the measurement.
             drop(write!(io::stderr(), "\r\x1b[K{line}"));
         }
     }

@@ -1,8 +1,8 @@
-//! An HdrHistogram log: the latencies of each second, for the tools that read this format.
+//! Writes per-second latencies as an HdrHistogram log (format version 1.3, V2 encoding, as in
+//! `HistogramLogWriter`).
 //!
-//! Values are nanoseconds. Acknowledgements have no tag, what consumers measured has the tag `end-to-end`.
-//!
-//! *Source*: `HistogramLogWriter` of HdrHistogram, log format version 1.3, histograms in V2 encoding.
+//! Values are in nanoseconds. Acknowledgement latencies have no tag, and consumer latencies have
+//! the tag `end-to-end`.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -19,10 +19,10 @@ use crate::clock;
 use crate::error::Error;
 use crate::load::{INTERVAL, Second};
 
-/// The longest times of a second are told in milliseconds.
+/// Converts each interval's maximum to milliseconds.
 const MAX_DIVISOR: f64 = 1e6;
 
-/// A log that is being written.
+/// An open log file.
 #[derive(Debug)]
 pub(crate) struct Log {
     path: PathBuf,
@@ -30,7 +30,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Begins a log.
+    /// Creates the file and writes its header.
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
         let file = File::create(path).map_err(|source| failed(path, source))?;
         let mut log = Self {
@@ -50,7 +50,7 @@ impl Log {
         Ok(log)
     }
 
-    /// Adds a second.
+    /// Appends the histograms of one second.
     pub(crate) fn add(&mut self, second: &Second) -> Result<(), Error> {
         let answers = second.answers.latencies.histogram();
         self.add_histogram(second.index, answers, None)?;
@@ -85,12 +85,13 @@ impl Log {
             .write_histogram(histogram, Duration::from_secs(second), INTERVAL, tag)
             .map_err(failed)?;
         let text = String::from_utf8_lossy(&text);
-        // The writer begins a log of its own each time: its last line is the interval.
+        // The writer emits a new header each time, so keep only the last line, which is the
+        // interval.
         let line = text.lines().last().unwrap_or_default();
         self.write(&format!("{line}\n"))
     }
 
-    /// Writes what is left.
+    /// Flushes the file.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         self.file
             .flush()

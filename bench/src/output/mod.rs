@@ -1,10 +1,5 @@
-//! What a run of a workload leaves behind: a result, and the files it is written to.
-//!
-//! ```text
-//! result ──► text on the terminal, JSON, table (CSV), page (HTML)
-//! log: every second's histogram (HdrHistogram), written during the run
-//! live: a line that says how it goes
-//! ```
+//! The output of a workload run. `result` has the result and its formats, and `log` writes
+//! histograms during the run.
 
 mod live;
 mod log;

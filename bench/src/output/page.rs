@@ -6,12 +6,12 @@ use crate::error::Error;
 
 const PAGE: &str = include_str!("page.html");
 
-/// Where the page has its results.
+/// The marker in the page that is replaced by the results.
 const PLACE: &str = "__DATA__";
 
-/// Writes the page for some results.
+/// Renders results as a self-contained HTML page with charts.
 pub(crate) fn page(results: &[Value]) -> Result<String, Error> {
-    // Names and labels may hold anything: no text must end the element that the data stands in.
+    // Escape `<`, so that a name or label cannot close the script element that holds the data.
     let data = serde_json::to_string(results)?.replace('<', "\\u003c");
     Ok(PAGE.replacen(PLACE, &data, 1))
 }

@@ -1,4 +1,6 @@
-//! The result of a run of a workload. docs/benchmarking.md documents its fields, and a test compares the two.
+//! The result of a workload run, and its text, CSV and HTML forms.
+//!
+//! docs/benchmarking.md documents the JSON fields, and a test checks that they match.
 
 use std::fmt;
 
@@ -14,23 +16,23 @@ use crate::units::mib;
 use crate::usage::{Usage, Work};
 use crate::workload::{Rate, Workload};
 
-/// What every result begins with.
+/// The fields that every result starts with.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Heading {
-    /// The subcommand.
+    /// The name of the subcommand.
     work: &'static str,
-    /// The release of this program.
+    /// The version of `riverrun-bench`.
     version: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<String>,
-    /// When it was written, in milliseconds since 1970.
+    /// The time of the result, in milliseconds since the Unix epoch.
     at_ms: i64,
     pub(crate) workload: Workload,
     environment: Environment,
 }
 
 impl Heading {
-    /// Writes it now, on this machine.
+    /// Creates a heading with the current time and this machine's environment.
     pub(crate) fn new(work: &'static str, label: Option<&String>, workload: Workload) -> Self {
         Self {
             work,
@@ -43,47 +45,45 @@ impl Heading {
     }
 }
 
-/// The result of a run of a workload.
+/// The result of one run of a workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct RunResult {
     #[serde(flatten)]
     pub(crate) heading: Heading,
-    /// From the end of the warm-up to the last answer.
+    /// The time from the end of the warm-up to the last acknowledgement.
     pub(crate) seconds: f64,
     #[serde(flatten)]
     pub(crate) moved: Moved,
-    /// Whether latencies count from when records were due or from when they were sent.
     pub(crate) latency_since: Since,
-    /// Until a broker acknowledged; absent with acks 0.
+    /// Acknowledgement latency. Absent with acks=0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) latency: Option<Spectrum>,
-    /// Until a consumer had the record.
+    /// Latency until a consumer received the record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end: Option<Spectrum>,
-    /// How late the generator was; absent without a schedule.
+    /// The generator's delay behind its schedule. Absent in a closed loop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slip: Option<Slip>,
-    /// Whether the generator kept its schedule.
+    /// Whether the generator kept to its schedule.
     pub(crate) valid: bool,
-    /// Batches sent again.
     pub(crate) resent_batches: u64,
-    /// Records that got no answer in time; their latencies count as what they had waited.
+    /// Records that were not acknowledged in time. Their latency is the time that they had waited.
     pub(crate) unanswered_records: u64,
-    /// Records that consumers did not get in time.
+    /// Records that consumers did not receive in time.
     pub(crate) unread_records: u64,
     #[serde(flatten)]
     pub(crate) usage: Usage,
-    /// How far it is from what this machine can do; absent without a fresh measurement of that.
+    /// The result relative to this machine's limits. Absent without a recent `floor` measurement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) floor: Option<Distance>,
-    /// The run second by second.
+    /// One row per second.
     pub(crate) series: Vec<Row>,
 }
 
 /// One second of a run.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
-    /// When it began, after the warm-up.
+    /// Seconds since the end of the warm-up.
     pub(crate) second: u64,
     pub(crate) records_per_second: f64,
     pub(crate) mib_per_second: f64,
@@ -108,7 +108,6 @@ impl Row {
 }
 
 impl RunResult {
-    /// Puts a run's result together.
     pub(crate) fn new(
         workload: &Workload,
         label: Option<&String>,
@@ -120,7 +119,7 @@ impl RunResult {
         let slip = matches!(workload.rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
         let work = Work {
             requests: moved.requests,
-            // A cost by GiB says nothing about single records.
+            // A cost per GiB is meaningless for single records.
             bytes: if answers.moved.batches < moved.records {
                 moved.bytes
             } else {

@@ -5,12 +5,11 @@ use std::fmt::Write;
 use super::result::Row;
 use crate::latency::Percentiles;
 
-/// The columns.
 const HEADER: &str = "second,records_per_second,mib_per_second,\
     p50_us,p99_us,p999_us,max_us,\
     end_to_end_p50_us,end_to_end_p99_us,end_to_end_p999_us,end_to_end_max_us\n";
 
-/// Writes the table; what was not measured is empty.
+/// Formats a run as CSV with one row per second. Cells without a measurement are empty.
 pub(crate) fn table(series: &[Row]) -> String {
     let mut table = HEADER.to_owned();
     for row in series {

@@ -7,9 +7,9 @@ use super::open_messaging;
 use super::workload::Workload;
 use crate::error::Error;
 
-/// Reads a file: TOML of this program, or YAML of the OpenMessaging Benchmark.
+/// Loads a workload from our TOML format or from OpenMessaging Benchmark YAML.
 ///
-/// Returns the workload and a line for each key that is ignored.
+/// Also returns a warning for each ignored key.
 pub(crate) fn load(path: &Path) -> Result<(Workload, Vec<String>), Error> {
     let text = fs::read_to_string(path).map_err(|source| Error::System {
         doing: format!("cannot read {}", path.display()),

@@ -9,17 +9,20 @@ use types::ByteCount;
 use super::workload::{Rate, Workload};
 use crate::units::Size;
 
-/// What that benchmark's drivers for Kafka set: batches of up to 1 MiB, after 1 ms at the latest.
+/// The OpenMessaging Benchmark's Kafka drivers send batches of up to 1 MiB and linger for 1 ms.
 const BATCH_SIZE: Size = Size(ByteCount::mib(1));
 const LINGER_MS: u32 = 1;
 
-/// Different keys of a workload that wants some.
+/// The number of distinct keys for an OpenMessaging workload that uses keys.
 const KEYS: u32 = 10_000;
 
-/// A file that cannot be taken: the line, from 1, and why.
+/// A line number, starting at 1, and an error message.
 pub(super) type Fault = (usize, String);
 
-/// Reads a workload, and says for every key that is ignored why it is.
+/// Parses an OpenMessaging Benchmark workload, and returns a warning for each ignored key.
+///
+/// Only flat YAML with one key per line is supported. The keys are the fields of `Workload.java` in
+/// openmessaging/benchmark.
 pub(super) fn read(text: &str) -> Result<(Workload, Vec<String>), Fault> {
     let mut workload = Workload {
         batch_size: BATCH_SIZE,
@@ -47,7 +50,7 @@ pub(super) fn read(text: &str) -> Result<(Workload, Vec<String>), Fault> {
     Ok((workload, ignored))
 }
 
-/// Takes one key over; returns whether it means something here.
+/// Applies one OpenMessaging key and returns whether it is supported.
 fn set(workload: &mut Workload, key: &str, value: &str) -> Result<bool, ()> {
     fn number<T: std::str::FromStr>(value: &str) -> Result<T, ()> {
         value.parse().map_err(|_| ())
@@ -63,7 +66,7 @@ fn set(workload: &mut Workload, key: &str, value: &str) -> Result<bool, ()> {
         "consumerPerSubscription" => {
             workload.consumers = NonZeroU16::new(number(value)?).unwrap_or(NonZeroU16::MIN);
         }
-        // There, 0 means to look for the highest rate.
+        // In OpenMessaging, 0 means a search for the highest rate.
         "producerRate" => {
             let rate = NonZeroU32::new(number(value)?);
             workload.rate = rate.map_or(Rate::Max, Rate::PerSecond);
@@ -73,7 +76,7 @@ fn set(workload: &mut Workload, key: &str, value: &str) -> Result<bool, ()> {
         }
         "warmupDurationMinutes" => workload.warm_up = minutes(value)?,
         "keyDistributor" => workload.keys = if value == "NO_KEY" { 0 } else { KEYS },
-        // Without a backlog there is nothing to build up.
+        // A backlog of zero needs no support.
         "consumerBacklogSizeGB" if value == "0" => {}
         _ => return Ok(false),
     }

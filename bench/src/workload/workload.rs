@@ -1,4 +1,4 @@
-//! What a run does, as a workload file says it.
+//! Workloads, which describe the load of a run in a file that can be shared.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,12 +13,12 @@ use types::ByteCount;
 use crate::batches::Acks;
 use crate::units::Size;
 
-/// How fast records are sent.
+/// The rate at which records are produced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
-    /// Records per second, whatever the broker does.
+    /// A fixed number of records per second (open loop).
     PerSecond(NonZeroU32),
-    /// As fast as the broker acknowledges.
+    /// As fast as the broker acknowledges them (closed loop).
     Max,
 }
 
@@ -52,7 +52,7 @@ impl Serialize for Rate {
     }
 }
 
-/// Reads what can be written as a number or as text.
+/// Deserializes a number or a string through `FromStr`.
 struct Text<T>(std::marker::PhantomData<T>);
 
 impl<T: FromStr<Err: fmt::Display>> Visitor<'_> for Text<T> {
@@ -77,45 +77,44 @@ fn text<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     deserializer.deserialize_any(Text(std::marker::PhantomData))
 }
 
-/// A workload.
+/// The topics, producers and consumers of a run.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "kebab-case"), deny_unknown_fields, default)]
 pub(crate) struct Workload {
-    /// What reports call it; the file's name unless given.
+    /// The name shown in reports. Defaults to the file name.
     pub(crate) name: String,
     pub(crate) topics: NonZeroU16,
-    /// Of each topic.
+    /// Partitions per topic.
     pub(crate) partitions: NonZeroU32,
-    /// Replicas of each partition.
     pub(crate) replication_factor: NonZeroU16,
-    /// Configurations of the topics.
     pub(crate) topic_config: BTreeMap<String, String>,
-    /// Of each topic; each has connections of its own.
+    /// Producers per topic. Each has its own connections.
     pub(crate) producers: NonZeroU16,
-    /// Records per second of all producers together.
+    /// The total rate of all producers.
     #[serde(deserialize_with = "text")]
     pub(crate) rate: Rate,
-    /// Bytes of a record's value.
+    /// The size of each record's value.
     #[serde(deserialize_with = "text")]
     pub(crate) record_size: Size,
-    /// A batch is sent at this size.
+    /// A batch is sent when it reaches this size.
     #[serde(deserialize_with = "text")]
     pub(crate) batch_size: Size,
-    /// Or when its first record has waited this long; 0 sends every record alone.
+    /// A batch is also sent when its first record has waited this long. With 0, every record is
+    /// sent on its own.
     pub(crate) linger_ms: u32,
-    /// Different keys; 0 for records without a key.
+    /// The number of distinct keys, or 0 for records without keys.
     pub(crate) keys: u32,
     #[serde(deserialize_with = "text")]
     pub(crate) acks: Acks,
-    /// Requests on their way on each connection, with `rate = "max"`.
+    /// Requests in flight per connection. Only used with `rate = "max"`.
     pub(crate) in_flight: NonZeroUsize,
-    /// Of each topic; each reads every record.
+    /// Subscriptions per topic. Each one reads every record.
     pub(crate) subscriptions: u16,
-    /// Of each subscription; they share the partitions.
+    /// Consumers per subscription. They divide the partitions among themselves.
     pub(crate) consumers: NonZeroU16,
-    /// Seconds before the measurement.
+    /// The warm-up time, in seconds.
     pub(crate) warm_up: u32,
-    /// Seconds of the measurement.
+    /// The measured time, in seconds.
     pub(crate) duration: NonZeroU32,
 }
 
@@ -159,7 +158,7 @@ impl Workload {
 }
 
 impl fmt::Display for Workload {
-    /// Says in a line what is sent.
+    /// Summarizes the workload in one line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.rate {
             Rate::PerSecond(rate) => write!(f, "{rate} records/s")?,

@@ -1,4 +1,4 @@
-//! Brokers for the tests: as much of the protocol as the load generator needs, on loopback, in memory.
+//! In-memory mock brokers on loopback. They implement only the APIs that the load generator needs.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use wire::messages::{
 };
 use wire::{Message, frame};
 
-/// What is served, and up to which version.
+/// The supported APIs, with their minimum and maximum versions.
 const SERVED: [(ApiKey, i16, i16); 6] = [
     (ApiKey::Produce, 3, 9),
     (ApiKey::Fetch, 4, 11),
@@ -26,7 +26,7 @@ const SERVED: [(ApiKey, i16, i16); 6] = [
     (ApiKey::DeleteTopics, 1, 4),
 ];
 
-/// A cluster of some nodes, all with the same records.
+/// A mock cluster whose nodes share one copy of the data.
 pub(crate) struct Cluster {
     listeners: Vec<TcpListener>,
     state: Mutex<State>,
@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
 struct State {
     is_closed: bool,
     topics: BTreeMap<String, Vec<Log>>,
-    /// Produce requests until the leaders move, if they do.
+    /// The number of Produce requests left before the leaders move, if a move is scheduled.
     moves_after: Option<u32>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Seen {
 }
 
 impl Cluster {
-    /// Listens on as many ports as there are nodes.
+    /// Binds one port per node.
     pub(crate) fn new(nodes: usize) -> Self {
         let listen = |_| TcpListener::bind("127.0.0.1:0").expect("loopback");
         Self {
@@ -65,17 +65,16 @@ impl Cluster {
         }
     }
 
-    /// Has every partition led by the next node after so many produce requests.
+    /// Moves the leadership of every partition to the next node after `requests` Produce requests.
     pub(crate) fn move_leaders_after(&self, requests: u32) {
         self.state.lock().unwrap().moves_after = Some(requests);
     }
 
-    /// Returns the address of a node.
     pub(crate) fn address(&self, node: usize) -> String {
         self.listeners[node].local_addr().unwrap().to_string()
     }
 
-    /// Serves while the work goes on.
+    /// Serves requests until `work` returns.
     pub(crate) fn serve<T>(&self, work: impl FnOnce() -> T) -> T {
         std::thread::scope(|scope| {
             for node in 0..self.listeners.len() {
@@ -90,7 +89,6 @@ impl Cluster {
         })
     }
 
-    /// Tells what is left.
     pub(crate) fn seen(&self) -> Seen {
         Seen {
             topics: self.state.lock().unwrap().topics.len(),

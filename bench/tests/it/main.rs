@@ -1,7 +1,7 @@
-//! The program as people run it, against brokers of the tests' own.
+//! Runs the `riverrun-bench` binary against mock brokers.
 //!
-//! How fast a machine is decides no test here: a run whose generator was late exits with 3 and has its result all the
-//! same.
+//! No test depends on the speed of the machine. If the generator is late, it exits with code 3 but
+//! still writes its result.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::{Value, json};
 
-/// A folder that goes when the test ends.
+/// A temporary directory that is deleted on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -57,7 +57,7 @@ impl Drop for Folder {
     }
 }
 
-/// Runs the program in a home of its own, where no measurement of the machine is kept.
+/// Runs the binary with its own home directory, so that it finds no cached `floor` result.
 fn bench(folder: &Folder, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_riverrun-bench"))
         .args(arguments)
@@ -67,7 +67,7 @@ fn bench(folder: &Folder, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Expects a result, whether or not the machine was fast enough for it to count.
+/// Asserts that the run produced a result, even if the machine was too slow for it to be valid.
 fn has_result(output: &Output) {
     let code = output.status.code();
     assert!(matches!(code, Some(0 | 3)), "{output:?}");
@@ -81,7 +81,7 @@ fn number(result: &Value, pointer: &str) -> u64 {
 const WORKLOAD: &str = "rate = 2000\nrecord-size = 200\npartitions = 4\nproducers = 2\n\
     subscriptions = 1\nlinger-ms = 5\nwarm-up = 0\nduration = 2\n";
 
-/// Writes what `floor` would have measured on this machine just now.
+/// Writes a fake `floor` result that is valid for this machine.
 fn floor(folder: &Folder) -> String {
     let text = |path| fs::read_to_string(path).unwrap().trim().to_owned();
     let cpuinfo = text("/proc/cpuinfo");
@@ -150,7 +150,7 @@ fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/benchmarking.md")
 }
 
-/// The names in the first column of a table that stands between two marks.
+/// Returns the names in the first column of the table between two `mark` comments.
 fn documented(page: &str, mark: &str) -> BTreeSet<String> {
     let mark = format!("<!-- {mark} -->");
     let table = page.split(&mark).nth(1);
@@ -160,7 +160,7 @@ fn documented(page: &str, mark: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Lists the paths of all values. Options and curves are documented as one.
+/// Collects the paths of all leaf values. The workload and the curves each count as one field.
 fn fields(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields_of) if path != "workload" => {
@@ -180,7 +180,7 @@ fn fields(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Counts the latencies of a log: those without a tag, and those of consumers.
+/// Counts the untagged and the end-to-end samples in a histogram log.
 fn logged(log: &[u8]) -> [u64; 2] {
     let mut counts = [0; 2];
     for entry in IntervalLogIterator::new(log) {

@@ -1,10 +1,10 @@
-//! Chance for the simulations of `replication/`: seeded, so that a life repeats.
+//! A seeded random number generator for simulations and randomized tests.
 //!
-//! What a seed gives must not change: failures that were found are kept as seeds.
+//! The sequence for a seed must never change, because regression tests are recorded as seeds.
 
 use std::ops::Range;
 
-/// A generator of the splitmix64 family.
+/// A SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub struct Chance {
     state: u64,
@@ -22,44 +22,45 @@ impl Chance {
         mix(self.state)
     }
 
-    /// Draws a number of a range that is not empty.
+    /// Returns a number in `range`, which must not be empty.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
         range.start + self.bits() % (range.end - range.start)
     }
 
-    /// Draws a number in `[least, most]`.
+    /// Returns a number in `[least, most]`.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         self.within(least..most + 1)
     }
 
-    /// Draws a number below `count`, which is not 0.
+    /// Returns a number below `count`, which must not be 0.
     pub fn below(&mut self, count: usize) -> usize {
         let count = u64::try_from(count).expect("memory is addressed with 64 bits");
         usize::try_from(self.within(0..count)).expect("it is below the count")
     }
 
-    /// Says yes so many times in a hundred.
+    /// Returns `true` with a probability of `percent` in 100.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.within(0..100) < percent
     }
 
-    /// Says yes so many times in a thousand.
+    /// Returns `true` with a probability of `permille` in 1,000.
     pub fn permille(&mut self, permille: u64) -> bool {
         self.within(0..1_000) < permille
     }
 
-    /// Draws one of some items; `None` if there are none.
+    /// Returns a random item, or `None` if `items` is empty.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> Option<T> {
         (!items.is_empty()).then(|| items[self.below(items.len())])
     }
 
-    /// The same for items that are no slice.
+    /// Like [`Self::pick`], for an iterator.
     pub fn pick_of<T: Copy>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let items: Vec<T> = items.into_iter().collect();
         self.pick(&items)
     }
 
-    /// Draws `count` different items, in any order; all of them if there are fewer.
+    /// Samples `count` items without replacement, or all items if there are fewer. The order is
+    /// random.
     pub fn draw<T: Copy>(&mut self, items: &[T], count: usize) -> Vec<T> {
         let mut left = items.to_vec();
         let count = count.min(left.len());
@@ -76,7 +77,7 @@ impl Chance {
     }
 }
 
-/// Spreads a number over all 64 bits.
+/// The SplitMix64 output function, which spreads its input over all 64 bits.
 pub fn mix(bits: u64) -> u64 {
     let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,6 +1,6 @@
-//! Every difference between two answers that counts as none, each with its reason.
+//! The allowed differences between Kafka's and riverrun's responses, each with a reason.
 //!
-//! `docs/compatibility.md` shows this table; a test compares them.
+//! `docs/compatibility.md` contains this table, and a test keeps the two in sync.
 
 use std::fmt::{self, Write};
 
@@ -9,58 +9,54 @@ use wire::api::ApiKey;
 use self::Said::{Elements, NoElements, Number};
 use crate::tree::Tree;
 
-/// What is done to a field before it is compared.
+/// A relaxation of the comparison for one field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// It is not compared.
+    /// The field is not compared.
     Ignored,
-    /// Whether there is a text or a number is compared, not which.
+    /// Only the presence of a string or a positive number is compared, not its value.
     There,
-    /// Whether it is from a clock is compared, not what the clock showed.
+    /// All timestamps that come from a broker's clock are considered equal.
     Clock,
-    /// It is renamed as ids are.
+    /// The value is replaced by a symbol, like a broker-generated ID.
     Named,
     /// The list is compared as a set.
     AnyOrder,
-    /// Of the list, only what this run made is compared, as a set.
+    /// The list is compared as a set, restricted to the items that this run created.
     Ours,
-    /// Of the list, only what both brokers have is compared, as a set.
+    /// The list is compared as a set, restricted to the items that both brokers support.
     Shared,
-    /// Of the list, what has one of these names is not compared.
+    /// List elements with one of these names are skipped.
     Without(&'static [&'static str]),
-    /// The one broker says this where the other says that; whatever else differs is a difference.
+    /// Kafka may return the first value where riverrun returns the second. Any other mismatch is a
+    /// difference.
     Instead(Said, Said),
-    /// Of record batches, what was compressed is compared.
+    /// Record batches are compared after decompression.
     Decompressed,
-    /// Kafka may say a lower number; whatever else differs is a difference.
+    /// Kafka may return a lower number. Any other mismatch is a difference.
     Lower,
 }
 
-/// What a broker says, in a field where the other says something else.
+/// A pattern for a field's value in [`Rule::Instead`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Said {
     Number(i64),
-    /// A list without elements.
     NoElements,
-    /// A list with elements.
     Elements,
 }
 
-/// One allowed difference.
+/// One row of the table. A row without an API key applies to every field of that name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowed {
     pub(crate) key: Option<ApiKey>,
-    /// The field: its own name, and before it the names of the lists that hold it.
+    /// The field's name, preceded by the names of the lists that contain it.
     pub(crate) path: &'static str,
-    /// What is done.
     pub(crate) rule: Rule,
-    /// Why.
     pub(crate) reason: &'static str,
 }
 
 macro_rules! allowed {
     ($($key:ident $path:literal $rule:ident $(($($detail:expr),+))? $reason:literal;)*) => {
-        /// Every allowed difference.
         pub(crate) const ALLOWED: &[Allowed] = &[$(Allowed {
             key: allowed!(@ $key),
             path: $path,
@@ -158,8 +154,7 @@ allowed! {
     DescribeUserScramCredentials "results" AnyOrder "Kafka's order is that of a hash map";
 }
 
-/// Returns whether two values may stand in the place of each other: the left one in Kafka's answer, the
-/// right one in riverrun's.
+/// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.
 pub(crate) fn may_stand(key: ApiKey, path: &str, left: &Tree, right: &Tree) -> bool {
     rules(key, path).any(|rule| match rule {
         Rule::Instead(one, other) => one.is(left) && other.is(right),
@@ -168,7 +163,7 @@ pub(crate) fn may_stand(key: ApiKey, path: &str, left: &Tree, right: &Tree) -> b
     })
 }
 
-/// Returns what is done to a field before it is compared.
+/// Returns the normalization rule for a field, if it has one.
 pub(crate) fn rule(key: ApiKey, path: &str) -> Option<Rule> {
     rules(key, path).find(|rule| !matches!(rule, Rule::Instead(..) | Rule::Lower))
 }
@@ -181,7 +176,7 @@ fn rules(key: ApiKey, path: &str) -> impl Iterator<Item = Rule> {
     ALLOWED.iter().filter(holds).map(|allowed| allowed.rule)
 }
 
-/// Returns the table as `docs/compatibility.md` shows it: one line for each reason.
+/// Formats the table for `docs/compatibility.md`, with one row per rule and reason.
 pub(crate) fn table() -> String {
     let mut table = String::from("| fields | comparison | reason |\n|---|---|---|\n");
     let alike = |a: &Allowed, b: &Allowed| (a.rule, a.reason) == (b.rule, b.reason);
@@ -200,7 +195,7 @@ pub(crate) fn table() -> String {
 }
 
 impl Allowed {
-    /// Names the field, behind its API if it is not one of all.
+    /// Formats the field's path, preceded by its API if the row applies to only one.
     fn field(&self) -> String {
         match self.key {
             Some(key) => format!("{key} `{}`", self.path),

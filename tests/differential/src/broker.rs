@@ -1,12 +1,12 @@
-//! One run of a script against one broker: sends the steps, and keeps what was answered.
+//! Runs a script against one broker and records the responses.
 //!
-//! A run has a name of its own, which stands in every name that it gives to a topic, a group or a
-//! user, so that it meets nothing that runs before it left behind. (Two at once would meet in the
-//! group that has no name.)
+//! Each run has a unique name that is part of every topic, group and user name, so it is isolated
+//! from the leftovers of earlier runs. Concurrent runs would still collide in the group with the
+//! empty name.
 //!
-//! No clock decides what is compared. A request that changes metadata is followed by a *fence*
-//! ([`Fence`]); a parked one by the condition that its step names. Answers that come before they
-//! are due are recorded as such.
+//! Results do not depend on timing. A request that changes metadata is followed by a [`Barrier`],
+//! and a parked request is followed by the condition in its step. A response that arrives before it
+//! is due is recorded as early.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -24,42 +24,36 @@ use crate::messages::Form;
 use crate::script::{Due, LINES, Nodes, RUN, Script, Step, nobodys_id};
 use crate::tree::{Earlier, Tree, body, replace_bytes};
 
-/// What became of one step.
+/// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It was answered when it was due.
+    /// The response arrived when it was due.
     Answered(Tree),
-    /// It was answered while it should have been parked.
+    /// The response arrived while the request should still have been parked.
     Early(Tree),
-    /// It was not answered, and why.
+    /// There was no usable response, for the given reason.
     Unanswered(String),
-    /// The broker does not say that it serves this.
+    /// The broker does not advertise this API version.
     Unserved,
 }
 
-/// What became of all steps, by their numbers.
+/// The outcomes of a run, by step ID.
 pub(crate) type Outcomes = BTreeMap<usize, Outcome>;
 
-/// Why there is no run.
+/// An error that prevents a run from starting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The broker is not there.
     #[error("{address}: {source}")]
     Unreachable {
         address: SocketAddr,
-        /// Why not.
         source: io::Error,
     },
-    /// The broker does not answer what every run begins with.
+    /// One of the setup requests failed.
     #[error("{address} does not get ready: {reason}")]
-    NotReady {
-        address: SocketAddr,
-        /// What it did not do.
-        reason: String,
-    },
+    NotReady { address: SocketAddr, reason: String },
 }
 
-/// A broker, and one run against it.
+/// The state of one run against one broker.
 pub(crate) struct Run {
     name: String,
     served: BTreeMap<i16, VersionRange>,
@@ -72,7 +66,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Connects, and waits until the broker is ready for all that a script may ask.
+    /// Connects and waits until the broker can handle any request of a script.
     pub(crate) fn start(address: SocketAddr, nodes: Nodes) -> Result<Self, Failure> {
         let unreachable = |source| Failure::Unreachable { address, source };
         let name = fresh_name();
@@ -112,18 +106,18 @@ impl Run {
         })
     }
 
-    /// Returns whether the broker says that it serves this.
+    /// Returns whether the broker advertises this API version.
     pub(crate) fn serves(&self, form: Form) -> bool {
         let range = self.served.get(&form.key.wire());
         range.is_some_and(|range| range.contains(form.version))
     }
 
-    /// Returns the name that stands in the place of [`RUN`].
+    /// Returns the name that replaces [`RUN`].
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Sends all steps; `keep` says which.
+    /// Executes the steps for which `keep` returns `true`.
     pub(crate) fn play(&mut self, script: &Script, keep: impl Fn(&Step) -> bool) -> Outcomes {
         for step in script.steps.iter().filter(|step| keep(step)) {
             self.take(step);
@@ -168,7 +162,8 @@ impl Run {
         }
     }
 
-    /// Whatever came in for a parked request by now came before its time; but an error may.
+    /// Marks the responses that have already arrived for parked requests as early. Errors are
+    /// allowed to arrive early.
     fn note_early(&mut self) {
         let parked: Vec<usize> = self.parked.keys().copied().collect();
         for id in parked {
@@ -185,7 +180,7 @@ impl Run {
         }
     }
 
-    /// A line whose request will not be answered any more is replaced by a fresh one.
+    /// Replaces a connection that is still blocked by a parked request.
     fn abandon(&mut self, line: usize) {
         let parked = self.parked.iter().find(|(_, (at, _))| *at == line);
         if let Some((&id, _)) = parked {
@@ -215,7 +210,8 @@ impl Run {
         }
     }
 
-    /// Waits until a group rebalances with so many members: the parked request has been taken in.
+    /// Waits until a group is rebalancing with `members` members, which shows that the broker has
+    /// processed the parked request.
     fn await_rebalance(&mut self, id: usize, group: &str, members: usize) {
         let group = group.replace(RUN, &self.name);
         if let Err(reason) = fence::await_rebalance(&mut self.probe, &group, members) {
@@ -223,7 +219,7 @@ impl Run {
         }
     }
 
-    /// Puts this run's name and what this broker answered into a request.
+    /// Substitutes the run's name and the values from earlier responses into a request.
     fn bind(&self, body: &Tree) -> Tree {
         body.map(&mut |leaf| match leaf {
             Tree::Text(text) => Tree::Text(text.replace(RUN, &self.name)),
@@ -231,7 +227,8 @@ impl Run {
             Tree::Earlier(Earlier { step, path }) => {
                 let answer = self.answers.get(step);
                 match answer.and_then(|answer| answer.at(path)) {
-                    // A topic that was not created: zeros would not be an id at all.
+                    // The topic was not created. An all-zero ID would mean that there is no ID at
+                    // all.
                     Some(Tree::Uuid(id)) if *id == [0; 16] => Tree::Uuid(nobodys_id(*step)),
                     found => found.cloned().unwrap_or(Tree::Null),
                 }
@@ -241,8 +238,8 @@ impl Run {
     }
 }
 
-/// A name that no other run of this process has, and hardly any of another; it is as long as
-/// [`RUN`].
+/// Returns a name that is unique in this process and unlikely to collide with another process. It
+/// has the same length as [`RUN`].
 fn fresh_name() -> String {
     static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| {
         let first = RandomState::new().build_hasher().finish();

@@ -23,7 +23,8 @@ const ELECT: Form = Form {
     version: 1,
 };
 
-/// Returns where node 2 and node 3 listen.
+/// Makes node 1 of a three-node cluster the coordinator of all groups and transactions, as scripts
+/// expect. Returns the addresses of nodes 2 and 3.
 pub(crate) fn prepare(probe: &mut Line) -> Result<Vec<SocketAddr>, String> {
     let no_topic = body! { topics: Vec::<Tree>::new() };
     let are_three = |answer: &Tree| answer.list_at("brokers").len() == 3;
@@ -44,7 +45,8 @@ fn address(metadata: &Tree, node: i64) -> Option<SocketAddr> {
     format!("{host}:{}", broker.int_at("port")?).parse().ok()
 }
 
-/// Has the topic of one kind of coordinators created, and led by node 1.
+/// Triggers the creation of a coordinator's internal topic and makes node 1 the leader of all its
+/// partitions.
 fn coordinate(probe: &mut Line, kind: i8, topic: &str) -> Result<(), String> {
     let any = body! { key_type: kind, coordinator_keys: vec!["any"] };
     let is_found = |answer: &Tree| answer.int_at("coordinators.0.error_code") == Some(0);

@@ -1,10 +1,10 @@
-//! Trees to bytes and back, by the notation of the messages alone.
+//! Encodes and decodes trees using only the message schemas.
 //!
-//! It shares the primitives with `wire`'s own codec and nothing else, so a message that `wire`
-//! reads wrongly is a difference, not a blind spot. A request may say what no honest client says:
-//! fields that its version lacks are left out without a word, nulls are written where the form has
-//! one, and a field that the tree does not name has the notation's default. True is always 255, and
-//! U+FFFD a byte that is not UTF-8: Kafka reads both as what they stand for.
+//! This shares only the primitives with the codec in `wire`, so a message that `wire` misreads
+//! shows up as a difference. Requests can be ones that no well-behaved client sends. Fields that a
+//! version lacks are silently omitted, nulls are written wherever the version allows them, and
+//! missing fields get the schema's default. `true` is encoded as 255 and U+FFFD as an invalid UTF-8
+//! byte, both of which Kafka decodes to the original value.
 
 use bytes::Bytes;
 use types::ByteCount;
@@ -14,10 +14,10 @@ use wire::{Malformed, Unencodable};
 
 use crate::tree::Tree;
 
-/// What the arrays of one answer may take in memory.
+/// The memory limit for the arrays of one response.
 const MEMORY_MAX: ByteCount = ByteCount::mib(64);
 
-/// Reads a whole body.
+/// Decodes a message body. Fails if there are trailing bytes.
 pub(crate) fn decode(
     body: &Bytes,
     fields: &'static [Field],
@@ -90,7 +90,7 @@ fn decode_value(
             let elements = (0..count).map(|_| decode_value(reader, field, *of, layout));
             Tree::List(elements.collect::<Result<_, _>>()?)
         }
-        // Only a structure that may be null somewhere says whether it is.
+        // Only a nullable structure is preceded by a presence byte.
         Kind::Structure { .. } if is_nullable_structure(field, layout) && reader.int8()? < 0 => {
             Tree::Null
         }
@@ -98,7 +98,7 @@ fn decode_value(
     })
 }
 
-/// Writes a whole body.
+/// Encodes a message body.
 pub(crate) fn encode(
     tree: &Tree,
     fields: &'static [Field],
@@ -118,7 +118,7 @@ fn encode_fields(
     let present = fields
         .iter()
         .filter(|f| f.versions.contains(layout.version));
-    // No request of ours sets a tagged field.
+    // Generated requests never set tagged fields.
     for field in present.filter(|field| field.place.tag().is_none()) {
         match tree.at(field.name) {
             Some(value) => encode_value(writer, value, field, field.kind, layout)?,
@@ -189,7 +189,7 @@ fn encode_value(
     Ok(())
 }
 
-/// Writes a text with a byte that is not UTF-8 in the place of each U+FFFD.
+/// Writes a string with each U+FFFD replaced by an invalid UTF-8 byte.
 fn garbled(writer: &mut Writer, text: &str, flexible: bool) {
     let parts: Vec<&[u8]> = text
         .split(char::REPLACEMENT_CHARACTER)
@@ -204,17 +204,17 @@ fn garbled(writer: &mut Writer, text: &str, flexible: bool) {
     writer.bytes(&bytes);
 }
 
-/// A value that is not given is null where the version has a null, and empty elsewhere.
+/// A missing value is null if the field is nullable in this version, and empty otherwise.
 fn none_or_empty<T>(field: &Field, layout: Layout, empty: T) -> Option<T> {
     (!field.null.contains(layout.version)).then_some(empty)
 }
 
-/// Elements of an array are never null: there, `field` is the array's.
+/// Array elements are never null. For them `field` describes the array, so this returns `false`.
 fn is_nullable_structure(field: &Field, layout: Layout) -> bool {
     matches!(field.kind, Kind::Structure { .. }) && field.null.contains(layout.version)
 }
 
-/// The lowest bytes of a number, big-endian; of all else, zeros.
+/// Returns the low `N` bytes of a number in big-endian order, or zeros for any other value.
 fn last_bytes<const N: usize>(tree: &Tree) -> [u8; N] {
     let number = match tree {
         Tree::Int(number) => *number,
@@ -224,7 +224,8 @@ fn last_bytes<const N: usize>(tree: &Tree) -> [u8; N] {
     number.to_be_bytes().last_chunk().copied().unwrap_or([0; N])
 }
 
-/// Reads the default as the notation writes it; all that is no number is zero, empty or null.
+/// Parses a field's default from the schema. Defaults other than numbers and `true` become zero,
+/// empty or null.
 fn default_of(field: &Field, layout: Layout) -> Tree {
     match field.default {
         "true" => Tree::Bool(true),

@@ -1,4 +1,4 @@
-//! Runs seeds against two brokers, and tells what differs.
+//! Runs seeds against two brokers, reports the differences and shrinks failing scripts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use crate::messages::Form;
 use crate::script::{Nodes, Script, Step};
 use crate::shrink::shrink;
 
-/// Does what the command line asks for.
+/// Parses the command line and runs the comparison.
 pub fn run() -> ExitCode {
     let task = match arguments::parse(std::env::args().skip(1)) {
         Ok(Asked::Compare(task)) => task,
@@ -41,7 +41,7 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// What all seeds together gave.
+/// The totals over all seeds.
 #[derive(Default)]
 struct Total {
     seeds: u64,
@@ -83,7 +83,7 @@ impl Total {
     }
 }
 
-/// Runs all seeds; returns whether no answer differed, and none is missing.
+/// Runs all seeds. Returns `true` if no responses differed and no required version was missed.
 fn campaign(task: &Task) -> Result<bool, Failure> {
     let until = task.seconds.map(stopwatch);
     let mut total = Total::default();
@@ -112,7 +112,7 @@ fn campaign(task: &Task) -> Result<bool, Failure> {
     Ok(total.kinds.is_empty() && missing.is_empty())
 }
 
-/// Returns a question whether the seconds are over.
+/// Returns a function that reports whether `seconds` have passed.
 fn stopwatch(seconds: u64) -> impl Fn() -> bool {
     let start = now();
     move || now().saturating_sub(start) >= seconds
@@ -127,7 +127,7 @@ fn now() -> u64 {
     since.map_or(0, |since| since.as_secs())
 }
 
-/// Plays some steps of a script against both brokers at once, and compares.
+/// Runs the selected steps against both brokers concurrently and compares the responses.
 fn play(
     task: &Task,
     script: &Script,
@@ -168,7 +168,7 @@ fn show(script: &Script, recordings: &[Recording; 2]) {
     }
 }
 
-/// Prints the first differences of a seed, and how to see them again.
+/// Prints the first differences of a seed, and the command that reproduces them.
 fn report(task: &Task, script: &Script, comparison: &Comparison) -> Result<(), Failure> {
     let seed = script.seed;
     println!(
@@ -193,7 +193,7 @@ fn report(task: &Task, script: &Script, comparison: &Comparison) -> Result<(), F
     Ok(())
 }
 
-/// The command that plays a seed again.
+/// Returns the command that reruns a seed.
 fn repeated(task: &Task, seed: u64) -> String {
     let [left, right] = task.brokers;
     let themes = Theme::ALL.iter();
@@ -214,7 +214,7 @@ fn repeated(task: &Task, seed: u64) -> String {
     command
 }
 
-/// Looks for fewer steps in which the last one still differs as it did.
+/// Finds a smaller set of steps that still reproduces `difference`.
 fn shortest(task: &Task, script: &Script, difference: &Difference) -> Result<Vec<usize>, Failure> {
     let last = difference.step.id;
     let before = script

@@ -1,4 +1,4 @@
-//! Two recordings of one script, and where they differ.
+//! Compares two recordings of the same script.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,36 +11,35 @@ use crate::normal::Normaliser;
 use crate::script::{Script, Step};
 use crate::tree::Tree;
 
-/// The outcomes of one run, and the name it had.
+/// The outcomes of one run, and the run's name.
 #[derive(Debug)]
 pub(crate) struct Recording {
-    /// What stands in the place of the script's own name.
+    /// The name that replaced the script's placeholder.
     pub(crate) run: String,
-    /// What became of the steps.
     pub(crate) outcomes: Outcomes,
 }
 
-/// A step whose answers differ.
+/// A step whose responses differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub(crate) step: Step,
-    /// The fields in which they differ.
     pub(crate) fields: Vec<FieldDifference>,
-    /// The whole normalised answers.
+    /// The complete normalized responses.
     pub(crate) whole: [String; 2],
 }
 
-/// One place where two answers differ.
+/// One field in which two responses differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldDifference {
-    /// The field, empty if one of the two is no answer.
+    /// The field's path. It is empty if one side has no regular response.
     pub(crate) path: String,
-    /// What the left and the right broker have there.
+    /// The values from the left and the right broker.
     pub(crate) sides: [String; 2],
 }
 
 impl Difference {
-    /// Names the fields without the places in lists, to count those alike.
+    /// Returns the differing paths without list indexes, so that similar differences can be counted
+    /// together.
     pub(crate) fn kinds(&self) -> BTreeSet<String> {
         let kind =
             |field: &FieldDifference| format!("{} {}", self.step.form.key, placeless(&field.path));
@@ -64,18 +63,19 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What was compared.
+/// The result of comparing two recordings.
 #[derive(Debug, Default)]
 pub(crate) struct Comparison {
-    /// How many answers were compared.
+    /// The number of steps compared.
     pub(crate) compared: usize,
-    /// How many steps one of the brokers does not serve.
+    /// The number of steps skipped because a broker does not support them.
     pub(crate) unserved: usize,
-    /// Where the answers differ, in the order of the steps.
+    /// In step order.
     pub(crate) differences: Vec<Difference>,
 }
 
-/// Compares two recordings step by step; `skip_unserved` leaves out what one does not serve.
+/// Compares two recordings step by step. With `skip_unserved`, steps that either broker does not
+/// support are skipped.
 pub(crate) fn compare(
     script: &Script,
     recordings: [&Recording; 2],
@@ -109,7 +109,8 @@ pub(crate) fn compare(
     comparison
 }
 
-/// An outcome as a tree: the normalised answer, or why there is none.
+/// Converts an outcome to a tree, which is either the normalized response or the reason that there
+/// is none.
 fn shown(step: &Step, outcome: &Outcome, normaliser: &mut Normaliser) -> Tree {
     match outcome {
         Outcome::Answered(answer) => normaliser.normal(step.id, step.form.key, answer),
@@ -122,7 +123,6 @@ fn shown(step: &Step, outcome: &Outcome, normaliser: &mut Normaliser) -> Tree {
     }
 }
 
-/// A path without the places in lists.
 fn placeless(path: &str) -> String {
     let words = path.split('.');
     let words: Vec<&str> = words
@@ -131,7 +131,7 @@ fn placeless(path: &str) -> String {
     words.join(".")
 }
 
-/// Walks two trees, and notes where they part.
+/// Compares two trees recursively and appends the differing fields to `found`.
 fn diff(key: ApiKey, path: &str, left: &Tree, right: &Tree, found: &mut Vec<FieldDifference>) {
     let below = |word: &str| {
         if path.is_empty() {
@@ -213,7 +213,7 @@ mod tests {
         );
         let comparison = compare(&script(), [&left, &right], true);
         assert_eq!(comparison.compared, 2);
-        // The throttle time differs too, as it may.
+        // The throttle time also differs, but that is allowed.
         let [difference] = comparison.differences.as_slice() else {
             panic!("one difference: {comparison:?}")
         };

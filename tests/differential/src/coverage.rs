@@ -1,4 +1,4 @@
-//! Which versions of which APIs were compared: how often, and how often with a refusal.
+//! Counts the compared responses for each API version, and how many of them contained an error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,29 +8,27 @@ use wire::api::{self, Api, ApiKey};
 use crate::messages::Form;
 use crate::tree::Tree;
 
-/// How many answers were compared.
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
     answers: usize,
-    /// How many of them told an error of anything.
+    /// The number of responses with at least one nonzero error code.
     refusals: usize,
 }
 
-/// How many answers were compared, by API and version. Shown as a table with a line for each API.
+/// Response counts by API and version. It is displayed as a table with one row per API.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage {
     counts: BTreeMap<(ApiKey, i16), Count>,
 }
 
 impl Coverage {
-    /// Counts an answer.
     pub(crate) fn add(&mut self, form: Form, answer: &Tree) {
         let count = self.counts.entry((form.key, form.version)).or_default();
         count.answers += 1;
         count.refusals += usize::from(tells_error(answer));
     }
 
-    /// Returns what riverrun serves and was never compared.
+    /// Returns the API versions that riverrun supports but that were never compared.
     pub(crate) fn missing(&self) -> Vec<Form> {
         let served = api::table().iter().flat_map(|api| {
             versions(api).map(|version| Form {
@@ -53,7 +51,7 @@ fn versions(api: &Api) -> impl Iterator<Item = i16> + use<> {
     api.served.min..=api.served.max
 }
 
-/// Returns whether an answer tells an error of anything.
+/// Returns whether a response contains a nonzero error code at any level.
 fn tells_error(answer: &Tree) -> bool {
     match answer {
         Tree::Fields(fields) => fields.iter().any(|(name, value)| match value {

@@ -1,9 +1,9 @@
-//! Waiting without a clock: questions that are asked until the answer shows that something is done.
+//! Waits for broker state by polling instead of sleeping.
 //!
-//! A broker may answer a change of metadata before the change can be seen (Kafka does). A fence is
-//! a change of its own, made after it, and looked at until it can be seen. Changes are published in
-//! their order, so two fences one after the other prove that all of the first change is published:
-//! the second cannot be in sight while anything before the first is not.
+//! A broker may acknowledge a metadata change before the change is visible, and Kafka does so. A
+//! barrier makes a further change and polls until that one is visible. Changes are published in
+//! order, but the first barrier can become visible while earlier changes are only partly published.
+//! A second barrier cannot, so [`Barrier::pass`] uses two.
 
 use types::ErrorCode;
 use wire::api::ApiKey;
@@ -13,10 +13,11 @@ use crate::line::Line;
 use crate::messages::Form;
 use crate::tree::{Tree, body};
 
-/// How often a question is asked at most: minutes, on any machine.
+/// The polling limit, which takes minutes to reach on any machine.
 const QUESTIONS_MAX: usize = 50_000;
 
-/// Over how many groups readiness is looked at: with so many, no partition of offsets is left out.
+/// The number of groups to probe for readiness. It is large enough to cover every partition of the
+/// offsets topic.
 const GROUPS_ASKED: usize = 100;
 
 const GROUP_STATE: Form = Form {
@@ -60,16 +61,16 @@ const LOOK: Form = Form {
     version: 1,
 };
 
-/// A config of a topic that no script touches.
+/// A metadata barrier, implemented as a config change on a topic that scripts do not use.
 #[derive(Debug)]
 pub(crate) struct Fence {
     topic: String,
     passed: i64,
-    /// To the other nodes of a cluster: each has to show it.
+    /// Connections to the other nodes of a cluster. The change must be visible on all of them.
     others: Vec<Line>,
 }
 
-/// Returns whether an answer of this API may come before what it tells can be seen.
+/// Returns whether a response of this API can arrive before its effect is visible.
 pub(crate) const fn is_needed_after(key: ApiKey) -> bool {
     matches!(
         key,
@@ -85,7 +86,7 @@ pub(crate) const fn is_needed_after(key: ApiKey) -> bool {
     )
 }
 
-/// Returns whether an answer says of anything that it was done.
+/// Returns whether a response contains a zero error code at any level.
 pub(crate) fn tells_success(answer: &Tree) -> bool {
     match answer {
         Tree::Fields(fields) => fields.iter().any(|(name, value)| match value {
@@ -98,7 +99,7 @@ pub(crate) fn tells_success(answer: &Tree) -> bool {
 }
 
 impl Fence {
-    /// Creates the topic.
+    /// Creates the barrier's topic.
     pub(crate) fn set_up(probe: &mut Line, others: Vec<Line>, run: &str) -> Result<Self, String> {
         let topic = format!("{run}-fence");
         let wanted = body! {
@@ -123,7 +124,7 @@ impl Fence {
         Ok(fence)
     }
 
-    /// Waits until everything that was changed before can be seen.
+    /// Waits until all earlier metadata changes are visible.
     pub(crate) fn pass(&mut self, probe: &mut Line) -> Result<(), String> {
         if !self.others.is_empty() {
             let all = body! { topics: Tree::Null };
@@ -158,7 +159,7 @@ impl Fence {
     }
 }
 
-/// Waits until this broker coordinates groups.
+/// Waits until the group coordinators are available.
 pub(crate) fn await_coordinators(probe: &mut Line, run: &str) -> Result<(), String> {
     let names: Vec<String> = (0..GROUPS_ASKED)
         .map(|n| format!("{run}-ready-{n}"))
@@ -177,12 +178,12 @@ pub(crate) fn await_coordinators(probe: &mut Line, run: &str) -> Result<(), Stri
     })
 }
 
-/// Has the broker forget the one group whose name has nothing of the run.
+/// Deletes the group with the empty name, which is the only group that runs share.
 pub(crate) fn forget_nameless_group(probe: &mut Line) -> Result<(), String> {
     ask(probe, FORGET, &body! { groups_names: vec![""] }).map(drop)
 }
 
-/// Waits until this broker has producer ids to give out.
+/// Waits until the broker can allocate producer IDs.
 pub(crate) fn await_producer_ids(probe: &mut Line) -> Result<(), String> {
     let question = body! { transaction_timeout_ms: 60_000 };
     until(probe, PRODUCER_ID, &question, |answer| {
@@ -190,8 +191,8 @@ pub(crate) fn await_producer_ids(probe: &mut Line) -> Result<(), String> {
     })
 }
 
-/// Waits until this broker knows that nobody has this transaction; Kafka makes the place for
-/// transactions when it is asked where they are.
+/// Waits until the transaction coordinator is available, which shows when it reports an unknown
+/// transactional ID. Kafka creates its transaction topic on the first FindCoordinator request.
 pub(crate) fn await_transactions(probe: &mut Line, run: &str) -> Result<(), String> {
     let names = vec![format!("{run}-ready")];
     let question = body! { key_type: KEY_TRANSACTION, coordinator_keys: names.clone() };
@@ -205,7 +206,7 @@ pub(crate) fn await_transactions(probe: &mut Line, run: &str) -> Result<(), Stri
     })
 }
 
-/// Waits until a group shows that it rebalances, with so many members.
+/// Waits until a group is in PreparingRebalance with `members` members.
 pub(crate) fn await_rebalance(probe: &mut Line, group: &str, members: usize) -> Result<(), String> {
     let question = body! { groups: vec![group] };
     let rebalances = Tree::from("PreparingRebalance");
@@ -217,7 +218,7 @@ pub(crate) fn await_rebalance(probe: &mut Line, group: &str, members: usize) -> 
     .map_err(|_| format!("the group never rebalanced with {members} members"))
 }
 
-/// Counts the elements of a list that carry an error.
+/// Counts the elements of `list` that have an error code.
 fn errors(answer: &Tree, list: &str) -> Option<usize> {
     let Some(Tree::List(elements)) = answer.at(list) else {
         return None;

@@ -1,20 +1,17 @@
-//! The differential test: the same requests to two brokers, and their answers compared field by
-//! field. One is a real Kafka; what it says is what riverrun has to say.
+//! A differential test that sends the same requests to Kafka and riverrun and compares the
+//! responses field by field.
 //!
 //! ```text
-//!   seed ─► generator ─► script ─┬─► run against the left broker  ─► outcomes ─► normal ─┐
-//!                                └─► run against the right broker ─► outcomes ─► normal ─┴► compare
+//! seed ─► generator ─► script ─┬─► left broker  ─► outcomes ─► normalize ─┐
+//!                              └─► right broker ─► outcomes ─► normalize ─┴─► compare
 //! ```
 //!
-//! - a `script` is data: requests as trees that may refer to earlier answers, each with the
-//!   moment at which its answer is due;
-//! - a run (`broker`) binds the script to one broker: names, ids and generations;
-//! - `normal` takes out what may differ, for the reasons that `allowed` gives;
-//! - a difference is printed with the request and both answers, and how to see it again; `shrink`
-//!   looks for fewer steps that show it.
+//! A script is plain data. Its requests are trees that can refer to earlier responses, and each
+//! states when its response is due. Normalization removes the differences listed in `allowed`. Any
+//! other difference is printed with the request, both responses and a command that reproduces it.
 //!
-//! Not here: whether the answers are right. Kafka against Kafka has no difference; that is how the
-//! test itself is tested. `.ci/differential` starts both brokers and runs it.
+//! Kafka's behavior is assumed to be correct. Comparing Kafka with Kafka must show no differences,
+//! which checks the test itself. `.ci/differential` starts both brokers and runs the test.
 
 mod allowed;
 mod arguments;

@@ -1,4 +1,4 @@
-//! One connection to a broker: requests out, answers in, in their order.
+//! A blocking connection to a broker, with one request in flight at a time.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,11 +10,9 @@ use wire::{Malformed, Unencodable};
 use crate::messages::{ANSWER_SIZE_MAX, Form};
 use crate::tree::Tree;
 
-/// For how long an answer is waited for before it counts as missing. Nothing that is compared takes
-/// a hundredth of it.
+/// The time after which a response counts as missing. Normal responses take less than 1% of it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A connection.
 #[derive(Debug)]
 pub(crate) struct Line {
     address: SocketAddr,
@@ -23,22 +21,18 @@ pub(crate) struct Line {
     correlation_next: i32,
 }
 
-/// Why a request got no answer.
+/// The reason that a request got no usable response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unanswered {
-    /// The broker closed the connection.
     #[error("the connection was closed")]
     Closed,
-    /// Nothing came for as long as anyone waits.
     #[error("no answer came")]
     Missing,
-    /// The answer is none.
     #[error("the answer cannot be read: {0}")]
     Malformed(#[from] Malformed),
-    /// The answer belongs to another request.
+    /// The response has the wrong correlation ID or exceeds the size limit.
     #[error("the answer is that to another request")]
     OtherAnswer,
-    /// The request cannot be written.
     #[error("the request cannot be written: {0}")]
     Unencodable(#[from] Unencodable),
 }
@@ -53,7 +47,6 @@ impl From<io::Error> for Unanswered {
 }
 
 impl Line {
-    /// Connects.
     pub(crate) fn open(address: SocketAddr, client_id: String) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?;
         stream.set_nodelay(true)?;
@@ -67,19 +60,18 @@ impl Line {
         })
     }
 
-    /// Makes another connection like this one.
+    /// Opens a new connection with the same address and client ID.
     pub(crate) fn reopen(&self) -> io::Result<Self> {
         Self::open(self.address, self.client_id.clone())
     }
 
-    /// Sends a request.
     pub(crate) fn send(&mut self, form: Form, body: &Tree) -> Result<(), Unanswered> {
         self.correlation_next += 1;
         let frame = form.request(self.correlation_next, &self.client_id, body)?;
         Ok(self.stream.write_all(&frame)?)
     }
 
-    /// Waits for the answer to the request that was sent last.
+    /// Waits for the response to the most recent request.
     pub(crate) fn answer(&mut self, form: Form) -> Result<Tree, Unanswered> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
@@ -96,15 +88,15 @@ impl Line {
         Ok(tree)
     }
 
-    /// Returns whether something came in already.
+    /// Returns whether the socket is readable, without blocking.
     pub(crate) fn has_answer(&self) -> bool {
         let waiting = self.stream.set_nonblocking(true);
         let peeked = waiting.and_then(|()| self.stream.peek(&mut [0]));
-        // Blocking again cannot fail where the opposite did not.
+        // Restoring blocking mode cannot fail if enabling non-blocking mode succeeded.
         peeked.is_ok() & self.stream.set_nonblocking(false).is_ok()
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for the response.
     pub(crate) fn call(&mut self, form: Form, body: &Tree) -> Result<Tree, Unanswered> {
         self.send(form, body)?;
         self.answer(form)

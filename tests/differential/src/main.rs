@@ -1,4 +1,4 @@
-//! `differential`: see the crate's documentation, or `differential --help`.
+//! The `differential` binary. See the crate documentation or `differential --help`.
 
 use std::process::ExitCode;
 

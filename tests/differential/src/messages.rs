@@ -1,4 +1,4 @@
-//! The notation of both messages of an API, by its key.
+//! Looks up message schemas by API key, and encodes and decodes whole frames.
 
 use bytes::Bytes;
 use types::ByteCount;
@@ -11,12 +11,10 @@ use wire::{Malformed, Unencodable, messages};
 use crate::codec;
 use crate::tree::Tree;
 
-/// The notation of the two messages of an API.
+/// The request and response schemas of an API.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Notation {
-    /// The request's fields.
     pub(crate) request: &'static [Field],
-    /// The answer's fields.
     pub(crate) response: &'static [Field],
 }
 
@@ -88,7 +86,7 @@ notations! {
     DescribeTopicPartitions = describe_topic_partitions,
 }
 
-/// Which API in which version.
+/// An API key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Form {
     pub(crate) key: ApiKey,
@@ -96,7 +94,7 @@ pub(crate) struct Form {
 }
 
 impl Form {
-    /// Returns the versions that are asked of brokers.
+    /// Returns the versions of an API that scripts use, which are those that riverrun supports.
     pub(crate) const fn versions(key: ApiKey) -> VersionRange {
         key.api().served
     }
@@ -108,7 +106,7 @@ impl Form {
         }
     }
 
-    /// Writes a whole frame, its length in front.
+    /// Encodes a request frame, including the length prefix.
     pub(crate) fn request(
         self,
         correlation_id: i32,
@@ -137,7 +135,7 @@ impl Form {
         Ok(whole)
     }
 
-    /// Reads a whole frame, which comes without its length.
+    /// Decodes a response frame without its length prefix. Returns the correlation ID and the body.
     pub(crate) fn response(self, frame: &Bytes) -> Result<(i32, Tree), Malformed> {
         let (header, body) = ResponseHeader::parse(frame, self.key.api(), self.version)?;
         let tree = codec::decode(&body, of(self.key).response, self.layout())?;
@@ -145,8 +143,8 @@ impl Form {
     }
 }
 
-/// What stands behind every third request: Kafka leaves it alone, and librdkafka does the same to it.
+/// Garbage appended to every third request. Kafka ignores trailing bytes, and librdkafka sends
+/// some.
 const BEHIND: &[u8] = &[0, 1, 0xff];
 
-/// The longest answer that is read.
 pub(crate) const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(64);

@@ -1,8 +1,8 @@
-//! What an answer says once everything is taken out that two right brokers may say differently.
+//! Removes the parts of a response in which two correct brokers may differ.
 //!
-//! The table [`allowed::ALLOWED`] is the whole list. Besides, ids of the server's own making (topic ids, and
-//! the UUIDs within member ids) are renamed by the place of their first appearance, so what matters
-//! stays: which of them are the same.
+//! The rules are listed in [`allowed::ALLOWED`]. In addition, broker-generated IDs (topic IDs and
+//! the UUIDs in member IDs) are replaced by symbols named after their first appearance. This
+//! preserves which IDs are equal to each other.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use crate::allowed::{self, Rule};
 use crate::script::{NOBODYS_ID, RUN};
 use crate::tree::{Tree, replace_bytes};
 
-/// No time that a script gives to a record is later, and no clock is this slow.
+/// Timestamps above this value come from a broker's clock. Scripts only use earlier ones.
 const CLOCK_MIN_MS: i64 = 1_750_000_000_000;
 
-/// Where a batch has its length and its checksum.
+/// The positions of the length and the checksum in a record batch.
 const LENGTH_AT: usize = 8;
 const CRC_AT: usize = 17;
 const CRC_END: usize = 21;
 
-/// The configs of topics and brokers that both brokers have.
+/// The topic and broker configs that both brokers support.
 const SHARED_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.gzip.level",
@@ -65,21 +65,20 @@ const SHARED_CONFIGS: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// The features that both brokers have.
+/// The features that both brokers support.
 const SHARED_FEATURES: &[&str] = &["metadata.version"];
 
-/// Brings the answers of one run into the form in which they are compared.
+/// Normalizes the responses of one run.
 #[derive(Debug)]
 pub(crate) struct Normaliser {
     run: String,
     names: BTreeMap<String, String>,
-    /// The step whose answer is being read, and how many names it gave.
+    /// The current step, and the number of symbols that it has introduced.
     step: usize,
     named: usize,
 }
 
 impl Normaliser {
-    /// Starts for the answers of a run with that name.
     pub(crate) fn new(run: &str) -> Self {
         Self {
             run: run.to_owned(),
@@ -89,14 +88,14 @@ impl Normaliser {
         }
     }
 
-    /// Returns what is to be compared. Called in the order of the steps: names are given here.
+    /// Normalizes a response. It must be called in step order, because it assigns symbols.
     pub(crate) fn normal(&mut self, step: usize, key: ApiKey, answer: &Tree) -> Tree {
         (self.step, self.named) = (step, 0);
         let unnamed = self.ruled(key, answer, "");
         unnamed.map(&mut |leaf| self.named(leaf))
     }
 
-    /// Applies the rules; what is to be named still has the server's own value.
+    /// Applies the rules. Values that will become symbols still hold the broker's own value.
     fn ruled(&self, key: ApiKey, tree: &Tree, path: &str) -> Tree {
         let tree = match tree {
             Tree::Fields(fields) => {
@@ -147,7 +146,7 @@ impl Normaliser {
         }
     }
 
-    /// Sorts a list by what is known of its elements: names that they do not have yet do not count.
+    /// Filters and sorts a list. IDs that have no symbol yet do not affect the order.
     fn sorted(&self, list: Tree, keep: impl Fn(&Tree) -> bool) -> Tree {
         let Tree::List(mut elements) = list else {
             return list;
@@ -187,7 +186,8 @@ impl Normaliser {
         }
     }
 
-    /// Names a value for the step that told it first, so that one difference makes no others.
+    /// Returns the symbol for a value. Symbols are numbered per step, so that one difference does
+    /// not cause others in later steps.
     fn name(&mut self, kind: &str, own: &str) -> String {
         if let Some(name) = self.names.get(own) {
             return name.clone();
@@ -199,8 +199,8 @@ impl Normaliser {
     }
 }
 
-/// Returns record batches with their records as they were before compression, and without length and checksum. What is
-/// no batch stays as it is.
+/// Decompresses record batches and strips their length and checksum. Bytes that are not valid
+/// batches are left unchanged.
 fn decompressed(bytes: &Bytes) -> Bytes {
     let mut plain = Vec::with_capacity(bytes.len());
     let mut batches = Batches::new(bytes);
@@ -222,7 +222,7 @@ fn last_word(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or_default()
 }
 
-/// Leaves out what has one of these names.
+/// Removes the list elements that have one of these names.
 fn without(list: Tree, names: &[&str]) -> Tree {
     let Tree::List(mut elements) = list else {
         return list;
@@ -232,8 +232,8 @@ fn without(list: Tree, names: &[&str]) -> Tree {
     Tree::List(elements)
 }
 
-/// Whether one of an element's own fields has the run's name in it; an element with an error is
-/// there because it was asked for.
+/// Returns whether a direct field of `element` contains the run's name. An element with an error
+/// also counts, because it is only present if it was requested.
 fn is_ours(element: &Tree) -> bool {
     if element.int_at("error_code").is_some_and(|error| error != 0) {
         return true;
@@ -246,7 +246,7 @@ fn is_ours(element: &Tree) -> bool {
         .any(|(_, value)| matches!(value, Tree::Text(text) if text.contains(RUN)))
 }
 
-/// Whether an element is a config, a feature or an API that riverrun has too.
+/// Returns whether an element is a config, feature or API that riverrun also supports.
 fn is_shared(element: &Tree) -> bool {
     match (element.at("name"), element.int_at("api_key")) {
         (Some(Tree::Text(name)), _) => [SHARED_CONFIGS, SHARED_FEATURES]
@@ -257,7 +257,8 @@ fn is_shared(element: &Tree) -> bool {
     }
 }
 
-/// Whether a broker made an id: it is not zero, nor one that a script invented.
+/// Returns whether an ID was generated by a broker, meaning that it is neither zero nor made up by
+/// the script.
 fn is_made(id: &[u8; 16]) -> bool {
     *id != [0; 16] && id.get(2..) != NOBODYS_ID.get(2..)
 }
@@ -266,7 +267,7 @@ fn hex(id: &[u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(*id))
 }
 
-/// Replaces every UUID in its text form, with dashes.
+/// Replaces every UUID in the dashed text format.
 fn replace_uuids(text: &str, mut change: impl FnMut(&str) -> String) -> String {
     const LENGTH: usize = 36;
     let mut out = String::new();
@@ -312,7 +313,7 @@ mod tests {
         let x = "c-99999999-2222-3333-4444-555555555555";
         let other = right.normal(0, ApiKey::JoinGroup, &joined(x, &[B, x]));
         assert_eq!(one, other);
-        // Another member leads: that is a difference.
+        // A different leader is a real difference.
         let third = Normaliser::new("r2").normal(0, ApiKey::JoinGroup, &joined(B, &[A, B]));
         assert_ne!(one, third);
     }

@@ -1,80 +1,72 @@
-//! What is sent, in which order, and when its answers are due.
+//! Scripts, which list the requests to send and when their responses are due.
 
 use std::fmt;
 
 use crate::messages::Form;
 use crate::tree::Tree;
 
-/// Stands for the name of the run in every text of a script: two runs against one broker must not
-/// meet. As long as the name that takes its place, so that lengths are what they seem.
+/// A placeholder for the run's name, which keeps runs against the same broker apart. It is as long
+/// as the real name, so substitution does not change any lengths.
 pub(crate) const RUN: &str = "~run~~";
 
-/// An id that no topic has; others like it differ in the first two bytes.
+/// An ID that no topic has. Other unknown IDs differ from it only in the first two bytes.
 pub(crate) const NOBODYS_ID: [u8; 16] = [7; 16];
 
-/// Returns an id that no topic has; another for another number below 2^16.
+/// Returns an ID that no topic has. It is distinct for each `number` below 2^16.
 pub(crate) fn nobodys_id(number: usize) -> [u8; 16] {
     let mut id = NOBODYS_ID;
     [id[0], id[1], ..] = number.to_le_bytes();
     id
 }
 
-/// How many connections to the first node a script uses.
+/// The number of connections to node 1.
 pub(crate) const LINES: usize = 8;
 
-/// A line that no member of a group sits on; all lines before it are for members.
+/// The connection for requests that do not come from a group member. Members use the lower indexes.
 pub(crate) const ADMIN_LINE: usize = LINES - 2;
 
-/// The line of fetches that wait.
+/// The connection for long-polling fetches.
 pub(crate) const FETCH_LINE: usize = LINES - 1;
 
-/// The lines to node 2 and node 3, where there are three.
+/// The connections to nodes 2 and 3 of a cluster.
 pub(crate) const OTHER_LINES: [usize; 2] = [LINES, LINES + 1];
 
-/// How many nodes each side has.
+/// The number of nodes on each side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Nodes {
     One,
     Three,
 }
 
-/// One request.
+/// One request of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// Its number, by which other steps know it; kept when steps before it are dropped.
+    /// The ID that other steps refer to. It does not change when earlier steps are dropped.
     pub(crate) id: usize,
-    /// The connection that it goes out on.
+    /// The index of the connection to send it on.
     pub(crate) line: usize,
-    /// The API and the version.
     pub(crate) form: Form,
-    /// The request.
     pub(crate) body: Tree,
-    /// When its answer is due.
     pub(crate) due: Due,
-    /// The steps whose answers are due once this one is answered.
+    /// The parked steps whose responses become due after this step.
     pub(crate) releases: Vec<usize>,
 }
 
-/// When the answer to a request is due.
+/// The point at which a response is expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// Before the next request goes out.
+    /// Before the next request is sent.
     Now,
-    /// When another step releases it; until then it is parked.
+    /// When another step releases it. Until then, the request is parked.
     Released,
-    /// As above, and the next request goes out when the group shows that it rebalances, with this
-    /// many members.
-    ReleasedOnceRebalancing {
-        group: String,
-        /// How many members it then has.
-        members: usize,
-    },
+    /// Like `Released`, but the next request waits until `group` is rebalancing with `members`
+    /// members.
+    ReleasedOnceRebalancing { group: String, members: usize },
 }
 
-/// All steps of one seed, in their order.
+/// The steps generated from one seed, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Script {
-    /// The seed that it is made from.
     pub(crate) seed: u64,
     pub(crate) steps: Vec<Step>,
 }

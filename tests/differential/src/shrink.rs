@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-/// Drops steps as long as `differs` still holds of what is left.
+/// Removes steps for as long as `differs` holds for the remaining ones.
 ///
-/// Halves are tried first, then ever smaller pieces, from the end to the beginning: what comes late
-/// is most often needless.
+/// It tries halves first and then smaller pieces. It works backwards, because late steps are the
+/// most likely to be irrelevant.
 pub(crate) fn shrink<E>(
     steps: Vec<usize>,
     mut differs: impl FnMut(&BTreeSet<usize>) -> Result<bool, E>,

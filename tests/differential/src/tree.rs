@@ -1,45 +1,41 @@
-//! A message as a tree of named values: what scripts are made of, and what is compared.
+//! A generic tree representation of messages, used both in scripts and for comparison.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A value of a message, whatever the message is.
+/// A value in any Kafka message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tree {
-    /// Null, or nothing said.
+    /// A null or missing value.
     Null,
-    /// True or false.
     Bool(bool),
-    /// A whole number of any size.
+    /// An integer of any width.
     Int(i64),
     /// The bits of a floating-point number.
     Float(u64),
-    /// Sixteen bytes: an id.
     Uuid([u8; 16]),
     Text(String),
     Bytes(Bytes),
-    /// Elements in their order.
     List(Vec<Self>),
-    /// Fields in the order of the notation.
+    /// A structure. Decoded fields are in schema order.
     Fields(Vec<(&'static str, Self)>),
-    /// In a request: a value that an earlier answer holds.
+    /// A reference to a value in an earlier response. It only occurs in requests.
     Earlier(Earlier),
-    /// In a recorded answer: a value of the server's own making, by the name it got here.
+    /// A placeholder for a broker-generated value. It only occurs in normalized responses.
     Symbol(String),
 }
 
-/// Where in an earlier answer a value is.
+/// The location of a value in an earlier response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Earlier {
-    /// The step whose answer it is.
     pub(crate) step: usize,
-    /// The place, as [`Tree::at`] takes it.
+    /// A path in the syntax of [`Tree::at`].
     pub(crate) path: String,
 }
 
 impl Tree {
-    /// Returns the value at a place such as `members.0.member_id`.
+    /// Returns the value at a path such as `members.0.member_id`.
     pub(crate) fn at(&self, path: &str) -> Option<&Self> {
         path.split('.').try_fold(self, |tree, word| match tree {
             Self::Fields(fields) => {
@@ -51,7 +47,7 @@ impl Tree {
         })
     }
 
-    /// Returns the number at a place.
+    /// Returns the integer at `path`.
     pub(crate) fn int_at(&self, path: &str) -> Option<i64> {
         match self.at(path) {
             Some(Self::Int(number)) => Some(*number),
@@ -59,7 +55,7 @@ impl Tree {
         }
     }
 
-    /// Gives a field a value, whether it had one or not.
+    /// Sets a field, replacing any previous value.
     pub(crate) fn set(&mut self, field: &'static str, value: impl Into<Self>) {
         if let Self::Fields(fields) = self {
             fields.retain(|(name, _)| *name != field);
@@ -67,7 +63,7 @@ impl Tree {
         }
     }
 
-    /// Returns the elements of the list at a place; none if there is no list.
+    /// Returns the list at `path`, or an empty slice if there is none.
     pub(crate) fn list_at(&self, path: &str) -> &[Self] {
         match self.at(path) {
             Some(Self::List(elements)) => elements,
@@ -75,7 +71,7 @@ impl Tree {
         }
     }
 
-    /// Rebuilds the tree with every leaf replaced by what `change` makes of it.
+    /// Returns a copy of the tree with `change` applied to every leaf.
     pub(crate) fn map(&self, change: &mut impl FnMut(&Self) -> Self) -> Self {
         match self {
             Self::List(elements) => Self::List(elements.iter().map(|e| e.map(change)).collect()),
@@ -92,7 +88,7 @@ impl Tree {
     }
 }
 
-/// Replaces a name within bytes by another, which is as long.
+/// Replaces every occurrence of `from` with `to`, which must have the same length.
 pub(crate) fn replace_bytes(bytes: &Bytes, from: &str, to: &str) -> Bytes {
     let mut replaced = bytes.to_vec();
     for start in 0..bytes.len() {
@@ -107,7 +103,7 @@ pub(crate) fn replace_bytes(bytes: &Bytes, from: &str, to: &str) -> Bytes {
     Bytes::from(replaced)
 }
 
-/// Makes a tree of fields: `body! { group_id: "g", generation_id: 1 }`.
+/// Builds a structure, as in `body! { group_id: "g", generation_id: 1 }`.
 macro_rules! body {
     ($($field:ident : $value:expr),* $(,)?) => {
         $crate::tree::Tree::Fields(vec![
@@ -176,7 +172,7 @@ impl<T: Into<Self>> From<Vec<T>> for Tree {
     }
 }
 
-/// Longer texts and bytes are shown by their beginning and their length.
+/// Longer strings and byte arrays are abbreviated when displayed.
 const SHOWN_MAX: usize = 80;
 
 impl fmt::Display for Tree {

@@ -1,5 +1,5 @@
-//! Record batches as producers send them: none makes a check panic, and the records of one that is
-//! taken can be read.
+//! Fuzzes the validation of produced batches. It must never panic, and the records of an accepted
+//! batch must be readable.
 
 #![no_main]
 
@@ -8,10 +8,10 @@ use record::{Batch, Batches, Keys, Records, Rules, TimestampType, TimestampWindo
 use record::{decompress, validate_produced_within};
 use types::ByteCount;
 
-/// Where the checksum stands, and where the bytes begin that it covers.
+/// The position of the checksum, which covers everything after it.
 const CRC: std::ops::Range<usize> = 17..21;
 
-/// A batch that decompresses to more says nothing new.
+/// Larger decompressed sizes would not reach any new code.
 const DECOMPRESSED_MAX: ByteCount = ByteCount::mib(1);
 
 const RULES: Rules = Rules {
@@ -24,7 +24,7 @@ const RULES: Rules = Rules {
 fuzz_target!(|bytes: &[u8]| {
     let mut bytes = bytes.to_vec();
     Batches::new(&bytes).for_each(drop);
-    // Nobody guesses a checksum, and behind it is what there is to find.
+    // Fix the checksum, which the fuzzer cannot guess, so that it reaches the checks after it.
     if bytes.len() > CRC.end {
         let crc = crc32c::crc32c(&bytes[CRC.end..]);
         bytes[CRC].copy_from_slice(&crc.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Messages between members of the quorum: none ends a member, whatever it is at the moment.
+//! Fuzzes the messages between quorum members. No message may crash a member, in any state.
 
 #![no_main]
 
@@ -7,16 +7,24 @@ use quorum::{Member, Output, Write};
 use types::VoterId;
 use types::quorum::LogContent;
 
-/// Where the checksum and the receiver stand.
+/// The positions of the checksum and the recipient.
 const CRC: std::ops::Range<usize> = 4..8;
 const TO: std::ops::Range<usize> = 8..16;
 
-// The input is a list of messages, each behind its length.
+// The input is a sequence of length-prefixed messages.
 fuzz_target!(|input: &[u8]| {
     let voter = |number| VoterId::from_number(number).expect("not zero");
     let mut three = LogContent::founded_by(voter(1));
-    three.snapshot.membership.voters.extend([voter(2), voter(3)]);
-    for content in [LogContent::default(), LogContent::founded_by(voter(1)), three] {
+    three
+        .snapshot
+        .membership
+        .voters
+        .extend([voter(2), voter(3)]);
+    for content in [
+        LogContent::default(),
+        LogContent::founded_by(voter(1)),
+        three,
+    ] {
         let mut member = Member::open(voter(1), content);
         let mut rest = input;
         while let Some((&[low, high], behind)) = rest.split_first_chunk() {
@@ -24,7 +32,8 @@ fuzz_target!(|input: &[u8]| {
             let (message, behind) = behind.split_at(length);
             rest = behind;
             let mut message = message.to_vec();
-            // Nobody guesses a checksum, and behind it is what there is to find.
+            // Fix the recipient and the checksum, which the fuzzer cannot guess, so that it reaches
+            // the checks after them.
             if message.len() >= TO.end {
                 message[TO].copy_from_slice(&voter(1).get().to_le_bytes());
                 message[CRC].fill(0);

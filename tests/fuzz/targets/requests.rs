@@ -1,4 +1,4 @@
-//! Whole request frames: none makes a parser panic, and what was read is read again when it is written.
+//! Fuzzes request frames. No parser may panic, and a decoded request must survive a round trip.
 
 #![no_main]
 
@@ -25,11 +25,16 @@ fuzz_target!(|frame: &[u8]| {
     };
     let version = header.version;
     let read = REQUESTS.with(|requests| {
-        let request = requests.iter().find(|request| request.api.key == header.key);
+        let request = requests
+            .iter()
+            .find(|request| request.api.key == header.key);
         let request = request.expect("every API has a request");
         let decoded = (request.decode)(&body, version);
         if let Ok(decoded) = &decoded {
-            let written = decoded.encoded.clone().expect("what was read can be written");
+            let written = decoded
+                .encoded
+                .clone()
+                .expect("what was read can be written");
             let again = (request.decode)(&written, version).expect("what was written can be read");
             assert_eq!(again.debug, decoded.debug);
         }
@@ -38,17 +43,25 @@ fuzz_target!(|frame: &[u8]| {
     match header.key {
         ApiKey::Produce => {
             let view = produce::RequestView::parse(body, version);
-            assert!(view.is_ok() || !read, "the view refuses what the structure takes");
+            assert!(
+                view.is_ok() || !read,
+                "the view refuses what the structure takes"
+            );
             for topic in view.iter().flat_map(produce::RequestView::topics) {
                 topic.partitions.for_each(drop);
             }
         }
         ApiKey::Fetch => {
             let view = fetch::RequestView::parse(body, version);
-            assert!(view.is_ok() || !read, "the view refuses what the structure takes");
+            assert!(
+                view.is_ok() || !read,
+                "the view refuses what the structure takes"
+            );
             if let Ok(view) = &view {
-                view.topics().for_each(|topic| topic.partitions.for_each(drop));
-                view.forgotten().for_each(|topic| topic.partitions.for_each(drop));
+                view.topics()
+                    .for_each(|topic| topic.partitions.for_each(drop));
+                view.forgotten()
+                    .for_each(|topic| topic.partitions.for_each(drop));
             }
         }
         _ => {}

@@ -1,4 +1,4 @@
-//! The cluster as a whole: who leads, who moves, what it can do.
+//! Cluster-wide requests, such as elections, reassignments, features and the quorum.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::script::{Nodes, RUN};
 use crate::tree::{Tree, body};
 
 impl Generator {
-    /// One step of the walk through the cluster.
+    /// Adds a random cluster request.
     pub(super) fn cluster_step(&mut self) {
         match self.chance.below(14) {
             0 => self.describe_cluster(),
@@ -49,7 +49,7 @@ impl Generator {
         self.ask(ApiKey::DescribeQuorum, body! { topics: topics });
     }
 
-    /// Both brokers are alone, so neither changes who votes.
+    /// Both sides are single nodes, so neither actually changes its voters.
     fn change_voters(&mut self) {
         let cluster = self.chance.of(&[None, Some("another")]);
         let voter = self.chance.of(&[1, 2, -1]);
@@ -109,7 +109,8 @@ impl Generator {
                 Some(&[]),
                 Some(&[-1]),
             ];
-            // None takes a replica away: Kafka begins a leader epoch then, and riverrun does not.
+            // No choice removes a replica, because Kafka then starts a new leader epoch and
+            // riverrun does not.
             let of_three: [Option<&[i32]>; 6] = [
                 None,
                 Some(&[2, 1, 3]),
@@ -172,7 +173,7 @@ impl Generator {
     fn list_transactions(&mut self) {
         let pattern = self.chance.of(&[None, Some(".*"), Some("["), Some("")]);
         let states = self.chance.of(&["Ongoing", "Empty", "nonsense", ""]);
-        // Of a pattern that is none, Kafka says so, and nothing of the states.
+        // With an invalid pattern, Kafka reports only that error and not the unknown states.
         let states = if pattern != Some("[") && self.chance.once_in(2) {
             vec![states]
         } else {

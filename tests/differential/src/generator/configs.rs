@@ -1,4 +1,4 @@
-//! Configs of topics: those that Kafka and riverrun both know.
+//! Requests for the topic and broker configs that both Kafka and riverrun support.
 
 use wire::api::ApiKey;
 use wire::messages::incremental_alter_configs::{OPERATION_DELETE, OPERATION_SET};
@@ -7,7 +7,7 @@ use super::maker::{BAD_NAMES, Generator};
 use crate::script::Nodes;
 use crate::tree::{Tree, body};
 
-/// Configs and values for them, good ones and bad ones.
+/// Topic configs with valid and invalid values.
 const CONFIGS: &[(&str, &[&str])] = &[
     ("retention.ms", &["1000000", "-1", "-2", "soon", ""]),
     ("retention.bytes", &["1000000", "-1", "all"]),
@@ -51,8 +51,8 @@ const CONFIGS: &[(&str, &[&str])] = &[
     ("", &["1"]),
 ];
 
-/// Configs of brokers and values for them, none of which stops a script. Kafka takes those that are
-/// none, for plug-ins to read.
+/// Broker configs with values that cannot stall a script. Unknown keys are omitted, because Kafka
+/// accepts them for use by plugins.
 const BROKER_CONFIGS: &[(&str, &[&str])] = &[
     ("log.retention.bytes", &["1000000", "-1", "all"]),
     ("log.segment.bytes", &["1048576", "2097152", "-1"]),
@@ -64,16 +64,16 @@ const BROKER_CONFIGS: &[(&str, &[&str])] = &[
     (READ_ONLY, &["2"]),
 ];
 
-/// A config of brokers that nobody can change while they run.
+/// A broker config that cannot be changed at run time.
 const READ_ONLY: &str = "num.partitions";
 
-/// Numbers of kinds of resources: topics, brokers, and some that are none.
+/// Resource types. `KINDS` also contains invalid ones.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const KINDS: [i8; 10] = [TOPIC, TOPIC, TOPIC, TOPIC, BROKER, BROKER, 0, 1, 99, -1];
 
 impl Generator {
-    /// One step of the walk through configs.
+    /// Adds a random config request.
     pub(super) fn config_step(&mut self) {
         match self.chance.below(8) {
             0..=2 => self.describe_configs(),
@@ -83,14 +83,14 @@ impl Generator {
         }
     }
 
-    /// A config and a value for it.
+    /// Returns a random topic config and value.
     pub(super) fn config(&mut self) -> (&'static str, Option<&'static str>) {
         let (name, values) = self.chance.of(CONFIGS);
         let value = self.chance.of(values);
         (name, (!self.chance.once_in(12)).then_some(value))
     }
 
-    /// A config and a value for it, of a kind of resource.
+    /// Returns a random config and value for a resource type.
     fn config_of(&mut self, kind: i8) -> (&'static str, Option<&'static str>) {
         if kind != BROKER {
             return self.config();
@@ -100,7 +100,7 @@ impl Generator {
         (name, (!self.chance.once_in(12)).then_some(value))
     }
 
-    /// What brokers were told is taken back, so that the next script finds them as this one did.
+    /// Deletes the dynamic broker configs, so that the next script starts from the same state.
     pub(super) fn forget_configs(&mut self) {
         let names = BROKER_CONFIGS.iter().map(|(name, _)| *name);
         let names = names.filter(|name| *name != READ_ONLY);
@@ -121,7 +121,8 @@ impl Generator {
         mut of: impl FnMut(&mut Self, i8, &str) -> (&'static str, Tree),
     ) -> Vec<Tree> {
         let count = self.chance.of(&[0, 1, 1, 1, 2]);
-        // CreateTopics answers with the configs of the controller's node, and each cluster elects its own.
+        // CreateTopics returns the configs of the controller's node, and the two clusters may elect
+        // different controllers.
         let own = if self.nodes == Nodes::One { "1" } else { "" };
         let mut one = |generator: &mut Self| {
             let kind = generator.chance.of(&KINDS);
@@ -145,12 +146,13 @@ impl Generator {
 
     fn describe_configs(&mut self) {
         let mut resources = self.resources(|generator, kind, _| {
-            // All keys at once are never asked for: Kafka has more of them.
+            // Never request all keys, because Kafka has more than riverrun.
             let count = generator.chance.of(&[1, 2, 3]);
             let keys: Vec<&str> = (0..count).map(|_| generator.config_of(kind).0).collect();
             ("configuration_keys", keys.into())
         });
-        // One of no kind comes alone: Kafka refuses the others with it.
+        // Send other resource types alone, because Kafka rejects the whole request if one type is
+        // unknown.
         let is_topic = |resource: &Tree| resource.int_at("resource_type") == Some(TOPIC.into());
         if !resources.iter().all(is_topic) {
             resources.truncate(1);
@@ -173,7 +175,7 @@ impl Generator {
             let configs: Vec<Tree> = (0..count).map(|_| config(generator)).collect();
             ("configs", configs.into())
         });
-        // One alone: of an unknown kind that comes twice, Kafka never answers anything.
+        // Send only one resource, because Kafka never responds if an unknown type appears twice.
         resources.truncate(1);
         let only_checked = self.chance.once_in(3);
         self.ask(
@@ -185,8 +187,8 @@ impl Generator {
     fn change_configs(&mut self) {
         let resources = self.resources(|generator, kind, resource| {
             let count = generator.chance.of(&[0, 1, 1, 2]);
-            // No unknown operation: Kafka then only says that something went wrong. Of a name that no
-            // topic can have, Kafka tells last.
+            // Avoid unknown operations, for which Kafka returns only a generic error. Use only SET
+            // with an invalid topic name, because Kafka checks the name last.
             let operations: &[i8] = if BAD_NAMES.contains(&resource) {
                 &[OPERATION_SET]
             } else {

@@ -1,7 +1,7 @@
-//! Fetches: what is there, what is not, what is waited for, and sessions.
+//! Fetch requests, including invalid offsets, long polls and fetch sessions.
 //!
-//! Records are read of the one topic whose configs nobody changes: how batches of others are
-//! compressed or stamped is the brokers' own affair.
+//! Records are only read from the stable topic, whose configs never change. In other topics, the
+//! brokers may compress or timestamp batches differently.
 
 use wire::api::ApiKey;
 
@@ -10,20 +10,20 @@ use crate::messages::Form;
 use crate::script::{ADMIN_LINE, Due, FETCH_LINE, RUN};
 use crate::tree::{Earlier, Tree, body};
 
-/// A wait that no run outlasts.
+/// A wait time that is longer than any run.
 const FOR_EVER_MS: i32 = 600_000;
 
-/// The versions without and with sessions.
+/// The Fetch versions without and with session support.
 const SESSIONLESS: (i16, i16) = (4, 6);
 const SESSIONS: (i16, i16) = (7, 18);
 
-/// How much is wanted: more than a script writes.
+/// A fetch size limit that exceeds all the data that a script writes.
 const SIZE_MAX: i32 = 1 << 24;
 
-/// Beyond the end of every log.
+/// An offset beyond the end of every log.
 const BEYOND: i64 = 1_000_000;
 
-/// A session as a fetch names it.
+/// The session fields of a Fetch request.
 struct Session {
     id: Tree,
     epoch: i32,
@@ -39,7 +39,7 @@ impl Session {
 }
 
 impl Generator {
-    /// One step of the walk through fetches.
+    /// Adds a random fetch scenario.
     pub(super) fn fetch_step(&mut self) {
         match self.chance.below(6) {
             0..=2 => self.fetch_now(),
@@ -48,7 +48,7 @@ impl Generator {
         }
     }
 
-    /// Whatever is there now.
+    /// Adds a fetch that returns immediately.
     fn fetch_now(&mut self) {
         let version = self.fetch_version();
         let mut topics = Vec::new();
@@ -67,7 +67,7 @@ impl Generator {
         self.push_fetch(ADMIN_LINE, version, body, Due::Now);
     }
 
-    /// A fetch that has to wait until something is written, whatever else it asks for.
+    /// Adds a fetch that waits for new records, even if it also names an unknown or invalid topic.
     fn fetch_and_wait(&mut self) {
         let version = self.fetch_version();
         let mut topics = vec![kept_wanted(self.kept_end, -1)];
@@ -81,7 +81,7 @@ impl Generator {
         self.write_kept(vec![parked]);
     }
 
-    /// The life of a session: Kafka keeps it until it is ended.
+    /// Opens a fetch session, uses it and closes it. Kafka would otherwise keep the session.
     fn fetch_in_session(&mut self) {
         let version = self.chance.version(SESSIONS.0, SESSIONS.1);
         let send = |generator: &mut Self, topics, forgotten, id: Tree, epoch| {
@@ -128,7 +128,7 @@ impl Generator {
         self.push(line, form, body, due, Vec::new())
     }
 
-    /// Writes some records to the topic that is kept, which releases what waits for them.
+    /// Produces records to the stable topic, which releases the fetches in `releases`.
     fn write_kept(&mut self, releases: Vec<usize>) {
         let (records, count) = self.batch();
         self.kept_end += count;
@@ -150,7 +150,7 @@ impl Generator {
     }
 }
 
-/// The id of the topic that is kept: the first step creates it.
+/// Returns a reference to the ID of the stable topic, which the first step creates.
 fn kept_id() -> Tree {
     Earlier {
         step: 0,

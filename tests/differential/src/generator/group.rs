@@ -1,28 +1,28 @@
-//! A group as a script knows it while it is made.
+//! The generator's model of a consumer group.
 
 use crate::script::ADMIN_LINE;
 use crate::tree::{Earlier, Tree};
 
-/// A timeout that no run outlasts.
+/// A timeout that is longer than any run.
 pub(super) const TIMEOUT_MS: i32 = 600_000;
 
-/// A group as it should be between two steps of the walk: stable, or without members.
+/// The expected state of a group between two scenarios, when it is either stable or empty.
 pub(super) struct Group {
     pub(super) name: String,
-    /// All groups of a kind share it: consumers, or others, whose metadata nobody reads.
+    /// Either `consumer`, or a type whose member metadata the broker does not parse.
     pub(super) protocol_type: &'static str,
     pub(super) members: Vec<Member>,
-    /// The leader's place among the members.
+    /// The leader's index in `members`.
     pub(super) leader: usize,
 }
 
 #[derive(Clone)]
 pub(super) struct Member {
     pub(super) line: usize,
-    /// The step whose answer told its id and generation.
+    /// The step whose response contains the member's ID and generation.
     pub(super) joined: usize,
     pub(super) instance: Option<String>,
-    /// Makes its metadata its own.
+    /// Makes the member's metadata unique.
     pub(super) number: usize,
 }
 
@@ -43,7 +43,7 @@ impl Member {
         .into()
     }
 
-    /// The lowest of the versions that can say the member's name of its own.
+    /// Returns the lowest usable request version, which is `with_instance` for a static member.
     pub(super) fn version_min(&self, with_instance: i16) -> i16 {
         if self.instance.is_some() {
             with_instance
@@ -67,7 +67,7 @@ impl Group {
         }
     }
 
-    /// A line on which no member of the group sits.
+    /// Returns a connection that no member of the group uses.
     pub(super) fn free_line(&self) -> Option<usize> {
         (0..ADMIN_LINE).find(|line| self.members.iter().all(|member| member.line != *line))
     }

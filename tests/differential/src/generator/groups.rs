@@ -1,4 +1,4 @@
-//! Groups: requests that ask about them, and those that err.
+//! Group requests that do not change membership, namely queries and invalid requests.
 
 use wire::api::ApiKey;
 
@@ -10,7 +10,7 @@ use crate::script::RUN;
 use crate::tree::{Tree, body};
 
 impl Generator {
-    /// One step of the walk through a group, or a few that belong together.
+    /// Adds a random group request, or a sequence of related requests.
     pub(super) fn group_step(&mut self) {
         let index = self.chance.below(self.groups.len());
         match self.chance.below(16) {
@@ -27,7 +27,7 @@ impl Generator {
         }
     }
 
-    /// A member to speak for, or a stranger.
+    /// Returns a random member of the group, or `None` if it is empty.
     pub(super) fn speaker(&mut self, index: usize) -> Option<Member> {
         let members = self.groups[index].members.clone();
         (!members.is_empty()).then(|| self.chance.of(&members))
@@ -60,7 +60,7 @@ impl Generator {
         self.send_within(member.line, ApiKey::Heartbeat, versions, body);
     }
 
-    /// A join that is refused at once, and changes nothing.
+    /// Adds a JoinGroup request that is rejected immediately and changes nothing.
     fn refused_join(&mut self, index: usize) {
         let (mut group, kind) = (
             self.groups[index].name.clone(),
@@ -163,7 +163,7 @@ impl Generator {
         );
     }
 
-    /// One more than a group takes is refused at once.
+    /// Adds a JoinGroup request to a full group, which is rejected immediately.
     fn join_full(&mut self, index: usize) {
         let kind = self.groups[index].protocol_type;
         let body = body! {
@@ -223,7 +223,7 @@ impl Generator {
     }
 
     fn delete_groups(&mut self) {
-        // An empty group, one with members, one that nobody knows: whichever it is.
+        // The groups may be empty, active or unknown.
         let count = self.chance.of(&[0, 1, 1, 2]);
         let names: Vec<String> = (0..count).map(|_| self.any_group()).collect();
         self.ask(ApiKey::DeleteGroups, body! { groups_names: names });

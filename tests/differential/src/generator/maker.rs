@@ -1,4 +1,4 @@
-//! A script in the making: what all parts of the walk draw from and add to.
+//! The generator's state, and the helpers that all request generators share.
 
 use std::collections::BTreeMap;
 
@@ -11,37 +11,38 @@ use crate::messages::Form;
 use crate::script::{ADMIN_LINE, Due, Nodes, RUN, Step, nobodys_id};
 use crate::tree::{Earlier, Tree, body};
 
-/// How many topics, groups and users or clients a script has names for.
+/// The number of distinct topic names, group names, and user or client names in a script.
 pub(super) const TOPICS: usize = 4;
 pub(super) const GROUPS: usize = 4;
 pub(super) const NAMES: usize = 3;
 
-/// Numbers of invented ids from here on are those of names; below are those of steps that created
-/// nothing. One request may have both.
+/// Fake topic IDs derived from names start at this number, and lower numbers are for steps that
+/// created no topic. The ranges are disjoint because one request can contain both kinds.
 const UNKNOWN_NAMES_MIN: usize = 1 << 15;
 
-/// A script in the making.
+/// A script under construction.
 pub(super) struct Generator {
     pub(super) chance: Chance,
     pub(super) nodes: Nodes,
     pub(super) steps: Vec<Step>,
     pub(super) groups: Vec<Group>,
-    /// The step that created each topic last.
+    /// The step that most recently created each topic.
     pub(super) created: [Option<usize>; TOPICS],
-    /// Other topics that may be there.
+    /// Other topics that may exist.
     pub(super) others: Vec<String>,
-    /// Makes what must differ differ.
+    /// A counter for unique names and values.
     pub(super) names_next: usize,
-    /// Whether records were deleted.
+    /// Whether the script has sent DeleteRecords.
     pub(super) deleted: bool,
-    /// The steps that asked for producer ids.
+    /// The steps that requested producer IDs.
     pub(super) producers: Vec<usize>,
-    /// How many records the topic has that is kept.
+    /// The log end offset of the stable topic.
     pub(super) kept_end: i64,
 }
 
 impl Generator {
-    /// Adds a step, and returns its number.
+    /// Adds a step and returns its ID. In a cluster, the request may be redirected or copied to
+    /// another node.
     pub(super) fn push(
         &mut self,
         mut line: usize,
@@ -83,13 +84,13 @@ impl Generator {
         id
     }
 
-    /// Adds a request in any version whose answer is due at once.
+    /// Adds a request in a random version. Its response is due immediately.
     pub(super) fn send(&mut self, line: usize, key: ApiKey, body: Tree) -> usize {
         let versions = Form::versions(key);
         self.send_within(line, key, (versions.min, versions.max), body)
     }
 
-    /// The same with bounds on the version.
+    /// Like [`Self::send`], with an inclusive range of versions.
     pub(super) fn send_within(
         &mut self,
         line: usize,
@@ -101,24 +102,24 @@ impl Generator {
         self.push(line, Form { key, version }, body, Due::Now, Vec::new())
     }
 
-    /// A request that concerns no member.
+    /// Like [`Self::send`], on the connection that no group member uses.
     pub(super) fn ask(&mut self, key: ApiKey, body: Tree) -> usize {
         self.send(ADMIN_LINE, key, body)
     }
 
-    /// Creates a topic in the version that tells its id.
+    /// Creates a topic with the CreateTopics version that returns the topic ID.
     pub(super) fn create_by_ids(&mut self, topic: Tree) -> usize {
         let body = body! { topics: vec![topic], timeout_ms: 20_000 };
         self.send_within(ADMIN_LINE, ApiKey::CreateTopics, (7, 7), body)
     }
 
-    /// Returns a number that no call before returned.
+    /// Returns a number that is unique within the script.
     pub(super) fn fresh(&mut self) -> usize {
         self.names_next += 1;
         self.names_next
     }
 
-    /// The name of a topic, most often of one that is there.
+    /// Returns a topic name, usually of an existing topic.
     pub(super) fn any_topic(&mut self) -> String {
         match self.chance.below(12) {
             0 => format!("{RUN}-nowhere"),
@@ -127,7 +128,7 @@ impl Generator {
         }
     }
 
-    /// The id that a topic had when it was created last; of others, one that nobody has.
+    /// Returns the ID from the topic's most recent creation, or an unknown ID if there is none.
     pub(super) fn id_of(&self, name: &str) -> Tree {
         let index = (0..TOPICS).find(|index| topic_name(*index) == name);
         let step = index.and_then(|index| self.created[index]);
@@ -139,19 +140,19 @@ impl Generator {
         step.map_or_else(unknown, |step| Earlier { step, path }.into())
     }
 
-    /// A partition's number, most often of one that is there.
+    /// Returns a partition index, usually of an existing partition.
     pub(super) fn any_partition(&mut self) -> i32 {
         self.chance.of(&[0, 0, 0, 0, 1, 1, 2, 3, 99, -1, i32::MAX])
     }
 
-    /// Some partitions, now and then one of them twice, or none.
+    /// Returns a list of partition indexes, which may be empty or contain duplicates.
     pub(super) fn any_partitions(&mut self) -> Vec<i32> {
         let count = self.chance.of(&[0, 1, 1, 1, 2, 3]);
         (0..count).map(|_| self.any_partition()).collect()
     }
 
-    /// Some topics with some partitions each. None comes twice or is empty: Kafka merges and leaves
-    /// out, and no client asks so.
+    /// Returns distinct topics, each with at least one partition. Kafka merges duplicate topics and
+    /// drops empty ones, and real clients send neither.
     pub(super) fn any_topics(&mut self) -> BTreeMap<String, Vec<i32>> {
         let count = self.chance.of(&[0, 1, 1, 1, 2, 2, 3]);
         let topics = (0..count).map(|_| (self.any_topic(), self.any_partitions()));
@@ -160,7 +161,7 @@ impl Generator {
             .collect()
     }
 
-    /// A name for a user or a client.
+    /// Returns a user name or client ID.
     pub(super) fn any_name(&mut self) -> String {
         match self.chance.below(8) {
             0 => String::new(),
@@ -168,7 +169,7 @@ impl Generator {
         }
     }
 
-    /// The name of a group, most often of one that is there.
+    /// Returns a group ID, usually of an existing group.
     pub(super) fn any_group(&mut self) -> String {
         match self.chance.below(12) {
             0 => format!("{RUN}-nobody"),
@@ -178,7 +179,7 @@ impl Generator {
     }
 }
 
-/// Names that no topic may have.
+/// Invalid topic names.
 pub(super) const BAD_NAMES: [&str; 7] = [
     "",
     ".",
@@ -193,7 +194,7 @@ pub(super) fn topic_name(index: usize) -> String {
     format!("{RUN}-topic-{index}")
 }
 
-/// A topic that is there from the first step to the last.
+/// Returns the name of the topic that exists, with unchanged configs, for the whole script.
 pub(super) fn kept_topic() -> String {
     format!("{RUN}-kept")
 }

@@ -1,4 +1,4 @@
-//! Members that enter, come back and leave, and the shares that follow.
+//! Members that join, rejoin and leave, and the resulting rebalances.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wire::api::ApiKey;
@@ -10,17 +10,17 @@ use crate::script::RUN;
 use crate::script::{ADMIN_LINE, Due};
 use crate::tree::{Earlier, Tree, body};
 
-/// How many members a group takes, by the configuration of both brokers.
+/// The `group.max.size` that both brokers are configured with.
 pub(super) const MEMBERS_MAX: usize = 5;
 
-/// The first version of JoinGroup in which a member without an id is sent away with one.
+/// The first JoinGroup version in which a new member gets MEMBER_ID_REQUIRED.
 const ID_REQUIRED: i16 = 4;
 
-/// The first version of JoinGroup in which a member may have a name of its own.
+/// The first JoinGroup version that supports static membership.
 const WITH_INSTANCE: i16 = 5;
 
 impl Generator {
-    /// A change of who is in the group, carried through until it is stable again.
+    /// Adds a random membership change, and the requests that make the group stable again.
     pub(super) fn membership_step(&mut self, index: usize) {
         let count = self.groups[index].members.len();
         match self.chance.below(10) {
@@ -64,7 +64,8 @@ impl Generator {
         }
     }
 
-    /// Someone who is to enter; one that must ask for an id first has asked.
+    /// Prepares a new member. If it needs a member ID first, this adds the JoinGroup request that
+    /// obtains one.
     fn newcomer(&mut self, index: usize) -> Option<(Member, Form, Tree)> {
         let line = self.groups[index].free_line()?;
         let number = self.fresh();
@@ -91,7 +92,7 @@ impl Generator {
         Some((member, form, id))
     }
 
-    /// The first member: nobody has to be waited for.
+    /// Adds the first member of a group, whose join completes immediately.
     fn enter_empty(&mut self, index: usize) {
         let Some((mut member, form, id)) = self.newcomer(index) else {
             return;
@@ -103,7 +104,7 @@ impl Generator {
         self.share(index);
     }
 
-    /// One more: all others are called back.
+    /// Adds a member to a non-empty group, which makes all other members rejoin.
     fn enter(&mut self, index: usize) {
         let Some((mut member, form, id)) = self.newcomer(index) else {
             return;
@@ -125,7 +126,7 @@ impl Generator {
         }
     }
 
-    /// Someone looks at the groups while one of them rebalances.
+    /// Sometimes describes or lists groups in the middle of a rebalance.
     fn look_on(&mut self) {
         match self.chance.below(12) {
             0 => self.describe_groups(),
@@ -134,8 +135,8 @@ impl Generator {
         }
     }
 
-    /// Every member that is not parked yet hears that the group rebalances, and joins again; the
-    /// last one releases all.
+    /// Rejoins every member that is not parked yet. The last JoinGroup request releases all the
+    /// others.
     fn call_back(&mut self, index: usize, mut parked: Vec<usize>) {
         let members = self.groups[index].members.clone();
         let mut absent: Vec<usize> = (0..members.len())
@@ -168,7 +169,7 @@ impl Generator {
         }
     }
 
-    /// The leader hands out the parts, and everybody gets theirs.
+    /// Syncs all members. The leader goes last and provides the assignments.
     fn share(&mut self, index: usize) {
         let (members, leader) = (
             self.groups[index].members.clone(),
@@ -245,7 +246,7 @@ impl Generator {
         );
     }
 
-    /// Someone asks for an id, and leaves before using it.
+    /// Adds a member that obtains an ID and leaves before joining with it.
     fn come_and_go(&mut self, index: usize) {
         let Some(line) = self.groups[index].free_line() else {
             return;
@@ -263,7 +264,7 @@ impl Generator {
             path: "member_id".to_owned(),
         };
         self.leave_body(index, line, id.into(), None);
-        // For Kafka, whoever leaves has the others share anew.
+        // In Kafka, even a pending member's departure triggers a rebalance.
         if !self.groups[index].members.is_empty() {
             self.call_back(index, Vec::new());
             self.share(index);
@@ -282,7 +283,7 @@ impl Generator {
         self.send_within(line, ApiKey::LeaveGroup, versions, body);
     }
 
-    /// A follower that changed nothing gets the current generation again.
+    /// Rejoins a follower with unchanged metadata, which returns the current generation.
     fn rejoin_unchanged(&mut self, index: usize) {
         let (members, leader) = (
             self.groups[index].members.clone(),
@@ -298,7 +299,7 @@ impl Generator {
         self.groups[index].members[at].joined = step;
     }
 
-    /// A leader that joins again, or a member that changed what it can do, has all share anew.
+    /// Rejoins the leader, or a follower with new metadata. Either triggers a rebalance.
     fn rejoin_and_share(&mut self, index: usize) {
         let leader = self.groups[index].leader;
         let count = self.groups[index].members.len();
@@ -325,7 +326,7 @@ impl Generator {
         self.share(index);
     }
 
-    /// A static member comes back without its id, and gets a new one; the old one is fenced.
+    /// Rejoins a static member without its member ID. It gets a new ID, and the old one is fenced.
     fn static_return(&mut self, index: usize) {
         let members = self.groups[index].members.clone();
         let Some(at) = (0..members.len()).find(|at| members[*at].instance.is_some()) else {
@@ -334,7 +335,7 @@ impl Generator {
         let old = &members[at];
         let mut new = old.clone();
         if self.chance.once_in(2) {
-            // It says something else of itself, but what all would choose stays the same.
+            // Change the member's metadata without changing the protocol that the group selects.
             new.number = self.fresh();
         }
         let form = self.join_form(&new);
@@ -345,19 +346,19 @@ impl Generator {
         self.commit_as(index, old);
     }
 
-    /// A member asks for its part again.
+    /// Repeats a member's SyncGroup request.
     fn share_again(&mut self, index: usize) {
         if let Some(member) = self.speaker(index) {
             self.sync(index, &member, Vec::new(), Due::Now, Vec::new());
         }
     }
 
-    /// One member leaves, and the others share anew.
+    /// Removes one member and rebalances the rest.
     fn leave(&mut self, index: usize) {
         let (count, leader) = (self.groups[index].members.len(), self.groups[index].leader);
         let at = self.chance.below(count);
         if at == leader && count > 2 {
-            // Kafka makes any of the others leader, by chance.
+            // Kafka would pick an arbitrary member as the new leader.
             return;
         }
         let member = self.groups[index].members.remove(at);
@@ -381,7 +382,7 @@ impl Generator {
         self.share(index);
     }
 
-    /// All members leave, as an administrator has them leave.
+    /// Removes all members in one request, as an admin client does.
     pub(super) fn everybody_leaves(&mut self, index: usize) {
         let members = std::mem::take(&mut self.groups[index].members);
         if members.is_empty() {
@@ -396,7 +397,7 @@ impl Generator {
     }
 }
 
-/// What a member can do, in the order of its preference.
+/// Returns the protocols that a member supports, in order of preference.
 pub(super) fn protocols(protocol_type: &str, number: usize) -> Vec<Tree> {
     let metadata = |protocol: &str| {
         let own = format!("{protocol} {number}");
@@ -413,8 +414,7 @@ pub(super) fn protocols(protocol_type: &str, number: usize) -> Vec<Tree> {
     names.map(protocol).collect()
 }
 
-/// What a consumer says that it reads, in version 0 of the consumers' own protocol: the first
-/// topic, and bytes of its own.
+/// Encodes a version 0 consumer subscription to the first topic, with `own` as the user data.
 fn subscription(own: &str) -> Bytes {
     let topic = topic_name(0);
     let mut bytes = BytesMut::new();

@@ -1,8 +1,8 @@
-//! Makes a script from a seed.
+//! Generates a script from a seed.
 //!
-//! A script is a random walk over a few topics, groups and users. What is random is which request
-//! comes next, its version, and which of its fields are wrong; what is not is when a group's parked
-//! answers are due, for which each group is followed by a model ([`group`]).
+//! A script is a random walk over a few topics, groups and users. The choice of request, its
+//! version and its invalid fields are random. A [`model`] of each group determines when the
+//! responses to parked requests are due. Start at [`script`].
 
 mod administration;
 mod configs;

@@ -1,4 +1,4 @@
-//! How far groups have read: committed, asked for, forgotten; by members and by those that are none.
+//! Requests that commit, fetch and delete offsets, from both members and non-members.
 
 use wire::api::ApiKey;
 
@@ -8,8 +8,9 @@ use crate::script::ADMIN_LINE;
 use crate::script::RUN;
 use crate::tree::{Earlier, Tree, body};
 
-/// An offset that is not refused. Who commits without a generation, whatever member it names, makes
-/// the group; if every offset is refused, Kafka remembers that group until it restarts.
+/// Returns an offset that is always accepted. A commit without a generation creates the group,
+/// whichever member it names. If all its offsets were rejected, Kafka would remember that group
+/// until a restart.
 fn kept_offset() -> Tree {
     let path = "topics.0.topic_id".to_owned();
     let id = Earlier { step: 0, path };
@@ -17,7 +18,7 @@ fn kept_offset() -> Tree {
     body! { name: kept_topic(), topic_id: id, partitions: vec![partition] }
 }
 
-/// Who commits: generation, member, name of its own.
+/// The identity that an OffsetCommit request claims.
 struct Committer {
     line: usize,
     group: String,
@@ -27,7 +28,7 @@ struct Committer {
 }
 
 impl Generator {
-    /// One step of the walk through offsets.
+    /// Adds a random offset request.
     pub(super) fn offset_step(&mut self) {
         match self.chance.below(8) {
             0..=2 => self.commit(),
@@ -42,7 +43,7 @@ impl Generator {
         }
     }
 
-    /// A member commits, and says nothing wrong of itself.
+    /// Adds a commit with a member's correct identity.
     pub(super) fn commit_as(&mut self, index: usize, member: &Member) {
         let committer = Committer {
             line: member.line,
@@ -54,7 +55,7 @@ impl Generator {
         self.commit_by(committer);
     }
 
-    /// Someone commits who may be wrong about anything.
+    /// Adds a commit whose identity may be invalid in any field.
     fn commit(&mut self) {
         let index = self.chance.below(self.groups.len());
         let mut committer = Committer {
@@ -136,7 +137,7 @@ impl Generator {
         }
     }
 
-    /// A group to ask about, which may be one that has no members.
+    /// Returns a group ID, sometimes of a group that has offsets but no members.
     fn asked_group(&mut self) -> String {
         if self.chance.once_in(4) {
             format!("{RUN}-simple")
@@ -162,8 +163,8 @@ impl Generator {
         self.ask(ApiKey::OffsetFetch, body);
     }
 
-    /// Topics whose offsets are asked for; null for all. In requests about many groups, topics also
-    /// have ids.
+    /// Returns the topics of an OffsetFetch request, or null for all topics. Requests for multiple
+    /// groups also carry topic IDs.
     fn asked_topics(&mut self, with_ids: bool) -> Tree {
         if self.chance.once_in(3) {
             return Tree::Null;

@@ -1,4 +1,4 @@
-//! Logs: their ends, their sizes, and who wrote to them.
+//! Requests that write to logs or query their offsets, sizes and producers.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,15 @@ use wire::messages::list_offsets::{LATEST, MAX_TIMESTAMP};
 use super::maker::{Generator, TOPICS, topic_name};
 use crate::tree::{Earlier, Tree, body};
 
-/// When the first record was written. No clock is asked: retention must not run during a test.
+/// The timestamp of the first record. It is fixed and in the past, so retention must not run during
+/// a test.
 const FIRST_MS: i64 = 1_700_000_000_000;
 
-/// Ids of producers from here on are given out by no broker.
+/// Producer IDs from this value up are never allocated by a broker.
 const PRODUCER_ID_MIN: i64 = 7_000_000_000;
 
 impl Generator {
-    /// One step of the walk through logs.
+    /// Adds a random log request.
     pub(super) fn record_step(&mut self) {
         match self.chance.below(12) {
             0 | 1 => self.produce_step(),
@@ -31,7 +32,7 @@ impl Generator {
         }
     }
 
-    /// Some records for the first partition of a topic.
+    /// Produces a batch to partition 0 of a random topic.
     pub(super) fn produce_step(&mut self) {
         let topic = topic_name(self.chance.below(TOPICS));
         let id = self.id_of(&topic);
@@ -45,7 +46,7 @@ impl Generator {
         );
     }
 
-    /// A batch of some records, and how many they are.
+    /// Returns a small batch and its record count.
     pub(super) fn batch(&mut self) -> (Bytes, i64) {
         let mut batch = BatchBuilder::new(Compression::None);
         if self.chance.once_in(3) {
@@ -67,7 +68,7 @@ impl Generator {
         (records, count)
     }
 
-    /// A producer that nobody has seen, so that nothing is out of its order.
+    /// Returns an unused producer ID, so that the batch cannot be out of sequence.
     fn new_producer(&mut self) -> Producer {
         Producer {
             id: ProducerId(PRODUCER_ID_MIN + i64::try_from(self.fresh()).unwrap_or(0)),
@@ -76,7 +77,7 @@ impl Generator {
         }
     }
 
-    /// Some topics, each with some partitions made by `partition`, none of them twice.
+    /// Returns random topics with distinct partitions, each built by `partition`.
     fn topics_with(
         &mut self,
         (name_field, list): (&'static str, &'static str),
@@ -102,7 +103,8 @@ impl Generator {
                 generator
                     .chance
                     .of(&[-1, -1, -2, -2, -3, -4, -5, -6, -7, 0, known, i64::MAX]);
-            // Of a log that may be empty, Kafka tells the newest record that was deleted.
+            // If the log has been emptied, Kafka returns the newest deleted record for
+            // MAX_TIMESTAMP.
             let newest_deleted = time == MAX_TIMESTAMP && generator.deleted;
             let time = if newest_deleted { LATEST } else { time };
             let epoch = generator.chance.of(&[-1, -1, -1, 0, 1, -2]);
@@ -168,7 +170,8 @@ impl Generator {
         self.producers.push(step);
     }
 
-    /// Where logs are; then some are moved to where they are, or nowhere.
+    /// Describes the log directories, and sometimes moves replicas to their current directory or an
+    /// invalid one.
     fn log_dirs(&mut self) {
         let topics = self.topics_with(("topic", "partitions"), |_, index| index.into());
         let topics = if self.chance.once_in(4) {

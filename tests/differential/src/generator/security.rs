@@ -1,4 +1,4 @@
-//! Access rules, passwords and quotas.
+//! Requests for ACLs, SCRAM credentials and quotas.
 
 use bytes::Bytes;
 use wire::api::ApiKey;
@@ -6,7 +6,7 @@ use wire::api::ApiKey;
 use super::maker::{Generator, NAMES, name};
 use crate::tree::{Tree, body};
 
-/// The keys of quotas, some of which are none, with values. None of them slows a script down.
+/// Valid and invalid quota keys and values. None is low enough to throttle a script.
 const QUOTAS: [(&str, f64); 10] = [
     ("producer_byte_rate", 1_048_576.0),
     ("consumer_byte_rate", 2_097_152.0),
@@ -20,10 +20,10 @@ const QUOTAS: [(&str, f64); 10] = [
     ("no_such_quota", 1.0),
 ];
 
-/// An address that nobody connects from.
+/// An address from the documentation range, which no client connects from.
 const ADDRESS: &str = "192.0.2.1";
 
-/// The keys of quotas that clients and users have, and those that addresses have.
+/// The quota keys for clients and users. Those for IP addresses follow.
 const CLIENT_QUOTAS: &[&str] = &[
     "producer_byte_rate",
     "consumer_byte_rate",
@@ -33,7 +33,7 @@ const CLIENT_QUOTAS: &[&str] = &[
 const ADDRESS_QUOTAS: &[&str] = &["connection_creation_rate"];
 
 impl Generator {
-    /// One step of the walk through security and quotas.
+    /// Adds a random security or quota request.
     pub(super) fn security_step(&mut self) {
         match self.chance.below(10) {
             0 => self.describe_acls(),
@@ -46,7 +46,8 @@ impl Generator {
         }
     }
 
-    /// Takes away what may be left, passwords and quotas, so that the next script finds none.
+    /// Deletes all credentials and quotas that a script can create, so that the next script finds
+    /// none.
     pub(super) fn forget_security(&mut self) {
         for mechanism in [1_i8, 2] {
             let deletions: Vec<Tree> = (0..NAMES)
@@ -108,7 +109,7 @@ impl Generator {
 
     fn describe_passwords(&mut self) {
         let count = self.chance.of(&[1, 1, 2]);
-        // Never all of them: other runs may have left some.
+        // Never request all users, because earlier runs may have left some behind.
         let users: Vec<Tree> = (0..count)
             .map(|_| body! { name: self.any_name() })
             .collect();
@@ -138,7 +139,7 @@ impl Generator {
         self.ask(ApiKey::AlterUserScramCredentials, body);
     }
 
-    /// The name of someone who may have a quota.
+    /// Returns a name for a quota entity of type `kind`.
     fn any_quota_name(&mut self, kind: &str) -> String {
         if kind == "ip" && !self.chance.once_in(4) {
             return ADDRESS.to_owned();
@@ -205,12 +206,12 @@ impl Generator {
     }
 }
 
-/// Part of who has a quota; without a name, all that have none of their own.
+/// Returns one component of a quota entity. Without a name, it is the default entity of its type.
 fn part(kind: &str, name: Option<&str>) -> Tree {
     body! { entity_type: kind, entity_name: name }
 }
 
-/// Everyone who may have quotas of clients and users.
+/// Returns every client and user entity that a script can set quotas on.
 fn clients() -> Vec<Vec<Tree>> {
     let names: Vec<String> = (0..NAMES).map(name).collect();
     let named = names.iter().map(|name| Some(name.as_str()));
@@ -226,7 +227,7 @@ fn clients() -> Vec<Vec<Tree>> {
     clients
 }
 
-/// Takes away all quotas with these keys.
+/// Returns an entry that removes the given quotas from `entity`.
 fn removal(entity: Vec<Tree>, keys: &[&str]) -> Tree {
     let ops = keys.iter().map(|key| body! { key: *key, remove: true });
     body! { entity: entity, ops: ops.collect::<Vec<Tree>>() }

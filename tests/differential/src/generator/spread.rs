@@ -1,8 +1,8 @@
-//! What becomes of a request that is made for one broker when there are three.
+//! Adapts requests that were generated for one broker to a three-node cluster.
 //!
-//! Node 1 coordinates all groups and leads all partitions until a script moves them, so the walk's models
-//! hold. The other nodes get a part of the requests that any node serves, and copies of those that they have to
-//! refuse.
+//! Node 1 coordinates all groups and leads all partitions until a script moves them, so the
+//! generator's models stay valid. The other nodes receive some of the requests that any node can
+//! handle, and copies of requests that they must reject.
 
 use wire::api::ApiKey;
 use wire::messages::find_coordinator::KEY_TRANSACTION;
@@ -13,23 +13,25 @@ use crate::messages::Form;
 use crate::script::OTHER_LINES;
 use crate::tree::{Tree, body};
 
-/// The replicas of topics with one, two and three partitions. Node 3 lacks the one whose records are read.
+/// The replicas for topics with one, two and three partitions. Node 3 has no replica of the stable
+/// topic.
 const PLACES: [&[i32]; 3] = [&[1, 2], &[1, 3, 2], &[1, 3]];
 
-/// From this version on followers serve fetches, with a high watermark that lags.
+/// The first Fetch version that followers serve. Their high watermark lags behind the leader's.
 const FOLLOWERS_SERVE_FROM: i16 = 11;
 
-/// Which nodes get a request.
+/// The nodes that receive a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     First,
-    /// The node of this line does, and the first does not.
+    /// Only the node on this connection.
     Instead(usize),
-    /// The node of this line does, and then the first.
+    /// The node on this connection, and then node 1.
     Also(usize),
 }
 
-/// `kept` is the topic whose records are read.
+/// Chooses the nodes that receive a request. `stable` is the name of the topic whose records are
+/// read.
 pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str) -> Route {
     if chance.once_in(2) {
         return Route::First;
@@ -42,7 +44,8 @@ pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str)
         | ApiKey::AlterPartitionReassignments
         | ApiKey::ElectLeaders
         | ApiKey::AlterClientQuotas => Route::Instead(line),
-        // They name the first node, or what only it has told. Nobody coordinates transactions in riverrun.
+        // These refer to node 1 or to values that only it returned. riverrun has no transaction
+        // coordinator.
         ApiKey::AlterConfigs
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::AlterReplicaLogDirs
@@ -59,7 +62,7 @@ pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str)
                 Route::First
             }
         }
-        // Any node of Kafka refuses what is invalid; in riverrun the coordinator does.
+        // Any Kafka node rejects an invalid request, but in riverrun only the coordinator does.
         ApiKey::JoinGroup if request.int_at("session_timeout_ms") != Some(TIMEOUT_MS.into()) => {
             Route::First
         }
@@ -68,7 +71,7 @@ pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str)
     }
 }
 
-/// Leaves nothing to a cluster's choice or timing: where replicas are, and when records are committed.
+/// Rewrites a request so that replica placement and commit timing do not depend on the cluster.
 pub(super) fn determine(key: ApiKey, request: &mut Tree) {
     let mut topics = request.list_at("topics").to_vec();
     let is_only_checked = request.at("validate_only") == Some(&Tree::Bool(true));
@@ -88,7 +91,7 @@ pub(super) fn determine(key: ApiKey, request: &mut Tree) {
     }
 }
 
-/// Names the replicas of a new topic, if the cluster would choose them.
+/// Gives a new topic an explicit replica assignment if the cluster would otherwise choose one.
 fn place(topic: &mut Tree) {
     let count = match topic.int_at("num_partitions") {
         Some(-1) => 1,

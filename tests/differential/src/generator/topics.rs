@@ -1,4 +1,4 @@
-//! Topics: created, deleted, widened, told.
+//! Requests that create, delete, expand and describe topics.
 
 use wire::api::ApiKey;
 
@@ -8,15 +8,15 @@ use crate::script::RUN;
 use crate::script::{ADMIN_LINE, Due, NOBODYS_ID};
 use crate::tree::{Tree, body};
 
-/// The longest name that a topic may have.
+/// The maximum length of a topic name.
 const NAME_LENGTH_MAX: usize = 249;
 
-/// The first versions that know topics by their ids.
+/// The first versions that can identify topics by ID.
 const METADATA_BY_ID: i16 = 12;
 const DELETE_BY_ID: i16 = 6;
 
 impl Generator {
-    /// One step of the walk through topics.
+    /// Adds a random topic request.
     pub(super) fn topic_step(&mut self) {
         match self.chance.below(12) {
             0 | 1 => self.create_topics(),
@@ -28,13 +28,14 @@ impl Generator {
         }
     }
 
-    /// A topic comes back, in the version that tells its id.
+    /// Recreates one of the standard topics, using the version that returns its ID.
     fn create_again(&mut self) {
         let index = self.chance.below(TOPICS);
         let count = self.chance.of(&[1, 2, 3, 4]);
         let topic = body! { name: topic_name(index), num_partitions: count, replication_factor: 1 };
         let step = self.create_by_ids(topic);
-        // If it was there already, nobody knows its id from this answer; then none is asked for.
+        // If the topic already exists, the response has no ID and later requests use an unknown
+        // one.
         self.created[index] = Some(step);
     }
 
@@ -56,7 +57,7 @@ impl Generator {
         self.ask(ApiKey::CreateTopics, body);
     }
 
-    /// A topic may be there from now on, and nobody knows its id.
+    /// Records that a topic may now exist, with an ID that the script does not know.
     fn note_created(&mut self, name: &str) {
         match (0..TOPICS).find(|index| topic_name(*index) == name) {
             Some(index) => self.created[index] = None,
@@ -114,7 +115,7 @@ impl Generator {
         let count = self.chance.of(&[1, 1, 2]);
         (0..count)
             .map(|_| {
-                // Never null: Kafka looks at what else is wrong first.
+                // Never send a null value, because Kafka reports other errors first.
                 let (name, value) = self.config();
                 body! { name: name, value: value.unwrap_or("1") }
             })
@@ -217,7 +218,8 @@ impl Generator {
     }
 
     fn describe_partitions(&mut self) {
-        // Never all of them: other runs may have left some. Never one without a name: Kafka fails.
+        // Never request all topics, because earlier runs may have left some behind. Never send an
+        // empty name, which makes Kafka fail.
         let count = self.chance.of(&[1, 1, 2, 3]);
         let names: Vec<String> = (0..count).map(|_| self.any_topic()).collect();
         let names = names.into_iter().filter(|name| !name.is_empty());

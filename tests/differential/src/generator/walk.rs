@@ -1,4 +1,4 @@
-//! The walk: a beginning, as many steps as are wanted, an end that leaves nothing behind.
+//! The top level of script generation, which consists of setup, a random walk and cleanup.
 
 use wire::api::ApiKey;
 
@@ -8,23 +8,23 @@ use crate::chance::Chance;
 use crate::script::{ADMIN_LINE, Nodes, Script};
 use crate::tree::body;
 
-/// A part of the walk, so that a run may look at one alone.
+/// A category of requests. `--only` restricts a run to some of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Theme {
-    /// Members, generations, and what groups tell of them.
+    /// Group membership and group queries.
     Groups,
-    /// How far groups have read.
+    /// Committed offsets.
     Offsets,
     /// Topics, partitions and configs.
     Topics,
-    /// Logs: what is read of them, their ends, producers, sizes.
+    /// Produce, fetch and log queries.
     Records,
-    /// All that concerns the cluster as a whole.
+    /// Cluster administration, security and quotas.
     Cluster,
 }
 
 impl Theme {
-    /// Every theme with its name; those named more often come more often.
+    /// Every theme with its command-line name.
     pub(crate) const ALL: &[(&'static str, Self)] = &[
         ("groups", Self::Groups),
         ("offsets", Self::Offsets),
@@ -34,7 +34,7 @@ impl Theme {
     ];
 }
 
-/// Makes the script of a seed with at least so many steps.
+/// Generates the script for a seed, with at least `steps` steps.
 pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) -> Script {
     let mut generator = Generator {
         chance: Chance::new(seed),
@@ -71,7 +71,7 @@ pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) ->
 }
 
 impl Generator {
-    /// Something to start from.
+    /// Creates the initial topics and produces a first batch.
     fn begin(&mut self) {
         let kept = body! { name: kept_topic(), num_partitions: 1, replication_factor: 1 };
         self.create_by_ids(kept);
@@ -85,13 +85,13 @@ impl Generator {
         self.produce_step();
     }
 
-    /// Leaves nothing behind that could meet another run.
+    /// Deletes the state that could affect a later run.
     fn end(&mut self) {
         for index in 0..GROUPS {
             self.everybody_leaves(index);
         }
         let mut names: Vec<String> = (0..GROUPS).map(group_name).collect();
-        // The one group whose name has nothing of the run.
+        // This is the only group whose ID does not contain the run's name.
         names.push(String::new());
         self.ask(ApiKey::DeleteGroups, body! { groups_names: names });
         let mut names: Vec<String> = (0..TOPICS).map(topic_name).collect();
