@@ -1,17 +1,14 @@
-//! One connection to a broker, without the socket: frames go out, frames come in.
+//! The sans-IO state of one broker connection: version negotiation, and matching responses to
+//! requests.
 //!
-//! ```text
-//!   greet() ─► frame out        frame in ─► greeted()  ─► Again(frame out) | Ready
-//!   request(message) ─► frame out, a place in the line of unanswered requests
-//!   frame in ─► answered() ─► Answer ─► decode::<Request>()
-//! ```
-//!
-//! No clock and no I/O: whoever owns the socket carries the bytes. A frame out has its length in
-//! front; a frame in comes without it.
+//! The owner of the socket moves the bytes. Outgoing frames include their length prefix, and
+//! incoming frames must have it removed. Start with [`Connection::start_negotiation`], then call
+//! [`Connection::request`] for each request and [`Connection::handle_response`] for each frame.
 //!
 //! Invariants:
-//! 1. Answers come in the order of the requests (the protocol's promise; checked).
-//! 2. Nothing but the greeting is sent before the broker's versions are known.
+//! 1. Responses arrive in request order. The protocol guarantees this, and the connection checks
+//!    it.
+//! 2. Only ApiVersions requests are sent until the broker's versions are known.
 
 use std::collections::VecDeque;
 
@@ -26,11 +23,11 @@ use wire::{Call, Message, frame};
 use crate::error::{BrokerError, Error};
 use crate::versions::Versions;
 
-/// What this client says it is made of.
+/// The client software name sent in ApiVersions requests.
 const SOFTWARE_NAME: &str = "riverrun";
 const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A connection without its socket.
+/// The protocol state of a connection, without the socket.
 #[derive(Debug)]
 pub struct Connection {
     client_id: Option<Text>,
@@ -46,43 +43,38 @@ struct Unanswered {
     version: i16,
 }
 
-/// A request on its way out.
+/// An encoded request that is ready to be written to the socket.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// What the answer will carry.
     pub correlation_id: i32,
-    /// The version it is written in.
     pub version: i16,
-    /// The pieces of one frame, its length in front.
+    /// The buffers that make up the frame, including its length prefix.
     pub pieces: Vec<Bytes>,
 }
 
-/// What follows the answer to a greeting.
+/// The next step after an ApiVersions response.
 #[derive(Clone, Debug)]
 pub enum Greeted {
-    /// The broker does not know our newest greeting: send this one.
+    /// The broker does not support that version of ApiVersions. Send this older request instead.
     Again(Outgoing),
-    /// The versions are known.
+    /// The broker's versions are known, and the connection can be used.
     Ready,
 }
 
-/// An answer, undecoded.
+/// A response whose body has not been decoded yet.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// That of the request.
     pub correlation_id: i32,
     /// The API of the request.
     pub key: ApiKey,
     /// The version of the request.
     pub version: i16,
-    /// What follows the header.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// Reads the body as the answer to a request of type `C`.
-    ///
-    /// *Errors*: [`Error::OtherApi`], [`Error::Malformed`].
+    /// Decodes the body as the response to a request of type `C`. Fails if the body is malformed or
+    /// belongs to another API.
     pub fn decode<C: Call>(&self) -> Result<C::Response, Error> {
         if self.key != C::KEY {
             return Err(Error::OtherApi {
@@ -95,7 +87,6 @@ impl Answer {
 }
 
 impl Connection {
-    /// Makes a connection whose client calls itself `client_id`.
     pub fn new(client_id: &str) -> Self {
         Self {
             client_id: Text::new(Bytes::copy_from_slice(client_id.as_bytes())),
@@ -105,19 +96,18 @@ impl Connection {
         }
     }
 
-    /// Returns what the broker serves, once it was greeted.
+    /// Returns the broker's supported versions, once negotiation has finished.
     pub fn versions(&self) -> Option<&Versions> {
         self.versions.as_ref()
     }
 
-    /// Returns how many requests wait for their answers.
+    /// Returns the number of requests that are waiting for a response.
     pub fn unanswered(&self) -> usize {
         self.unanswered.len()
     }
 
-    /// Asks the broker for its versions, in the newest form that we know.
-    ///
-    /// *Errors*: [`Error::Unencodable`], for a client id beyond 32,767 bytes.
+    /// Encodes an ApiVersions request in the newest version that this client supports. Fails if the
+    /// client ID is longer than 32,767 bytes.
     pub fn greet(&mut self) -> Result<Outgoing, Error> {
         self.greet_in(ApiKey::ApiVersions.api().served.max)
     }
@@ -130,20 +120,18 @@ impl Connection {
         self.send(&request, version, Answered::Yes)
     }
 
-    /// Takes the answer to a greeting.
-    ///
-    /// *Errors*: [`Error::Refused`] if the broker serves no version of the greeting that we know;
-    /// otherwise as [`Self::answered`].
+    /// Handles an ApiVersions response. Fails with [`Error::Refused`] if the broker supports none
+    /// of this client's ApiVersions versions, and otherwise like [`Self::handle_response`].
     pub fn greeted(&mut self, frame: &Bytes) -> Result<Greeted, Error> {
         let answer = self.answered(frame)?;
         let unsupported = ErrorCode::UnsupportedVersion.code();
-        // An answer that refuses the version is written in version 0, whatever was asked.
+        // An `UNSUPPORTED_VERSION` response is always encoded in version 0.
         let refused = answer.body.first_chunk() == Some(&unsupported.to_be_bytes());
         let version = if refused { 0 } else { answer.version };
         let response = api_versions::Response::decode(&answer.body, version)?;
         let versions = Versions::of(&response);
         if refused {
-            // Brokers before KIP-511 name no versions beside the refusal.
+            // Brokers that predate KIP-511 do not list their versions in this error response.
             let next = versions.choose(ApiKey::ApiVersions, answer.version - 1);
             let next = next.unwrap_or(0);
             if next < answer.version {
@@ -156,16 +144,13 @@ impl Connection {
         Ok(Greeted::Ready)
     }
 
-    /// Writes a request in the highest version that both sides know.
-    ///
-    /// *Errors*: [`Error::NotServed`], [`Error::Unencodable`].
+    /// Encodes a request in the highest version that both sides support. Fails if there is no such
+    /// version or the request cannot be expressed in it.
     pub fn request<C: Call>(&mut self, message: &C) -> Result<Outgoing, Error> {
         self.request_at_most(message, i16::MAX)
     }
 
-    /// Writes a request in the highest version up to `version_max` that both sides know.
-    ///
-    /// *Errors*: as [`Self::request`].
+    /// Like [`Self::request`], but uses a version no higher than `version_max`.
     pub fn request_at_most<C: Call>(
         &mut self,
         message: &C,
@@ -175,9 +160,7 @@ impl Connection {
         self.send(message, version, Answered::Yes)
     }
 
-    /// Writes a request that the broker will not answer: Produce with acks 0.
-    ///
-    /// *Errors*: as [`Self::request`].
+    /// Encodes a request that gets no response, which means a Produce request with `acks=0`.
     pub fn request_unanswered<C: Call>(
         &mut self,
         message: &C,
@@ -187,10 +170,8 @@ impl Connection {
         self.send(message, version, Answered::No)
     }
 
-    /// Takes a frame that came in: the answer to the oldest request.
-    ///
-    /// *Errors*: [`Error::UnexpectedAnswer`], [`Error::Malformed`]; the connection is of no more use
-    /// then.
+    /// Matches an incoming frame with the oldest request in flight. Fails if the header is
+    /// malformed or has the wrong correlation ID, after which the connection must be closed.
     pub fn answered(&mut self, frame: &Bytes) -> Result<Answer, Error> {
         let oldest = self.unanswered.pop_front();
         let Some(oldest) = oldest else {
@@ -254,7 +235,7 @@ mod tests {
 
     use super::*;
 
-    /// A frame without its length, as the socket's owner hands it over.
+    /// Encodes a response frame without its length prefix, as the socket's owner would pass it in.
     fn answer<M: Message>(correlation_id: i32, message: &M, version: i16) -> Bytes {
         let header = ResponseHeader { correlation_id };
         let whole = frame::response(header, message, version).unwrap().concat();

@@ -1,4 +1,4 @@
-//! What can go wrong between a client and its brokers.
+//! The client's error types.
 
 use std::fmt;
 use std::io;
@@ -8,40 +8,36 @@ use types::{ErrorCode, NodeId};
 use wire::api::ApiKey;
 use wire::{Malformed, Unencodable};
 
-/// An error code that a broker answered with, and its words if it had any.
+/// An error code returned by a broker, with its optional message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerError {
-    /// The number on the wire.
     pub code: i16,
-    /// What the broker says about it.
     pub message: Option<String>,
 }
 
 impl BrokerError {
-    /// Makes an error of a code and message from the wire; `None` for code 0, success.
+    /// Wraps an error code and message from the wire. Returns `None` for code 0, which means
+    /// success.
     pub fn of(code: i16, message: Option<String>) -> Option<Self> {
         (code != ErrorCode::None.code()).then_some(Self { code, message })
     }
 
-    /// Turns a code and message from the wire into a result.
-    ///
-    /// *Errors*: itself, unless the code is 0.
+    /// Converts an error code and message from the wire into a `Result`.
     pub fn check(code: i16, message: Option<String>) -> Result<(), Self> {
         Self::of(code, message).map_or(Ok(()), Err)
     }
 
-    /// Returns the code by its name; `None` for a number that we do not know.
+    /// Returns the code as an [`ErrorCode`], or `None` if this client does not recognize it.
     pub fn known(&self) -> Option<ErrorCode> {
         ErrorCode::from_wire(self.code)
     }
 
-    /// Returns whether the same request may succeed later.
+    /// Returns whether the same request may succeed if it is retried.
     pub fn is_retriable(&self) -> bool {
         self.known().is_some_and(ErrorCode::is_retriable)
     }
 }
 
-/// A refusal without words.
 impl From<ErrorCode> for BrokerError {
     fn from(code: ErrorCode) -> Self {
         Self {
@@ -66,104 +62,79 @@ impl fmt::Display for BrokerError {
 
 impl std::error::Error for BrokerError {}
 
-/// What can go wrong between a client and its brokers.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// An address that is not `host:port`.
     #[error("{address:?} is not host:port")]
-    InvalidAddress {
-        /// What was given.
-        address: String,
-    },
-    /// Nobody can be reached at an address.
+    InvalidAddress { address: String },
     #[error("cannot connect to {address}")]
     Unreachable {
         address: String,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// A connection broke; what was asked may or may not have been done.
+    /// A connection failed. Requests in flight may or may not have been executed.
     #[error("the connection to {address} failed")]
     Broken {
-        /// The broker's address.
         address: String,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// Something did not happen in time.
     #[error("{what} took longer than {limit:?}")]
     TimedOut {
-        /// What was waited for.
+        /// The operation that timed out.
         what: &'static str,
-        /// How long.
         limit: Duration,
     },
-    /// An answer does not follow the protocol.
     #[error("malformed response")]
     Malformed(#[from] Malformed),
-    /// A request cannot be said in the versions that the broker serves.
+    /// The request cannot be expressed in any version that the broker supports.
     #[error("the broker is too old for this request")]
     Unencodable(#[from] Unencodable),
-    /// The broker serves no version of an API that we know.
+    /// The broker and this client have no version of the API in common.
     #[error("the broker does not support {key}")]
     NotServed { key: ApiKey },
-    /// An answer came to no request, or to another than the oldest.
+    /// A response does not match the oldest request in flight.
     #[error("a response has correlation ID {got} instead of {want:?}")]
     UnexpectedAnswer {
-        /// The correlation id received.
         got: i32,
-        /// That of the oldest unanswered request.
+        /// The correlation ID of the oldest request in flight, if there is one.
         want: Option<i32>,
     },
-    /// An answer is read as that of another API.
+    /// A response was decoded with the message type of another API.
     #[error("a response to {got} cannot be read as one to {want}")]
-    OtherApi {
-        /// The API of the request that was answered.
-        got: ApiKey,
-        /// The API it was read as.
-        want: ApiKey,
-    },
-    /// The broker refused something.
+    OtherApi { got: ApiKey, want: ApiKey },
+    /// The broker returned an error code.
     #[error("{subject}")]
     Refused {
-        /// The topic, partition or API that the refusal is about.
+        /// The topic, partition or API that the error applies to.
         subject: String,
         #[source]
         refusal: BrokerError,
     },
-    /// A partition that the cluster does not have.
     #[error("{topic} has no partition {partition}")]
-    NoPartition {
-        topic: String,
-        /// The partition asked for.
-        partition: i32,
-    },
-    /// The connection to a node ended just before it was used.
+    NoPartition { topic: String, partition: i32 },
+    /// The connection to a node closed just before it was used.
     #[error("the connection is closed")]
     NotLinked,
-    /// A node that the cluster's metadata does not name.
+    /// The node is not in the cluster metadata.
     #[error("the address of node {node} is not known")]
     UnknownNode { node: NodeId },
-    /// Records that cannot be read.
     #[error("{topic} partition {partition}: records from offset {offset} cannot be read")]
     Records {
         topic: String,
         partition: i32,
-        /// Where reading stopped.
+        /// The offset at which decoding stopped.
         offset: i64,
-        /// Why.
         #[source]
         fault: RecordsFault,
     },
-    /// A record cannot be written.
     #[error("the record cannot be written")]
     Build(#[from] record::BuildError),
 }
 
 impl Error {
-    /// Returns whether a node could not be reached, so that it was asked nothing: another may take over from it.
+    /// Returns whether the node was unreachable. The request was then never sent, so it is safe to
+    /// retry on another node.
     pub fn is_of_lost_node(&self) -> bool {
         matches!(
             self,
@@ -171,7 +142,7 @@ impl Error {
         )
     }
 
-    /// Says what a refusal is about.
+    /// Creates an [`Error::Refused`] for the given topic, partition or API.
     pub fn refused(subject: impl Into<String>, refusal: BrokerError) -> Self {
         Self::Refused {
             subject: subject.into(),
@@ -180,23 +151,21 @@ impl Error {
     }
 }
 
-/// Why records cannot be read.
+/// The reason that fetched records cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordsFault {
     #[error(transparent)]
     Batch(#[from] record::Malformed),
-    /// A batch has other bytes than its writer gave it.
     #[error(transparent)]
     Checksum(#[from] record::ChecksumMismatch),
-    /// A body cannot be decompressed.
     #[error(transparent)]
     Decompress(#[from] record::DecompressError),
     #[error(transparent)]
     Record(#[from] record::RecordFault),
-    /// An answer holds nothing at or behind the offset that was asked for.
+    /// The response has no records at or after the fetch offset.
     #[error("the response ends at offset {end}, before the requested offset")]
     NoProgress {
-        /// The offset behind its last record.
+        /// The offset after the last record in the response.
         end: i64,
     },
 }

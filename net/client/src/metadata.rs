@@ -1,4 +1,4 @@
-//! What a client knows of the cluster: brokers, topics, partitions and their leaders.
+//! The client's cache of brokers, topics, partitions and leaders.
 
 use std::collections::BTreeMap;
 
@@ -7,56 +7,47 @@ use wire::messages::metadata;
 
 use crate::error::BrokerError;
 
-/// The latest that the cluster told.
+/// The cluster state from the most recent Metadata responses.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// The cluster's id, if it has one.
     pub cluster_id: Option<String>,
-    /// The node that takes admin requests.
+    /// The node that accepts admin requests.
     pub controller: Option<NodeId>,
-    /// Where each broker is reached, as `(host, port)`.
     pub brokers: BTreeMap<NodeId, Endpoint>,
-    /// The topics that exist, by name.
     pub topics: BTreeMap<String, Topic>,
-    /// Why a topic that was asked for is not among them.
+    /// The error for each requested topic that is missing from `topics`.
     pub refused: BTreeMap<String, BrokerError>,
 }
 
-/// Where a broker is reached.
+/// The advertised address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// A host name or address.
     pub host: String,
     pub port: u16,
-    /// The rack, if the broker has one.
     pub rack: Option<String>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its id; zero from a broker that knows none.
+    /// Zero if the broker does not support topic IDs.
     pub id: TopicId,
-    /// Whether it belongs to the cluster itself.
     pub internal: bool,
-    /// Its partitions, in the order of their numbers.
+    /// Sorted by partition index.
     pub partitions: Vec<Partition>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Partition {
-    /// Its number.
     pub index: i32,
-    /// Its leader, if it has one.
     pub leader: Option<NodeId>,
-    /// The leader's epoch, if it is known.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The nodes that hold it, the preferred leader first.
+    /// The assigned replicas, with the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Those of them that are in sync.
+    /// The ISR.
     pub in_sync: Vec<NodeId>,
 }
 
-/// Asks for topics by name; for all of them without names.
+/// Builds a Metadata request for the named topics, or for all topics if `names` is `None`.
 pub fn request(names: Option<&[&str]>, allow_auto_topic_creation: bool) -> metadata::Request {
     let topic = |name: &&str| metadata::RequestTopic {
         name: Some((*name).to_owned()),
@@ -70,7 +61,8 @@ pub fn request(names: Option<&[&str]>, allow_auto_topic_creation: bool) -> metad
 }
 
 impl Metadata {
-    /// Takes what the cluster told: brokers are replaced, topics are replaced one by one.
+    /// Applies a Metadata response. The broker list is replaced, and topics that are not in the
+    /// response are kept.
     pub fn update(&mut self, response: metadata::Response) {
         self.cluster_id = response.cluster_id;
         self.controller = node(response.controller_id);
@@ -88,14 +80,13 @@ impl Metadata {
         }
     }
 
-    /// Returns a partition, if the topic has it.
     pub fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
         let partitions = &self.topics.get(topic)?.partitions;
         let place = partitions.binary_search_by_key(&index, |partition| partition.index);
         place.ok().and_then(|place| partitions.get(place))
     }
 
-    /// Returns the leader of a partition, if there is one whose address is known.
+    /// Returns the leader of a partition, if it has one and its address is known.
     pub fn leader(&self, topic: &str, index: i32) -> Option<NodeId> {
         let leader = self.partition(topic, index)?.leader?;
         self.brokers.contains_key(&leader).then_some(leader)
@@ -135,7 +126,7 @@ fn node(id: i32) -> Option<NodeId> {
     (id >= 0).then_some(NodeId(id))
 }
 
-/// A broker whose port is none cannot be reached, and is left out.
+/// Returns `None` for a broker with an invalid port, since it cannot be reached.
 fn endpoint(broker: metadata::Broker) -> Option<(NodeId, Endpoint)> {
     let endpoint = Endpoint {
         host: broker.host,

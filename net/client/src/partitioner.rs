@@ -1,24 +1,23 @@
-//! Which partition a record goes to when its writer did not say.
+//! Chooses a partition for records that do not specify one.
 //!
-//! With a key: the murmur2 hash of the key, as Kafka's Java client computes it, so that both put a
-//! key into the same partition. Without: one partition until its batch is full, then the next, so
-//! that batches become large.
+//! Keyed records use the same murmur2 hash as Kafka's Java client, so both clients map a key to the
+//! same partition. Records without a key stick to one partition until its batch is full, which
+//! keeps batches large.
 
-/// Chooses partitions for one topic.
+/// The partitioner for one topic.
 #[derive(Clone, Debug)]
 pub struct Partitioner {
     sticky: u32,
 }
 
 impl Partitioner {
-    /// Starts with the partition that `seed` selects; give each producer another one.
+    /// Creates a partitioner whose first sticky partition depends on `seed`. Use a different seed
+    /// for each producer.
     pub fn new(seed: u32) -> Self {
         Self { sticky: seed }
     }
 
-    /// Returns the partition for a record, of `partition_count` that the topic has.
-    ///
-    /// *Panics*: if the topic has no partition.
+    /// Returns the partition for a record. Panics if `partition_count` is zero.
     pub fn partition(&self, key: Option<&[u8]>, partition_count: u32) -> u32 {
         assert!(partition_count > 0, "a topic has at least one partition");
         match key {
@@ -27,16 +26,15 @@ impl Partitioner {
         }
     }
 
-    /// Says that the batch of the current partition was closed: records without keys go on to the
-    /// next partition.
+    /// Moves on to the next sticky partition. Call this when the current partition's batch is
+    /// closed.
     pub fn batch_closed(&mut self) {
         self.sticky = self.sticky.wrapping_add(1);
     }
 }
 
-/// The 32-bit MurmurHash2 of Austin Appleby, with the seed that Kafka chose.
-///
-/// *Source*: Kafka's `Utils.murmur2`; the values in the test were printed by Kafka 4.3's client.
+/// Austin Appleby's 32-bit MurmurHash2, with the seed used by Kafka's `Utils.murmur2`. The test
+/// vectors come from the Kafka 4.3 client.
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MIX: u32 = 0x5bd1_e995;

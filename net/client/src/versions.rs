@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use wire::api::{ApiKey, VersionRange};
 use wire::messages::api_versions;
 
-/// What one broker serves.
+/// The API versions that one broker supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions(BTreeMap<i16, VersionRange>);
 
 impl Versions {
-    /// Takes what a broker told.
     pub fn of(response: &api_versions::Response) -> Self {
         let ranges = response.api_keys.iter().map(|api| {
             let range = VersionRange {
@@ -22,8 +21,7 @@ impl Versions {
         Self(ranges.collect())
     }
 
-    /// Returns the highest version that both sides know, at most `version_max`; `None` if there is
-    /// none.
+    /// Returns the highest version, no higher than `version_max`, that both sides support.
     pub fn choose(&self, key: ApiKey, version_max: i16) -> Option<i16> {
         let ours = key.api().served;
         let ours = VersionRange {
@@ -36,7 +34,6 @@ impl Versions {
         ours.highest_common(*self.0.get(&key.wire())?)
     }
 
-    /// Returns whether the broker serves some version of an API that we know.
     pub fn serves(&self, key: ApiKey) -> bool {
         self.choose(key, i16::MAX).is_some()
     }

@@ -1,26 +1,23 @@
-//! The table of what is served: every API, its versions, and where its flexible encoding begins.
+//! The table of supported APIs, with their version ranges and first flexible versions.
 //!
-//! A row is all that negotiation needs. `docs/protocol.md` is generated from this table, and the
-//! ApiVersions answer is this table and nothing else. The ranges are those Kafka 4.3 advertises.
+//! The ApiVersions response and `docs/protocol.md` are both generated from this table. The ranges
+//! match those that Kafka 4.3 advertises.
 
 use std::fmt;
 
-/// A range of versions, both ends included.
+/// An inclusive range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
-    /// The lowest version.
     pub min: i16,
-    /// The highest version.
     pub max: i16,
 }
 
 impl VersionRange {
-    /// Returns whether the version lies inside.
     pub const fn contains(self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
 
-    /// Returns the highest version of both ranges; `None` if they do not meet.
+    /// Returns the highest version in both ranges, or `None` if they do not overlap.
     pub fn highest_common(self, other: Self) -> Option<i16> {
         let max = self.max.min(other.max);
         (self.min.max(other.min) <= max).then_some(max)
@@ -37,29 +34,27 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// What the requests of an API carry.
+/// Whether an API carries records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plane {
-    /// Records: many and large, read as views over the frame.
+    /// Frequent, large requests that are parsed in place as views of the frame.
     Data,
-    /// Questions and orders: few and small, decoded into structures.
+    /// Infrequent, small requests that are decoded into owned structs.
     Control,
 }
 
-/// One row of the table.
+/// One row of the API table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Api {
     pub key: ApiKey,
-    /// Its name in Kafka's documentation.
+    /// The name used in Kafka's documentation.
     pub name: &'static str,
-    /// The versions named in the ApiVersions answer.
+    /// The versions listed in the ApiVersions response.
     pub advertised: VersionRange,
-    /// The versions that are really answered: those advertised, but for Produce.
+    /// The versions that are actually accepted. Only Produce differs from `advertised`.
     pub served: VersionRange,
-    /// The first version with compact lengths, tagged fields and the longer headers, if any has
-    /// them.
+    /// The first version with compact lengths, tagged fields and flexible headers, if any.
     pub first_flexible: Option<i16>,
-    /// What its requests carry.
     pub plane: Plane,
 }
 
@@ -76,7 +71,7 @@ impl Api {
 macro_rules! apis {
     ($($(#[$doc:meta])* $name:ident = $key:literal, $min:literal - $max:literal
         $(served from $served:literal)?, flexible $flexible:tt, $plane:ident;)*) => {
-        /// The APIs that are served, by their number in the protocol.
+        /// The supported APIs, numbered by their API keys.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -84,7 +79,7 @@ macro_rules! apis {
         }
 
         impl ApiKey {
-            /// Returns the API of a number from the wire; `None` if it is not served.
+            /// Converts an API key from the wire. Returns `None` if the API is not supported.
             pub const fn from_wire(key: i16) -> Option<Self> {
                 match key {
                     $($key => Some(Self::$name),)*
@@ -92,7 +87,7 @@ macro_rules! apis {
                 }
             }
 
-            /// Returns the row of this API.
+            /// Returns this API's row of the table.
             pub const fn api(self) -> &'static Api {
                 match self {
                     $(Self::$name => const { &Api {
@@ -127,120 +122,75 @@ macro_rules! first_flexible {
 }
 
 apis! {
-    /// Appends record batches. Version 0 is advertised and not served: librdkafka before 2.11.1
-    /// looks for it and otherwise sends uncompressed batches (KAFKA-18659).
+    /// Versions 0 to 2 are advertised but not served. librdkafka before 2.11.1 disables compression
+    /// unless it sees version 0 (KAFKA-18659).
     Produce = 0, 0 - 13 served from 3, flexible 9, Data;
-    /// Reads record batches, with or without a session.
     Fetch = 1, 4 - 18, flexible 12, Data;
-    /// Finds offsets by time or by name (earliest, latest, …).
     ListOffsets = 2, 1 - 11, flexible 6, Control;
-    /// Tells brokers, topics, partitions and leaders.
     Metadata = 3, 0 - 13, flexible 9, Control;
-    /// Keeps how far a group has read.
     OffsetCommit = 8, 2 - 10, flexible 8, Control;
-    /// Tells how far groups have read.
     OffsetFetch = 9, 1 - 10, flexible 6, Control;
-    /// Finds the broker that coordinates a group or a transaction.
     FindCoordinator = 10, 0 - 6, flexible 3, Control;
-    /// Enters a group, or answers its call to rebalance. librdkafka before 2.11.0 looks for
-    /// version 0 and otherwise switches its balanced consumer off (KAFKA-19444).
+    /// librdkafka before 2.11.0 disables consumer groups unless it sees version 0 (KAFKA-19444).
     JoinGroup = 11, 0 - 9, flexible 6, Control;
-    /// Takes a member's sign of life.
     Heartbeat = 12, 0 - 4, flexible 4, Control;
-    /// Takes members out of a group.
     LeaveGroup = 13, 0 - 5, flexible 4, Control;
-    /// Takes a group's assignment from its leader, and tells every member its part.
     SyncGroup = 14, 0 - 5, flexible 4, Control;
-    /// Tells the state and the members of groups.
     DescribeGroups = 15, 0 - 6, flexible 5, Control;
-    /// Names the groups that this broker coordinates.
     ListGroups = 16, 0 - 5, flexible 3, Control;
-    /// Tells this table.
     ApiVersions = 18, 0 - 4, flexible 3, Control;
     CreateTopics = 19, 2 - 7, flexible 5, Control;
     DeleteTopics = 20, 1 - 6, flexible 4, Control;
-    /// Moves log starts forward.
     DeleteRecords = 21, 0 - 2, flexible 2, Control;
-    /// Gives out producer ids and epochs.
     InitProducerId = 22, 0 - 5, flexible 2, Control;
-    /// Finds where a leader's reign ended.
     OffsetForLeaderEpoch = 23, 2 - 4, flexible 4, Control;
-    /// Tells access rules.
     DescribeAcls = 29, 1 - 3, flexible 2, Control;
-    /// Adds access rules.
     CreateAcls = 30, 1 - 3, flexible 2, Control;
-    /// Takes access rules away.
     DeleteAcls = 31, 1 - 3, flexible 2, Control;
-    /// Reads configurations.
     DescribeConfigs = 32, 1 - 4, flexible 4, Control;
-    /// Replaces configurations as a whole.
     AlterConfigs = 33, 0 - 2, flexible 2, Control;
-    /// Moves logs to another directory.
     AlterReplicaLogDirs = 34, 1 - 2, flexible 2, Control;
-    /// Tells sizes of logs on disk.
     DescribeLogDirs = 35, 1 - 5, flexible 2, Control;
-    /// Adds partitions to topics.
     CreatePartitions = 37, 0 - 3, flexible 2, Control;
-    /// Forgets groups.
     DeleteGroups = 42, 0 - 2, flexible 2, Control;
-    /// Chooses leaders anew.
     ElectLeaders = 43, 0 - 2, flexible 2, Control;
-    /// Changes single configuration keys.
     IncrementalAlterConfigs = 44, 0 - 1, flexible 1, Control;
-    /// Moves partitions to other brokers.
     AlterPartitionReassignments = 45, 0 - 1, flexible 0, Control;
-    /// Tells the partitions that are being moved.
     ListPartitionReassignments = 46, 0 - 0, flexible 0, Control;
-    /// Forgets offsets of a group.
     OffsetDelete = 47, 0 - 0, flexible never, Control;
-    /// Tells how much clients may ask.
     DescribeClientQuotas = 48, 0 - 1, flexible 1, Control;
-    /// Changes how much clients may ask.
     AlterClientQuotas = 49, 0 - 1, flexible 1, Control;
-    /// Tells which users have passwords.
     DescribeUserScramCredentials = 50, 0 - 0, flexible 0, Control;
-    /// Sets and takes away passwords.
     AlterUserScramCredentials = 51, 0 - 0, flexible 0, Control;
-    /// Tells the state of the metadata quorum.
     DescribeQuorum = 55, 0 - 2, flexible 0, Control;
-    /// Raises and lowers the levels of features.
     UpdateFeatures = 57, 0 - 2, flexible 0, Control;
-    /// Tells the brokers and the controller.
     DescribeCluster = 60, 0 - 2, flexible 0, Control;
-    /// Tells the producers that a partition remembers.
     DescribeProducers = 61, 0 - 0, flexible 0, Control;
-    /// Takes a broker that is gone out of the cluster.
     UnregisterBroker = 64, 0 - 0, flexible 0, Control;
-    /// Tells the state of transactions.
     DescribeTransactions = 65, 0 - 0, flexible 0, Control;
-    /// Names the transactions that this broker coordinates.
     ListTransactions = 66, 0 - 2, flexible 0, Control;
-    /// Names the resources that have configurations.
     ListConfigResources = 74, 0 - 1, flexible 0, Control;
-    /// Tells the partitions of topics, page by page.
     DescribeTopicPartitions = 75, 0 - 0, flexible 0, Control;
-    /// Lets a node vote on metadata.
     AddRaftVoter = 80, 0 - 1, flexible 0, Control;
-    /// Takes the vote of a node.
     RemoveRaftVoter = 81, 0 - 0, flexible 0, Control;
 }
 
 impl ApiKey {
-    /// Returns the number on the wire.
+    /// Returns the API key used on the wire.
     pub const fn wire(self) -> i16 {
-        // The enum's representation is the wire's int16.
+        // The enum is `repr(i16)`, which matches the wire format.
         self as i16
     }
 }
 
-/// Shows the API's name in Kafka's documentation.
+/// Formats the name used in Kafka's documentation.
 impl fmt::Display for ApiKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.api().name)
     }
 }
 
-/// Returns every row, in the order of the keys.
+/// Returns all supported APIs, sorted by key.
 pub const fn table() -> &'static [Api] {
     TABLE
 }

@@ -1,11 +1,11 @@
-//! What consumers tell each other through a group: what each wants to read, and what the leader
-//! gives it. To the coordinator these are byte strings of JoinGroup, SyncGroup and DescribeGroups.
+//! The consumer protocol, which encodes subscriptions and assignments. The coordinator treats them
+//! as opaque bytes in JoinGroup, SyncGroup and DescribeGroups.
 //!
-//! *Layout*: the version as an int16, then the fields of that version in classic lengths. A newer
-//! version is read as the newest one known, and bytes behind the last field are left alone: new
-//! versions only ever add fields at the end.
+//! Each value is an int16 version followed by that version's fields in the non-flexible encoding.
+//! New versions only append fields, so an unknown version is decoded as the newest known one and
+//! trailing bytes are ignored.
 //!
-//! *Source*: KIP-429 (owned partitions), KIP-792 (generation), KIP-881 (rack).
+//! See KIP-429 (owned partitions), KIP-792 (generation) and KIP-881 (rack).
 
 use bytes::Bytes;
 use types::limits;
@@ -15,75 +15,62 @@ use crate::primitive::{Layout, Reader, Writer};
 use crate::schema::{Structure, message};
 use crate::{Malformed, Unencodable};
 
-/// The protocol type of groups whose members speak this.
+/// The protocol type of groups that use this protocol.
 pub const PROTOCOL_TYPE: &str = "consumer";
 
-/// The versions that are read and written.
 pub const VERSIONS: VersionRange = VersionRange { min: 0, max: 3 };
 
 message! {
-    /// What a member wants to read: the metadata of a protocol in JoinGroup.
+    /// A member's subscription, sent as the protocol metadata in JoinGroup.
     pub struct Subscription {
-        /// The topics, by name.
         pub topics: Vec<String> [0+],
-        /// What the assignor wants to know besides.
+        /// Opaque data for the assignor.
         pub user_data: Option<Bytes> [0+] null [0+],
-        /// What the member reads now, and gives up only if told so.
+        /// The partitions that the member currently owns and keeps unless they are revoked.
         pub owned_partitions: Vec<TopicPartitions> [1+ ignorable],
-        /// The generation in which it got that; -1 if unknown.
+        /// The generation in which the owned partitions were assigned, or -1 if unknown.
         pub generation_id: i32 [2+ ignorable] default (-1),
-        /// The rack that the member is in, if it has one.
         pub rack_id: Option<String> [3+ ignorable] null [3+],
     }
 }
 
 message! {
-    /// What a member is to read: its part in SyncGroup.
+    /// A member's assignment, sent in SyncGroup.
     pub struct Assignment {
         pub assigned_partitions: Vec<TopicPartitions> [0+],
-        /// What the assignor wants the member to know besides.
+        /// Opaque data from the assignor.
         pub user_data: Option<Bytes> [0+] null [0+],
     }
 }
 
 message! {
     pub struct TopicPartitions {
-        /// The topic's name.
         pub topic: String [0+],
-        /// The partitions' numbers.
         pub partitions: Vec<i32> [0+],
     }
 }
 
 impl Subscription {
-    /// Reads what a member said of itself.
-    ///
-    /// *Errors*: [`Malformed`]; what other members say is theirs, so that this is no reason to
-    /// refuse them.
+    /// Decodes a subscription. The bytes are defined by the client, so a failure is not a reason to
+    /// reject the member.
     pub fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         decode(bytes)
     }
 
-    /// Writes it in a version of [`VERSIONS`].
-    ///
-    /// *Errors*: [`Unencodable`] if the version cannot say it.
+    /// Encodes the subscription. Fails if `version` is outside [`VERSIONS`] or cannot represent it.
     pub fn encode(&self, version: i16) -> Result<Bytes, Unencodable> {
         encode(self, "ConsumerProtocolSubscription", version)
     }
 }
 
 impl Assignment {
-    /// Reads a member's part.
-    ///
-    /// *Errors*: [`Malformed`]; also for an empty part, which is what a leader leaves to a member
-    /// that it does not name.
+    /// Decodes an assignment. This also fails on empty input, which a member receives if the leader
+    /// did not include it in the assignment.
     pub fn decode(bytes: &Bytes) -> Result<Self, Malformed> {
         decode(bytes)
     }
 
-    /// Writes it in a version of [`VERSIONS`].
-    ///
-    /// *Errors*: [`Unencodable`] if the version cannot say it.
+    /// Encodes the assignment. Fails if `version` is outside [`VERSIONS`] or cannot represent it.
     pub fn encode(&self, version: i16) -> Result<Bytes, Unencodable> {
         encode(self, "ConsumerProtocolAssignment", version)
     }

@@ -1,51 +1,38 @@
-//! What can be wrong with bytes, and with values that have no bytes.
+//! Decoding and encoding errors.
 
-/// The bytes are not what the message's version prescribes: close the connection.
+/// The bytes are not valid for the message's version. The connection should be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed at byte {at_bytes}: expected {want}")]
 pub struct Malformed {
-    /// Where reading stopped, in bytes from the start of what was given to the decoder.
+    /// The position of the error, in bytes from the start of the decoder's input.
     pub at_bytes: usize,
-    /// What should have stood there.
+    /// A description of the expected input.
     pub want: &'static str,
 }
 
-/// The value cannot be written in the version that was asked for.
+/// The value cannot be encoded in the requested version.
 ///
-/// For a client this means that the broker is too old for the request; for the broker it is a
-/// mistake in a handler.
+/// In a client, this means that the broker is too old for the request. In the broker, it is a bug
+/// in a handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unencodable {
-    /// The message has no such version.
     #[error("{message} has no version {version}")]
     NoVersion {
-        /// The API's name.
+        /// The name of the API.
         message: &'static str,
-        /// The version asked for.
         version: i16,
     },
-    /// A field holds more than its default, and the version has no place for it.
+    /// A field has a non-default value but does not exist in this version.
     #[error("version {version} has no {field}")]
-    NoField {
-        /// The field's name.
-        field: &'static str,
-        /// The version asked for.
-        version: i16,
-    },
-    /// A field is null where the version forbids it.
+    NoField { field: &'static str, version: i16 },
+    /// A field is null but is not nullable in this version.
     #[error("{field} cannot be null in version {version}")]
-    Null {
-        /// The field's name.
-        field: &'static str,
-        /// The version asked for.
-        version: i16,
-    },
-    /// A string, array or message is longer than its length field can say.
+    Null { field: &'static str, version: i16 },
+    /// A string, array or message is too long for its length field.
     #[error("a length of {size} exceeds the maximum of {size_max}")]
     TooLong {
-        /// Bytes or elements.
+        /// The size in bytes or elements.
         size: usize,
-        /// What the length field can say.
         size_max: usize,
     },
 }

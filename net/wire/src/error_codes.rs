@@ -1,14 +1,15 @@
-//! The error codes that a version of an API does not know, and the codes that replace them.
+//! Downgrades error codes that older versions of an API do not define.
 //!
-//! A client takes an unknown code for a fatal error. Each replacement is a code after which it retries.
+//! Clients treat an unknown code as fatal, so each one is replaced with a retriable code.
 
 use types::error_code::ErrorCode;
 
 use crate::api::ApiKey;
 
-/// Returns the error code that a response in a version of an API has in place of `code`.
+/// Returns the error code to send instead of `code` in the given API version.
 ///
-/// *Source*: KIP-112, KIP-207, KIP-392; Kafka's `KafkaApis` and `RPCProducerIdManager`.
+/// The mappings follow KIP-112, KIP-207 and KIP-392, and Kafka's `KafkaApis` and
+/// `RPCProducerIdManager`.
 pub(crate) fn known_error_code(key: ApiKey, version: i16, code: i16) -> i16 {
     use ApiKey::{DeleteRecords, Fetch, InitProducerId, ListOffsets, Metadata, Produce};
     use ErrorCode::{KafkaStorageError, NotController, OffsetNotAvailable};

@@ -1,7 +1,8 @@
-//! Whole frames: the length in front, and answers as lists of buffers.
+//! Length-prefixed frames, represented as lists of buffers.
 //!
-//! A large answer is never one buffer: its head is written here, and the record bytes between are
-//! payloads of the caller's own type (memory, a range of a file) that this crate only counts.
+//! A large response is never assembled into one buffer. This crate encodes the protocol fields, and
+//! the records stay in payloads of the caller's own type, such as memory or a file range. Only
+//! their sizes are needed here.
 
 use bytes::Bytes;
 
@@ -11,23 +12,23 @@ use crate::header::{RequestHeader, ResponseHeader};
 use crate::primitive::{Text, Writer};
 use crate::schema::{Call, Message};
 
-/// The bytes of the length in front of every frame.
+/// The size of a frame's length prefix, in bytes.
 pub const LENGTH_SIZE: usize = 4;
 
-/// The largest length that the int32 in front of a frame can say.
+/// The largest value of the int32 length prefix.
 const FRAME_LENGTH_MAX: usize = 2_147_483_647;
 
-/// One piece of an answer: bytes made here, or a payload of the caller's with its size.
+/// One piece of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part<P> {
-    /// Bytes to be sent as they are.
+    /// Bytes encoded by this crate.
     Bytes(Bytes),
-    /// A payload to be sent in this place, and its size in bytes.
+    /// A payload supplied by the caller, with its size in bytes.
     Payload(P, usize),
 }
 
 impl<P> Part<P> {
-    /// Returns how many bytes the part takes on the wire.
+    /// Returns the size of this part on the wire.
     pub fn size_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -36,10 +37,8 @@ impl<P> Part<P> {
     }
 }
 
-/// Writes what stands before the body of an answer: the frame's length and the response header.
-///
-/// *Units*: `body_size` is in bytes; the length written also counts the header.
-/// *Errors*: [`Unencodable::TooLong`] if an int32 cannot say the length.
+/// Encodes the length prefix and response header for a body of `body_size` bytes. The length
+/// includes the header. Fails if it does not fit in an int32.
 pub fn response_head(
     api: &Api,
     version: i16,
@@ -53,9 +52,8 @@ pub fn response_head(
     Ok(writer.into_bytes())
 }
 
-/// Writes a whole answer as one frame, its length in front: for small answers and tests.
-///
-/// *Errors*: [`Unencodable`].
+/// Encodes a complete response frame, including its length prefix. Intended for small responses and
+/// tests.
 pub fn response<M: Message>(
     header: ResponseHeader,
     message: &M,
@@ -68,10 +66,8 @@ pub fn response<M: Message>(
     Ok(parts)
 }
 
-/// Writes a whole request as the pieces of one frame, its length in front.
-///
-/// *Errors*: [`Unencodable`].
-/// *Cost*: record bytes above a few KiB are passed along uncopied.
+/// Encodes a complete request frame, including its length prefix. Records larger than a few KiB are
+/// returned as separate buffers instead of being copied.
 pub fn request<C: Call>(
     message: &C,
     version: i16,

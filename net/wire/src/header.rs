@@ -1,18 +1,19 @@
-//! What stands before every body: who asks for what, in which version.
+//! Request and response headers.
 //!
-//! *Layout* of a request header; the first eight bytes are the same in every version:
+//! The first eight bytes of a request header are the same in every version:
 //!
-//! | field | type | header |
+//! | field | type | header version |
 //! |---|---|---|
-//! | api key | int16 | 1, 2 |
-//! | version | int16 | 1, 2 |
-//! | correlation id | int32 | 1, 2 |
-//! | client id | string with an int16 length, may be null | 1, 2 (never compact) |
+//! | API key | int16 | 1, 2 |
+//! | API version | int16 | 1, 2 |
+//! | correlation ID | int32 | 1, 2 |
+//! | client ID | nullable string with an int16 length | 1, 2 (never compact) |
 //! | tagged fields | | 2 |
 //!
-//! Header 2 goes with flexible versions, header 1 with the others. A response header is the
-//! correlation id, and tagged fields in flexible versions; but never in answers of ApiVersions,
-//! which a client must be able to read before it knows the broker's versions (KIP-511).
+//! Flexible API versions use header version 2, and all others use version 1. A response header is
+//! the correlation ID, followed by tagged fields in flexible versions. ApiVersions responses never
+//! have tagged fields in the header, because clients must parse them before they know the broker's
+//! versions (KIP-511).
 
 use bytes::Bytes;
 use types::size::ByteCount;
@@ -21,48 +22,39 @@ use crate::api::{Api, ApiKey};
 use crate::primitive::{Reader, Text, Writer};
 use crate::{Malformed, Unencodable};
 
-/// The header of a request for an API and version that are served.
+/// The header of a request with a supported API key and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     pub key: ApiKey,
-    /// The version of header, request and response.
+    /// The API version, which determines the format of the header, request and response.
     pub version: i16,
-    /// What the client knows the answer by.
+    /// Echoed in the response so that the client can match it to the request.
     pub correlation_id: i32,
-    /// What the client calls itself.
     pub client_id: Option<Text>,
 }
 
-/// Why a frame has no header that can be served.
+/// The reason that a request header was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// The header is not one: close the connection.
+    /// The header cannot be parsed. The connection should be closed.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// The API is not served: close the connection.
+    /// The API is not supported. The connection should be closed.
     #[error("API key {key} is not supported")]
-    UnknownKey {
-        /// The number of the API.
-        key: i16,
-    },
-    /// The version is not served. ApiVersions is answered all the same, in version 0 with
-    /// error 35; for any other API close the connection.
+    UnknownKey { key: i16 },
+    /// The version is not supported. ApiVersions gets a version 0 response with
+    /// `UNSUPPORTED_VERSION`. For any other API, the connection should be closed.
     #[error("{key} version {version} is not supported")]
     UnknownVersion {
         key: ApiKey,
-        /// The version asked for.
         version: i16,
-        /// What the client knows the answer by.
         correlation_id: i32,
     },
 }
 
 impl RequestHeader {
-    /// Reads the header of a frame and returns it with the body behind it.
-    ///
-    /// *Layout*: `frame` is a whole frame without its length.
-    /// *Errors*: [`HeaderError`].
-    /// *Cost*: no copy: client id and body share the frame.
+    /// Splits a frame, without its length prefix, into header and body. The client ID and the body
+    /// share the frame's memory.
     pub fn parse(frame: &Bytes) -> Result<(Self, Bytes), HeaderError> {
         let mut reader = Reader::new(frame, ByteCount::ZERO);
         let (number, version) = (reader.int16()?, reader.int16()?);
@@ -87,9 +79,7 @@ impl RequestHeader {
         Ok((header, frame.slice(reader.at_bytes()..)))
     }
 
-    /// Writes the header.
-    ///
-    /// *Errors*: [`Unencodable::TooLong`] for a client id above 32,767 bytes.
+    /// Encodes the header. Fails if the client ID is longer than 32,767 bytes.
     pub fn encode(&self, writer: &mut Writer) -> Result<(), Unencodable> {
         writer.int16(self.key.wire());
         writer.int16(self.version);
@@ -102,17 +92,16 @@ impl RequestHeader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
 impl ResponseHeader {
-    /// Returns whether the header of such a response ends in tagged fields.
+    /// Returns whether the response header ends with tagged fields in this API version.
     pub const fn is_flexible(api: &Api, version: i16) -> bool {
         !matches!(api.key, ApiKey::ApiVersions) && api.is_flexible(version)
     }
 
-    /// Returns how many bytes the header of such a response takes when we write it.
+    /// Returns the size of the header that [`Self::encode`] writes.
     pub const fn size_bytes(api: &Api, version: i16) -> usize {
         if Self::is_flexible(api, version) {
             5
@@ -121,10 +110,7 @@ impl ResponseHeader {
         }
     }
 
-    /// Reads the header of a frame and returns it with the body behind it.
-    ///
-    /// *Layout*: `frame` is a whole frame without its length.
-    /// *Errors*: [`Malformed`].
+    /// Splits a frame, without its length prefix, into header and body.
     pub fn parse(frame: &Bytes, api: &Api, version: i16) -> Result<(Self, Bytes), Malformed> {
         let mut reader = Reader::new(frame, ByteCount::ZERO);
         let correlation_id = reader.int32()?;
@@ -132,7 +118,6 @@ impl ResponseHeader {
         Ok((Self { correlation_id }, frame.slice(reader.at_bytes()..)))
     }
 
-    /// Writes the header.
     pub fn encode(self, writer: &mut Writer, api: &Api, version: i16) {
         writer.int32(self.correlation_id);
         writer.no_tagged_fields(Self::is_flexible(api, version));

@@ -1,29 +1,22 @@
-//! The Kafka protocol as data: frames, headers and messages, and the table of what is served.
+//! Encoding and decoding of the Kafka protocol: frames, headers, messages and the table of
+//! supported APIs.
 //!
-//! No I/O, no clock, no knowledge of what a message means. Both directions of every message are
-//! here, since the broker reads requests and the client reads responses.
-//!
-//! ```text
-//! frame   = size int32, header, body            frame.rs
-//! header  = key, version, correlation, client   header.rs
-//! body    = the fields of one message           messages/, in the notation of schema/
-//! field   = integer, string, array, tag         primitive/
-//! ```
-//!
-//! `consumer_protocol` is what consumers put into the byte strings of a group.
+//! This crate does no I/O and does not interpret messages. It implements both directions of every
+//! message, because the broker decodes requests and the client decodes responses. Start with
+//! [`schema`] for the notation, then see [`messages`] for the individual APIs.
 //!
 //! Invariants:
-//! 1. No length or count from outside is believed beyond the bytes that remain, and nothing is
-//!    allocated for one before that check.
-//! 2. What Kafka reads is read, and means the same: bytes behind a body, text that is not UTF-8,
-//!    tags in any order. What it does not read is [`Malformed`].
-//! 3. Null appears only where the version allows it, on both sides.
-//! 4. A tagged field with its default value is never written: librdkafka before 2.2.0 skips
-//!    tagged fields one byte short.
-//! 5. Byte strings, such as records, are never copied on the way in: they are shared slices of the frame.
+//! 1. Every length or count in the input is checked against the remaining bytes before anything is
+//!    allocated for it.
+//! 2. Any input that Kafka accepts is accepted with the same meaning, including trailing bytes,
+//!    invalid UTF-8 and unordered tags. Any input that Kafka rejects is [`Malformed`].
+//! 3. Null is encoded and decoded only where the version allows it.
+//! 4. A tagged field with its default value is never written, because librdkafka before 2.2.0 skips
+//!    one byte too few for a tagged field.
+//! 5. Decoding never copies byte strings such as records. They are shared slices of the frame.
 //!
-//! What the messages look like follows `org.apache.kafka:kafka-clients:4.3.0`; the facts taken
-//! from it are in `tests/golden/schema.txt`, and a test compares every field of ours with it.
+//! The message definitions follow `org.apache.kafka:kafka-clients:4.3.0`. A test compares every
+//! field with the extract of those definitions in `tests/golden/schema.txt`.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -1,4 +1,4 @@
-//! The cluster as a whole: its brokers, the features in force, the directories of logs.
+//! Admin requests for the cluster as a whole: brokers, feature levels and log directories.
 
 use std::collections::BTreeMap;
 
@@ -8,58 +8,53 @@ use wire::messages::{api_versions, describe_cluster, describe_log_dirs};
 use super::results::Place;
 use crate::error::BrokerError;
 
-/// The cluster, as one of its brokers describes it.
+/// The result of DescribeCluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedCluster {
     pub id: String,
-    /// The node that takes admin requests: any broker may pass them on, and say that it is it.
+    /// The node that accepts admin requests. Any broker may name itself here and forward them.
     pub controller: Option<NodeId>,
-    /// Its brokers, in the order of their ids.
+    /// Sorted by node ID.
     pub brokers: Vec<DescribedBroker>,
 }
 
-/// A broker, as the cluster describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedBroker {
     pub node: NodeId,
-    /// Its host name or address.
     pub host: String,
     pub port: i32,
-    /// Its rack, if it has one.
     pub rack: Option<String>,
-    /// Whether it is registered and not up; older clusters do not tell of those.
+    /// Whether the broker is registered but fenced. Older clusters omit fenced brokers.
     pub is_fenced: bool,
 }
 
-/// Something that brokers agree upon before they do it: its levels.
+/// A versioned feature that brokers must agree on before they use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
     pub name: String,
-    /// The level in force; `None` if it is not in force.
+    /// The finalized level, or `None` if the feature is not enabled.
     pub level: Option<i16>,
-    /// The lowest and the highest level that the broker can do; `None` if it can do none.
+    /// The lowest and highest level that the broker supports, if it supports any.
     pub supported: Option<(i16, i16)>,
 }
 
-/// A directory in which a broker keeps logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirectory {
     pub path: String,
-    /// Why it is out of use; `None` if it is in use.
+    /// The reason the directory is offline, or `None` if it is online.
     pub fault: Option<BrokerError>,
     pub log_count: usize,
-    /// What they take.
+    /// The total size of all logs.
     pub logs_size: ByteCount,
-    /// What each of them takes.
+    /// The size of each log.
     pub logs: BTreeMap<Place, ByteCount>,
-    /// The size of its volume, if it is known.
+    /// The size of the underlying volume, if known.
     pub volume_size: Option<ByteCount>,
-    /// What is free of it, if it is known.
+    /// The free space on the volume, if known.
     pub free_size: Option<ByteCount>,
 }
 
-/// Asks for the cluster; `version` is the one that the request will be written in, since only the
-/// last can ask for brokers that are not up.
+/// Builds a DescribeCluster request for `version`. Fenced brokers can be requested from version 2.
 pub fn describe_cluster(version: i16) -> describe_cluster::Request {
     const FENCED_VERSION_MIN: i16 = 2;
     describe_cluster::Request {
@@ -68,9 +63,7 @@ pub fn describe_cluster(version: i16) -> describe_cluster::Request {
     }
 }
 
-/// Reads the cluster.
-///
-/// *Errors*: why it is not told.
+/// Parses a DescribeCluster response.
 pub fn cluster_described(
     response: describe_cluster::Response,
 ) -> Result<DescribedCluster, BrokerError> {
@@ -91,7 +84,7 @@ pub fn cluster_described(
     })
 }
 
-/// Asks a broker what it can do.
+/// Builds an ApiVersions request, whose response lists the broker's features.
 pub fn describe_features() -> api_versions::Request {
     api_versions::Request {
         client_software_name: env!("CARGO_PKG_NAME").to_owned(),
@@ -99,9 +92,7 @@ pub fn describe_features() -> api_versions::Request {
     }
 }
 
-/// Reads the features, in the order of their names.
-///
-/// *Errors*: why they are not told.
+/// Extracts the features from an ApiVersions response, sorted by name.
 pub fn features_described(response: api_versions::Response) -> Result<Vec<Feature>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
     let supported = response.supported_features.into_iter();
@@ -127,14 +118,12 @@ pub fn features_described(response: api_versions::Response) -> Result<Vec<Featur
     Ok(features)
 }
 
-/// Asks a broker for its directories and all logs in them.
+/// Builds a DescribeLogDirs request for all partitions on a broker.
 pub fn describe_log_directories() -> describe_log_dirs::Request {
     describe_log_dirs::Request { topics: None }
 }
 
-/// Reads the directories.
-///
-/// *Errors*: why the broker does not tell them.
+/// Parses a DescribeLogDirs response.
 pub fn log_directories_described(
     response: describe_log_dirs::Response,
 ) -> Result<Vec<LogDirectory>, BrokerError> {
@@ -167,7 +156,7 @@ pub fn log_directories_described(
     Ok(response.results.into_iter().map(directory).collect())
 }
 
-/// Returns the node that the protocol names; -1 is none.
+/// Converts a node ID from the wire, where -1 means no node.
 pub(super) fn node(id: i32) -> Option<NodeId> {
     (id >= 0).then_some(NodeId(id))
 }

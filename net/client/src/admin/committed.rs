@@ -1,4 +1,4 @@
-//! The offsets that groups have committed.
+//! Admin requests for the committed offsets of consumer groups.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +8,22 @@ use wire::messages::{offset_commit, offset_delete, offset_fetch};
 use super::results::{Place, PlaceResults, by_topic};
 use crate::error::BrokerError;
 
-/// The highest version of OffsetCommit and OffsetFetch that names topics; later ones need ids.
+/// The last version of OffsetCommit and OffsetFetch that identifies topics by name instead of ID.
 pub const NAMES_VERSION_MAX: i16 = 9;
 
-/// What a group has committed for a partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The offset of the next record that the group is to read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The leader epoch of the last record that was read, if it is known.
+    /// The leader epoch of the last consumed record, if known.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// What the client wanted to find beside the offset.
+    /// Client-defined metadata that is stored with the offset.
     pub metadata: String,
 }
 
 impl Committed {
-    /// Makes a bare offset.
+    /// Creates a committed offset without a leader epoch or metadata.
     pub const fn at(offset: Offset) -> Self {
         Self {
             offset,
@@ -32,7 +32,7 @@ impl Committed {
         }
     }
 
-    /// Reads an offset; `None` if there is none.
+    /// Converts the wire fields. Returns `None` if no offset was committed.
     fn read(offset: i64, leader_epoch: i32, metadata: Option<String>) -> Option<Self> {
         Some(Self {
             offset: Offset::new(offset)?,
@@ -42,8 +42,8 @@ impl Committed {
     }
 }
 
-/// Asks a coordinator for all offsets of a group; `version` is the one that the request will be
-/// written in, at most [`NAMES_VERSION_MAX`], since versions up to 7 are about one group.
+/// Builds an OffsetFetch request for all offsets of a group. `version` must be the version that
+/// will be sent, at most [`NAMES_VERSION_MAX`], because version 8 moved the group into a list.
 pub fn offsets_of_group(group: &str, version: i16) -> offset_fetch::Request {
     const SINGLE_VERSION_MAX: i16 = 7;
     if version <= SINGLE_VERSION_MAX {
@@ -61,9 +61,7 @@ pub fn offsets_of_group(group: &str, version: i16) -> offset_fetch::Request {
     }
 }
 
-/// Reads the offsets of the one group that was asked for.
-///
-/// *Errors*: why they are not told.
+/// Parses an OffsetFetch response for a single group. Partitions without an offset are omitted.
 pub fn committed_offsets(
     response: offset_fetch::Response,
 ) -> Result<PlaceResults<Committed>, BrokerError> {
@@ -105,7 +103,7 @@ pub fn committed_offsets(
     Ok(results)
 }
 
-/// Asks a coordinator to keep offsets for a group without members; in a version up to
+/// Builds an OffsetCommit request for an empty group. Send it in a version no higher than
 /// [`NAMES_VERSION_MAX`].
 pub fn commit_offsets(group: &str, offsets: &BTreeMap<Place, Committed>) -> offset_commit::Request {
     let mut topics: Vec<offset_commit::Topic> = Vec::new();
@@ -132,7 +130,7 @@ pub fn commit_offsets(group: &str, offsets: &BTreeMap<Place, Committed>) -> offs
     }
 }
 
-/// Reads which offsets are kept.
+/// Parses an OffsetCommit response.
 pub fn offsets_committed(response: offset_commit::Response) -> PlaceResults<()> {
     let mut results = PlaceResults::new();
     for topic in response.topics {
@@ -144,7 +142,7 @@ pub fn offsets_committed(response: offset_commit::Response) -> PlaceResults<()> 
     results
 }
 
-/// Asks a coordinator to forget offsets of a group.
+/// Builds an OffsetDelete request.
 pub fn delete_offsets(group: &str, places: &[Place]) -> offset_delete::Request {
     let partition = |partition_index| offset_delete::Partition { partition_index };
     let topic = |(topic, partitions): (&str, Vec<i32>)| offset_delete::Topic {
@@ -157,9 +155,7 @@ pub fn delete_offsets(group: &str, places: &[Place]) -> offset_delete::Request {
     }
 }
 
-/// Reads which offsets are forgotten.
-///
-/// *Errors*: why none is.
+/// Parses an OffsetDelete response. Fails if it has a top-level error.
 pub fn offsets_deleted(response: offset_delete::Response) -> Result<PlaceResults<()>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
     let mut results = PlaceResults::new();
@@ -183,7 +179,7 @@ mod tests {
 
     #[test]
     fn requests_can_be_said_in_every_version_that_names_topics() {
-        // Version 1 cannot ask for all offsets of a group.
+        // Version 1 cannot request all offsets of a group.
         for version in 2..=NAMES_VERSION_MAX {
             in_versions(&offsets_of_group("g", version), version..=version);
         }

@@ -1,4 +1,4 @@
-//! Configurations of topics and brokers.
+//! Admin requests for topic and broker configs.
 
 use types::NodeId;
 use wire::messages::describe_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
@@ -7,17 +7,17 @@ use wire::messages::{describe_configs, incremental_alter_configs};
 use super::results::Results;
 use crate::error::BrokerError;
 
-/// What has configurations.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigResource {
     Topic(String),
     Broker(NodeId),
-    /// All brokers without a value of their own.
+    /// The cluster-wide defaults for all brokers.
     Brokers,
 }
 
 impl ConfigResource {
-    /// Returns the resource's type and name on the wire.
+    /// Returns the resource type and name used on the wire.
     fn wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (RESOURCE_TOPIC, name.clone()),
@@ -27,20 +27,20 @@ impl ConfigResource {
     }
 }
 
-/// Where a value comes from.
+/// The origin of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// It was set for the topic.
+    /// A topic-level override.
     Topic,
-    /// It was set for the broker, while it ran.
+    /// A dynamic config for one broker.
     Broker,
-    /// It was set for all brokers, while they ran.
+    /// A dynamic default for all brokers.
     Brokers,
-    /// It stands in the broker's configuration file.
+    /// The broker's configuration file.
     File,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// A source that we do not know, or one that is not told.
+    /// The source is unrecognized or was not reported.
     Other,
 }
 
@@ -57,35 +57,30 @@ impl ConfigSource {
     }
 }
 
-/// One configuration.
+/// A config entry returned by DescribeConfigs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The key.
     pub name: String,
-    /// The value; `None` for a secret.
+    /// `None` if the value is secret.
     pub value: Option<String>,
-    /// Where the value comes from.
     pub source: ConfigSource,
-    /// The value that it has when nobody sets it, if there is one and the broker tells it.
+    /// The built-in default, if there is one and the broker reports it.
     pub default: Option<String>,
-    /// Whether it was set for this resource, and is not inherited.
+    /// Whether the value is set on this resource rather than inherited.
     pub is_own: bool,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether changing the value requires a broker restart.
     pub is_read_only: bool,
-    /// Whether the value is a secret.
     pub is_secret: bool,
 }
 
-/// A change of one configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
-    /// The key.
     pub name: String,
-    /// The value; `None` returns it to its default.
+    /// The new value, or `None` to reset the key to its default.
     pub value: Option<String>,
 }
 
-/// Asks for configurations of resources; without keys for all there are.
+/// Builds a DescribeConfigs request. If `keys` is `None`, all keys are requested.
 pub fn describe_configs(
     resources: &[ConfigResource],
     keys: Option<&[&str]>,
@@ -101,13 +96,13 @@ pub fn describe_configs(
     };
     describe_configs::Request {
         resources: resources.iter().map(described).collect(),
-        // Among them is the default.
+        // The default value is reported as a synonym.
         include_synonyms: true,
         ..Default::default()
     }
 }
 
-/// Reads the configurations of resources.
+/// Parses a DescribeConfigs response.
 pub fn configs(response: describe_configs::Response) -> Results<Vec<Config>> {
     let result = |resource: describe_configs::ResourceResult| {
         let checked = BrokerError::check(resource.error_code, resource.error_message);
@@ -119,7 +114,7 @@ pub fn configs(response: describe_configs::Response) -> Results<Vec<Config>> {
     response.results.into_iter().map(result).collect()
 }
 
-/// Returns where the values come from that were set for the resource itself.
+/// Returns the config source of values that are set directly on the resource.
 fn own_source(resource_type: i8, name: &str) -> i8 {
     match resource_type {
         RESOURCE_BROKER if name.is_empty() => describe_configs::SOURCE_DYNAMIC_DEFAULT_BROKER,
@@ -135,7 +130,7 @@ fn read(config: describe_configs::ConfigResult, own_source: i8) -> Config {
     };
     let default = match config.synonyms.into_iter().find(is_default) {
         Some(synonym) => synonym.value,
-        // Kafka names none where the default is that of another key.
+        // Kafka lists no default synonym if the default comes from another key.
         None => config
             .value
             .clone()
@@ -152,15 +147,15 @@ fn read(config: describe_configs::ConfigResult, own_source: i8) -> Config {
     }
 }
 
-/// Returns whether a synonym counts in what its key does: Kafka gives `log.retention.hours` for
-/// `log.retention.ms`, whose default is not 168 milliseconds.
+/// Returns whether a synonym uses the same time unit as its key. Kafka lists `log.retention.hours`
+/// as a synonym of `log.retention.ms`, whose default is not 168 milliseconds.
 fn has_unit_of(synonym: &str, key: &str) -> bool {
     let coarser = [".minutes", ".hours"];
     let unit = |name: &str| coarser.into_iter().find(|unit| name.ends_with(unit));
     unit(synonym) == unit(key)
 }
 
-/// Asks for single configurations of a resource to be changed.
+/// Builds an IncrementalAlterConfigs request for one resource.
 pub fn alter_configs(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -184,7 +179,7 @@ pub fn alter_configs(
     }
 }
 
-/// Reads which resources were changed.
+/// Parses an IncrementalAlterConfigs response.
 pub fn configs_altered(response: incremental_alter_configs::Response) -> Results<()> {
     let result = |resource: incremental_alter_configs::ResourceResult| {
         let checked = BrokerError::check(resource.error_code, resource.error_message);

@@ -1,7 +1,8 @@
-//! What is wrong with partitions, in the words of the brokers that keep them.
+//! Admin requests for diagnosing damaged partitions and accepting data loss.
 //!
-//! Of all answers about a partition that are read without changing anything, that about its producers
-//! has room for words. A riverrun node names the file and the cause there; other brokers say nothing.
+//! Faults are queried with DescribeProducers because it is read-only and has an error message for
+//! each partition. A riverrun node puts the file name and the cause there. Other brokers leave it
+//! empty.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use wire::messages::describe_producers::{Request, Response, Topic};
 use super::results::{Place, by_topic};
 use crate::error::BrokerError;
 
-/// Asks a broker what is wrong with partitions that it keeps.
+/// Builds a request for the storage faults of a broker's replicas.
 pub fn describe_faults(places: &[Place]) -> Request {
     let topic = |(name, partition_indexes): (&str, Vec<i32>)| Topic {
         name: name.to_owned(),
@@ -23,7 +24,7 @@ pub fn describe_faults(places: &[Place]) -> Request {
     }
 }
 
-/// Reads what is wrong, for the partitions of which something is.
+/// Returns the error message of each partition that has a storage fault.
 pub fn faults_described(response: Response) -> BTreeMap<Place, String> {
     let mut faults = BTreeMap::new();
     for topic in response.topics {
@@ -41,7 +42,8 @@ pub fn faults_described(response: Response) -> BTreeMap<Place, String> {
     faults
 }
 
-/// Asks a broker to give up the unreadable records of its replica that no other replica has.
+/// Builds a request that makes a broker discard those unreadable records of its replica that no
+/// other replica has.
 pub fn accept_loss((name, partition_index): &Place) -> delete_records::Request {
     let partitions = vec![delete_records::Partition {
         partition_index: *partition_index,
@@ -54,7 +56,7 @@ pub fn accept_loss((name, partition_index): &Place) -> delete_records::Request {
     }
 }
 
-/// Reads whether the broker has begun to do so.
+/// Checks that the broker accepted an [`accept_loss`] request.
 pub fn loss_accepted(response: &delete_records::Response) -> Result<(), BrokerError> {
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| BrokerError::check(partition.error_code, None))

@@ -1,4 +1,4 @@
-//! Groups, their coordinators and members.
+//! Admin requests for groups, their coordinators and their members.
 
 use bytes::Bytes;
 use types::{ErrorCode, NodeId};
@@ -7,28 +7,29 @@ use wire::messages::{delete_groups, describe_groups, find_coordinator, leave_gro
 use super::results::{Place, places};
 use crate::error::BrokerError;
 
-/// The state in which older brokers tell a group that nobody knows.
+/// The state that older brokers report for an unknown group.
 const STATE_DEAD: &str = "Dead";
 
-/// A group, as its coordinator lists it.
+/// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
     pub id: String,
-    /// The kind of group, such as `consumer`; empty if it only has offsets.
+    /// For example `consumer`. Empty if the group is only used to store offsets.
     pub protocol_type: String,
-    /// Its state; empty from older brokers.
+    /// Empty if the broker is too old to report it.
     pub state: String,
-    /// Its type, such as `classic`; empty from older brokers.
+    /// For example `classic`. Empty if the broker is too old to report it.
     pub group_type: String,
 }
 
-/// A group, as its coordinator describes it.
+/// A group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedGroup {
     pub state: String,
-    /// The kind of group, such as `consumer`.
+    /// For example `consumer`.
     pub protocol_type: String,
-    /// The protocol chosen; for consumers the name of the assignor. Empty unless it is stable.
+    /// The selected protocol, which for consumers is the assignor. Empty unless the group is
+    /// stable.
     pub protocol: String,
     pub members: Vec<GroupMember>,
 }
@@ -36,17 +37,16 @@ pub struct DescribedGroup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
     pub id: String,
-    /// The static member's own name; `None` for a dynamic one.
+    /// The `group.instance.id` of a static member, or `None` for a dynamic member.
     pub instance_id: Option<String>,
-    /// What its client calls itself.
     pub client_id: String,
     pub client_host: String,
-    /// Its part, as the leader of the group gave it.
+    /// The encoded assignment from the group leader.
     pub assignment: Bytes,
 }
 
 impl GroupMember {
-    /// Returns the partitions of a consumer's part; none if it is not a consumer's.
+    /// Decodes the assigned partitions. The result is empty if the member is not a consumer.
     pub fn partitions(&self) -> Vec<Place> {
         places(&self.assignment)
     }
@@ -55,15 +55,15 @@ impl GroupMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeavingMember {
     Id(String),
-    /// By its own name.
+    /// A static member, identified by its `group.instance.id`.
     Instance(String),
 }
 
-/// One result for each member that was to leave, in the order of the request.
+/// The result for each member of a LeaveGroup request, in request order.
 pub type MemberResults = Vec<(LeavingMember, Result<(), BrokerError>)>;
 
-/// Asks for the coordinator of a group; `version` is the one that the request will be written in,
-/// since versions up to 3 name one group and those behind a list.
+/// Builds a FindCoordinator request. `version` must be the version that will be sent, because
+/// version 4 moved the key into a list.
 pub fn find_coordinator(group: &str, version: i16) -> find_coordinator::Request {
     const SINGLE_VERSION_MAX: i16 = 3;
     let (key, coordinator_keys) = if version <= SINGLE_VERSION_MAX {
@@ -78,9 +78,7 @@ pub fn find_coordinator(group: &str, version: i16) -> find_coordinator::Request 
     }
 }
 
-/// Reads the coordinator of the one group that was asked for.
-///
-/// *Errors*: why there is none.
+/// Parses a FindCoordinator response for a single group.
 pub fn coordinator_found(response: find_coordinator::Response) -> Result<NodeId, BrokerError> {
     let listed = response.coordinators.into_iter().next();
     let (code, message, node) = match listed {
@@ -94,14 +92,12 @@ pub fn coordinator_found(response: find_coordinator::Response) -> Result<NodeId,
     BrokerError::check(code, message).map(|()| NodeId(node))
 }
 
-/// Asks a broker for the groups that it coordinates.
+/// Builds a ListGroups request for all groups that a broker coordinates.
 pub fn list_groups() -> list_groups::Request {
     list_groups::Request::default()
 }
 
-/// Reads the groups.
-///
-/// *Errors*: why the broker does not tell them.
+/// Parses a ListGroups response.
 pub fn groups_listed(response: list_groups::Response) -> Result<Vec<ListedGroup>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
     let group = |group: list_groups::Group| ListedGroup {
@@ -113,7 +109,7 @@ pub fn groups_listed(response: list_groups::Response) -> Result<Vec<ListedGroup>
     Ok(response.groups.into_iter().map(group).collect())
 }
 
-/// Asks a coordinator for one of its groups.
+/// Builds a DescribeGroups request for one group.
 pub fn describe_group(group: &str) -> describe_groups::Request {
     describe_groups::Request {
         groups: vec![group.to_owned()],
@@ -121,9 +117,8 @@ pub fn describe_group(group: &str) -> describe_groups::Request {
     }
 }
 
-/// Reads the one group that was asked for.
-///
-/// *Errors*: why it is not told; a group that nobody knows is refused in all versions.
+/// Parses a DescribeGroups response for a single group. An unknown group is reported as
+/// `GROUP_ID_NOT_FOUND` in every version.
 pub fn group_described(response: describe_groups::Response) -> Result<DescribedGroup, BrokerError> {
     let group = only(response.groups)?;
     BrokerError::check(group.error_code, group.error_message)?;
@@ -145,21 +140,19 @@ pub fn group_described(response: describe_groups::Response) -> Result<DescribedG
     })
 }
 
-/// Asks a coordinator to forget a group.
+/// Builds a DeleteGroups request for one group.
 pub fn delete_group(group: &str) -> delete_groups::Request {
     delete_groups::Request {
         groups_names: vec![group.to_owned()],
     }
 }
 
-/// Reads whether the one group was forgotten.
-///
-/// *Errors*: why not.
+/// Parses a DeleteGroups response for a single group.
 pub fn group_deleted(response: delete_groups::Response) -> Result<(), BrokerError> {
     BrokerError::check(only(response.results)?.error_code, None)
 }
 
-/// Asks a coordinator to take members out of a group; brokers that serve version 3 can.
+/// Builds a LeaveGroup request that removes members from a group. It requires version 3 or later.
 pub fn remove_members(
     group: &str,
     members: &[LeavingMember],
@@ -183,9 +176,7 @@ pub fn remove_members(
     }
 }
 
-/// Reads which members were taken out.
-///
-/// *Errors*: why none was.
+/// Parses a LeaveGroup response. Fails if it has a top-level error.
 pub fn members_removed(response: leave_group::Response) -> Result<MemberResults, BrokerError> {
     BrokerError::check(response.error_code, None)?;
     let result = |member: leave_group::MemberResult| {
@@ -198,7 +189,7 @@ pub fn members_removed(response: leave_group::Response) -> Result<MemberResults,
     Ok(response.members.into_iter().map(result).collect())
 }
 
-/// Takes the one element of an answer to a request about one thing.
+/// Returns the only entry in the response to a single-item request.
 fn only<T>(answered: Vec<T>) -> Result<T, BrokerError> {
     let first = answered.into_iter().next();
     first.ok_or_else(|| ErrorCode::UnknownServerError.into())

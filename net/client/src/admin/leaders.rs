@@ -1,4 +1,4 @@
-//! Elections of leaders, and the offsets that leaders know.
+//! Admin requests for electing leaders and listing offsets.
 
 use std::time::Duration;
 
@@ -8,27 +8,26 @@ use wire::messages::{elect_leaders, list_offsets};
 use super::results::{Place, PlaceResults, by_topic, milliseconds};
 use crate::error::BrokerError;
 
-/// Who may win an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica of the list, if it is in sync.
+    /// Elects the first replica in the assignment if it is in the ISR.
     Preferred,
-    /// Any replica, though records are lost, if there is no leader.
+    /// Elects any replica if the partition has no leader, even if that loses records.
     Unclean,
 }
 
-/// Which offset is asked for.
+/// The offset to look up with ListOffsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// That of the first record there is.
+    /// The log start offset.
     Beginning,
-    /// That behind the last record there is.
+    /// The offset after the last readable record.
     End,
-    /// That of the first record with this time or a later one.
+    /// The offset of the first record whose timestamp is at or after this time.
     Since(TimestampMs),
 }
 
-/// Asks for leaders to be chosen anew; without partitions for all there are.
+/// Builds an ElectLeaders request. If `keys` is `None`, it applies to all partitions.
 pub fn elect_leaders(
     election: Election,
     places: Option<&[Place]>,
@@ -48,9 +47,7 @@ pub fn elect_leaders(
     }
 }
 
-/// Reads what became of each partition.
-///
-/// *Errors*: why there was no election at all.
+/// Parses an ElectLeaders response. Fails if it has a top-level error.
 pub fn leaders_elected(response: elect_leaders::Response) -> Result<PlaceResults<()>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
     let mut results = PlaceResults::new();
@@ -64,7 +61,7 @@ pub fn leaders_elected(response: elect_leaders::Response) -> Result<PlaceResults
     Ok(results)
 }
 
-/// Asks a leader for offsets of its partitions.
+/// Builds a ListOffsets request, which must be sent to the leader of the partitions.
 pub fn list_offsets(places: &[Place], query: OffsetQuery) -> list_offsets::Request {
     let timestamp = match query {
         OffsetQuery::Beginning => list_offsets::EARLIEST,
@@ -87,7 +84,7 @@ pub fn list_offsets(places: &[Place], query: OffsetQuery) -> list_offsets::Reque
     }
 }
 
-/// Reads the offsets of partitions; `None` where no record is that young.
+/// Parses a ListOffsets response. An offset is `None` if no record is at or after the timestamp.
 pub fn offsets(response: list_offsets::Response) -> PlaceResults<Option<Offset>> {
     let mut results = PlaceResults::new();
     for topic in response.topics {
@@ -115,7 +112,7 @@ mod tests {
         let second = Duration::from_secs(1);
         in_all(&elect_leaders(Election::Preferred, Some(&places), second));
         in_all(&elect_leaders(Election::Preferred, None, second));
-        // Version 0 has no other than the preferred.
+        // Version 0 supports only preferred leader elections.
         in_versions(&elect_leaders(Election::Unclean, None, second), 1..=2);
         in_all(&list_offsets(&places, OffsetQuery::Since(TimestampMs(7))));
     }

@@ -1,22 +1,7 @@
-//! What an admin asks, and what the answers mean: requests are made and answers read here, and
-//! carried elsewhere.
+//! Builds admin requests and parses their responses, without doing any I/O.
 //!
-//! | module | about |
-//! |---|---|
-//! | `topics` | topics: create, delete, widen |
-//! | `configs` | configurations of topics and brokers |
-//! | `leaders` | elections, and the offsets that leaders know |
-//! | `reassignments` | moves of partitions to other brokers |
-//! | `faults` | what is wrong with partitions |
-//! | `cluster` | the cluster as a whole: brokers, features, directories |
-//! | `quorum` | the quorum that keeps the metadata |
-//! | `groups` | groups, their coordinators and members |
-//! | `committed` | the offsets that groups have committed |
-//! | `quotas` | how much clients may ask |
-//! | `results` | one result for each thing asked for |
-//!
-//! Every answer has one result for each thing asked for, because a broker may do one and refuse
-//! another.
+//! A broker can accept one item of a request and reject another, so most parsers return a result
+//! for each item. [`crate::blocking::Admin`] sends these requests over sockets.
 
 mod cluster;
 mod committed;

@@ -1,4 +1,4 @@
-//! The quorum that keeps the metadata.
+//! Admin requests for the metadata quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,42 +10,39 @@ use super::cluster::node;
 use super::results::milliseconds;
 use crate::error::BrokerError;
 
-/// The quorum, as its leader knows it.
+/// The state of the quorum as seen by its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
-    /// The controller that decides; `None` if there is none now.
+    /// The active controller, or `None` if there is currently no leader.
     pub leader: Option<NodeId>,
     pub epoch: i32,
     pub high_watermark: i64,
     pub voters: Vec<QuorumMember>,
-    /// Those that follow and do not vote.
+    /// The nodes that replicate the metadata log but do not vote.
     pub observers: Vec<QuorumMember>,
-    /// Where nodes listen; older clusters do not tell.
+    /// The listeners of each node. Older clusters do not report them.
     pub listeners: BTreeMap<NodeId, Vec<NodeListener>>,
 }
 
-/// A node that has the metadata log.
+/// A voter or observer of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumMember {
     pub node: NodeId,
-    /// The identity of the directory with its log; zeros if it is not told.
+    /// The ID of the node's metadata directory, or all zeros if it was not reported.
     pub directory: [u8; 16],
-    /// How far its log goes, if the leader has heard of it.
+    /// The node's log end offset, if the leader knows it.
     pub log_end: Option<i64>,
-    /// When it last had all that the leader had.
+    /// The last time the node was caught up with the leader.
     pub caught_up: Option<TimestampMs>,
 }
 
-/// An address of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeListener {
-    /// What it is for.
     pub name: String,
     pub host: String,
     pub port: u16,
 }
 
-/// Asks for the quorum.
 pub fn describe_quorum() -> quorum::Request {
     quorum::Request {
         topics: vec![quorum::Topic {
@@ -55,7 +52,7 @@ pub fn describe_quorum() -> quorum::Request {
     }
 }
 
-/// Orders that a member votes that only follows.
+/// Builds an AddRaftVoter request that promotes an observer to a voter.
 pub fn add_voter(member: &QuorumMember, timeout: Duration) -> add_raft_voter::Request {
     add_raft_voter::Request {
         timeout_ms: milliseconds(timeout),
@@ -65,7 +62,7 @@ pub fn add_voter(member: &QuorumMember, timeout: Duration) -> add_raft_voter::Re
     }
 }
 
-/// Orders that a member votes no more.
+/// Builds a RemoveRaftVoter request.
 pub fn remove_voter(member: &QuorumMember) -> remove_raft_voter::Request {
     remove_raft_voter::Request {
         voter_id: member.node.0,
@@ -74,9 +71,7 @@ pub fn remove_voter(member: &QuorumMember) -> remove_raft_voter::Request {
     }
 }
 
-/// Reads the quorum.
-///
-/// *Errors*: why it is not told.
+/// Parses a DescribeQuorum response.
 pub fn quorum_described(response: quorum::Response) -> Result<Quorum, BrokerError> {
     BrokerError::check(response.error_code, response.error_message)?;
     let mut partitions = response.topics.into_iter().flat_map(|it| it.partitions);

@@ -1,4 +1,4 @@
-//! How much clients may ask of a broker.
+//! Admin requests for client quotas.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +7,32 @@ use wire::primitive::Float64;
 
 use crate::error::BrokerError;
 
-/// Whom quotas are for: each type of its parts (`user`, `client-id`, `ip`) with the name, `None`
-/// for all that have no quotas of their own.
+/// Maps each entity type (`user`, `client-id`, `ip`) to a name, or to `None` for the default
+/// entity.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// The quotas of an entity: how much by what they are about (`producer_byte_rate`, …).
+/// Maps each quota key, such as `producer_byte_rate`, to its limit.
 pub type Quotas = BTreeMap<String, f64>;
 
-/// What a part of an entity must be.
+/// A filter on one component of a quota entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntityFilter {
     Name(String),
     Default,
-    /// Any, the default too.
+    /// Matches any name, including the default entity.
     Any,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuotaChange {
-    /// What it is about.
+    /// For example `producer_byte_rate`.
     pub key: String,
-    /// How much; `None` takes the quota away.
+    /// The new limit, or `None` to remove the quota.
     pub value: Option<f64>,
 }
 
-/// Asks for quotas of the entities whose parts are as each filter says; without filters for all.
+/// Builds a DescribeClientQuotas request for the entities that match every filter. An empty map
+/// matches all entities.
 pub fn describe_quotas(
     filters: &BTreeMap<String, EntityFilter>,
 ) -> describe_client_quotas::Request {
@@ -53,9 +54,7 @@ pub fn describe_quotas(
     }
 }
 
-/// Reads entities and their quotas.
-///
-/// *Errors*: why they are not told.
+/// Parses a DescribeClientQuotas response.
 pub fn quotas(
     response: describe_client_quotas::Response,
 ) -> Result<Vec<(QuotaEntity, Quotas)>, BrokerError> {
@@ -72,7 +71,7 @@ pub fn quotas(
     Ok(entries.into_iter().map(entry).collect())
 }
 
-/// Asks for quotas of an entity to be changed.
+/// Builds an AlterClientQuotas request for one entity.
 pub fn alter_quotas(entity: &QuotaEntity, changes: &[QuotaChange]) -> alter_client_quotas::Request {
     let part =
         |(entity_type, entity_name): (&String, &Option<String>)| alter_client_quotas::EntityPart {
@@ -93,9 +92,7 @@ pub fn alter_quotas(entity: &QuotaEntity, changes: &[QuotaChange]) -> alter_clie
     }
 }
 
-/// Reads whether the quotas were changed.
-///
-/// *Errors*: why not.
+/// Parses an AlterClientQuotas response and returns its first error, if any.
 pub fn quotas_altered(response: alter_client_quotas::Response) -> Result<(), BrokerError> {
     let mut entries = response.entries.into_iter();
     entries.try_for_each(|entry| BrokerError::check(entry.error_code, entry.error_message))

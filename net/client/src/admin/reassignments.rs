@@ -1,4 +1,4 @@
-//! Moves of partitions to other brokers.
+//! Admin requests for partition reassignments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,20 +11,18 @@ use wire::messages::{
 use super::results::{Place, PlaceResults, milliseconds};
 use crate::error::BrokerError;
 
-/// A partition on its way to other brokers.
+/// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     pub place: Place,
-    /// All brokers that have it meanwhile, the preferred leader first.
+    /// All current replicas, including those being added or removed. The preferred leader is first.
     pub replicas: Vec<NodeId>,
-    /// The brokers that get it.
     pub adding: Vec<NodeId>,
-    /// The brokers that lose it.
     pub removing: Vec<NodeId>,
 }
 
 impl Reassignment {
-    /// Returns the replicas that the partition has when the move is complete.
+    /// Returns the replicas that the partition will have when the reassignment completes.
     pub fn target(&self) -> Vec<NodeId> {
         let replicas = self.replicas.iter().copied();
         replicas
@@ -33,10 +31,11 @@ impl Reassignment {
     }
 }
 
-/// Where partitions shall be, the preferred leader first; `None` gives up a move that is under way.
+/// The target replicas of each partition, with the preferred leader first. `None` cancels a
+/// reassignment in progress.
 pub type Targets = BTreeMap<Place, Option<Vec<NodeId>>>;
 
-/// Orders partitions to be moved.
+/// Builds an AlterPartitionReassignments request.
 pub fn reassign(targets: &Targets, timeout: Duration) -> alter::Request {
     let mut topics: Vec<alter::Topic> = Vec::new();
     for ((topic, partition), nodes) in targets {
@@ -59,9 +58,7 @@ pub fn reassign(targets: &Targets, timeout: Duration) -> alter::Request {
     }
 }
 
-/// Reads which partitions are moved.
-///
-/// *Errors*: why none is.
+/// Parses an AlterPartitionReassignments response. Fails if it has a top-level error.
 pub fn reassigned(response: alter::Response) -> Result<PlaceResults<()>, BrokerError> {
     BrokerError::check(response.error_code, response.error_message)?;
     let mut results = PlaceResults::new();
@@ -75,7 +72,7 @@ pub fn reassigned(response: alter::Response) -> Result<PlaceResults<()>, BrokerE
     Ok(results)
 }
 
-/// Asks for all moves under way.
+/// Builds a ListPartitionReassignments request for all partitions.
 pub fn list_reassignments(timeout: Duration) -> list::Request {
     list::Request {
         timeout_ms: milliseconds(timeout),
@@ -83,7 +80,7 @@ pub fn list_reassignments(timeout: Duration) -> list::Request {
     }
 }
 
-/// Reads the moves under way.
+/// Parses a ListPartitionReassignments response.
 pub fn reassignments(response: list::Response) -> Result<Vec<Reassignment>, BrokerError> {
     BrokerError::check(response.error_code, response.error_message)?;
     let nodes = |ids: Vec<i32>| ids.into_iter().map(NodeId).collect();

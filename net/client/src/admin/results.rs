@@ -1,4 +1,4 @@
-//! One result for each thing asked for: by name, or by partition.
+//! Result types and helpers shared by the admin requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use wire::consumer_protocol::Assignment;
 
 use crate::error::BrokerError;
 
-/// One result for each name, in the order of the answer.
+/// A result for each named item, in response order.
 pub type Results<T> = Vec<(String, Result<T, BrokerError>)>;
 
-/// A topic, by name, and the number of a partition of it.
+/// A topic name and a partition index.
 pub type Place = (String, i32);
 
-/// One result for each partition.
+/// A result for each partition.
 pub type PlaceResults<T> = BTreeMap<Place, Result<T, BrokerError>>;
 
-/// Tells the partitions of each topic.
+/// Groups partition indexes by topic.
 pub(crate) fn by_topic<'a>(
     places: impl IntoIterator<Item = &'a Place>,
 ) -> BTreeMap<&'a str, Vec<i32>> {
@@ -28,8 +28,8 @@ pub(crate) fn by_topic<'a>(
     topics
 }
 
-/// Reads the partitions of a consumer's part in a group; none if it is not a consumer's, nor if the
-/// leader gave it nothing.
+/// Decodes the partitions of a consumer's assignment. The result is empty if the bytes are empty or
+/// do not use the consumer protocol.
 pub(crate) fn places(part: &Bytes) -> Vec<Place> {
     let part = Assignment::decode(part).unwrap_or_default();
     let topics = part.assigned_partitions.into_iter();
@@ -40,19 +40,19 @@ pub(crate) fn places(part: &Bytes) -> Vec<Place> {
     places.collect()
 }
 
-/// Turns a timeout into the wire's int32.
+/// Converts a timeout to int32 milliseconds, saturating on overflow.
 pub(crate) fn milliseconds(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Writes a request in every version that is served.
+/// Asserts that a request can be encoded in every supported version.
 #[cfg(test)]
 pub(super) fn in_all<M: wire::Message>(message: &M) {
     let served = M::KEY.api().served;
     in_versions(message, served.min..=served.max);
 }
 
-/// Writes a request in some versions.
+/// Asserts that a request can be encoded in each of `versions`.
 #[cfg(test)]
 pub(super) fn in_versions<M: wire::Message>(
     message: &M,

@@ -1,4 +1,4 @@
-//! Topics: create, delete, widen.
+//! Admin requests for creating and deleting topics and adding partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,29 +9,28 @@ use wire::messages::{create_partitions, create_topics, delete_topics};
 use super::results::{Results, milliseconds};
 use crate::error::BrokerError;
 
-/// A topic to be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
     pub name: String,
-    /// How many partitions; `None` for the broker's default.
+    /// The partition count, or `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// How many replicas each; `None` for the broker's default.
+    /// The replication factor, or `None` for the broker's default.
     pub replication: Option<i16>,
-    /// The configurations that differ from the defaults.
+    /// Topic-level config overrides.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A topic that was created, as far as the broker told.
+/// A newly created topic. Older brokers do not report all of these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id; zero from older brokers.
+    /// Zero if the broker is too old to report it.
     pub id: TopicId,
     pub partitions: Option<i32>,
-    /// How many replicas each has.
+    /// The replication factor.
     pub replication: Option<i16>,
 }
 
-/// Asks for topics to be created.
+/// Builds a CreateTopics request.
 pub fn create_topics(topics: &[NewTopic], timeout: Duration) -> create_topics::Request {
     let topic = |topic: &NewTopic| create_topics::Topic {
         name: topic.name.clone(),
@@ -54,7 +53,7 @@ fn config((name, value): (&String, &String)) -> create_topics::Config {
     }
 }
 
-/// Reads which topics were created.
+/// Parses a CreateTopics response.
 pub fn topics_created(response: create_topics::Response) -> Results<CreatedTopic> {
     let result = |topic: create_topics::TopicResult| {
         let created = CreatedTopic {
@@ -68,8 +67,8 @@ pub fn topics_created(response: create_topics::Response) -> Results<CreatedTopic
     response.topics.into_iter().map(result).collect()
 }
 
-/// Asks for topics to be deleted; `version` is the one that the request will be written in, since
-/// versions up to 5 name topics in another field than those behind.
+/// Builds a DeleteTopics request. `version` must be the version that will be sent, because version
+/// 6 moved the topic names to another field.
 pub fn delete_topics(names: &[&str], timeout: Duration, version: i16) -> delete_topics::Request {
     const LISTED_VERSION_MAX: i16 = 5;
     let topic = |name: &&str| delete_topics::Topic {
@@ -88,7 +87,7 @@ pub fn delete_topics(names: &[&str], timeout: Duration, version: i16) -> delete_
     request
 }
 
-/// Reads which topics were deleted.
+/// Parses a DeleteTopics response.
 pub fn topics_deleted(response: delete_topics::Response) -> Results<()> {
     let result = |topic: delete_topics::TopicResult| {
         let checked = BrokerError::check(topic.error_code, topic.error_message);
@@ -97,7 +96,7 @@ pub fn topics_deleted(response: delete_topics::Response) -> Results<()> {
     response.responses.into_iter().map(result).collect()
 }
 
-/// Asks for a topic to have `count` partitions in all.
+/// Builds a CreatePartitions request that grows a topic to a total of `count` partitions.
 pub fn widen_topic(name: &str, count: i32, timeout: Duration) -> create_partitions::Request {
     create_partitions::Request {
         topics: vec![create_partitions::Topic {
@@ -110,7 +109,7 @@ pub fn widen_topic(name: &str, count: i32, timeout: Duration) -> create_partitio
     }
 }
 
-/// Reads which topics were widened.
+/// Parses a CreatePartitions response.
 pub fn topics_widened(response: create_partitions::Response) -> Results<()> {
     let result = |topic: create_partitions::TopicResult| {
         let checked = BrokerError::check(topic.error_code, topic.error_message);

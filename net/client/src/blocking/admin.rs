@@ -1,4 +1,4 @@
-//! The admin client with sockets.
+//! The blocking admin client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,21 +18,21 @@ use crate::admin::{
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
 
-/// How many topics one request asks about.
+/// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_MAX: usize = 1000;
 
-/// Orders to a cluster, one at a time.
+/// An admin client that sends one request at a time.
 ///
-/// *Errors* of all its methods: those of [`Cluster::call`]; what is refused is in the results.
+/// Every method can fail like [`Cluster::call`]. An error code for a single item is returned in
+/// that item's result. An error code for the whole operation is returned as [`Error::Refused`].
 #[derive(Debug)]
 pub struct Admin<'a> {
     pub(super) cluster: &'a mut Cluster,
-    /// How long a broker may take.
+    /// The timeout that is passed to the broker in each request.
     timeout: Duration,
 }
 
 impl<'a> Admin<'a> {
-    /// Speaks to a cluster.
     pub fn new(cluster: &'a mut Cluster) -> Self {
         let timeout = cluster.options().request_timeout / 2;
         Self { cluster, timeout }
@@ -54,19 +54,18 @@ impl<'a> Admin<'a> {
         Ok(admin::topics_deleted(response))
     }
 
-    /// Gives a topic `count` partitions in all.
+    /// Grows a topic to a total of `count` partitions.
     pub fn widen_topic(&mut self, name: &str, count: i32) -> Result<(), Error> {
         let request = admin::widen_topic(name, count, self.timeout);
         let results = self.ordered(&request).map(admin::topics_widened)?;
         only(name, results)
     }
 
-    /// Tells all configurations of a topic.
     pub fn topic_configs(&mut self, name: &str) -> Result<Vec<Config>, Error> {
         self.configs(&ConfigResource::Topic(name.to_owned()))
     }
 
-    /// Changes single configurations of a topic.
+    /// Changes the given configs of a topic and leaves the others unchanged.
     pub fn alter_topic_configs(
         &mut self,
         name: &str,
@@ -75,7 +74,6 @@ impl<'a> Admin<'a> {
         self.alter_configs(&ConfigResource::Topic(name.to_owned()), changes)
     }
 
-    /// Tells all configurations of a resource.
     pub fn configs(&mut self, resource: &ConfigResource) -> Result<Vec<Config>, Error> {
         let request = admin::describe_configs(std::slice::from_ref(resource), None);
         let peer = broker_of(resource).unwrap_or(Peer::Any);
@@ -83,7 +81,7 @@ impl<'a> Admin<'a> {
         only(&subject(resource), admin::configs(response))
     }
 
-    /// Tells the value that each of these topics has for a key.
+    /// Returns the value of the config `key` for each of the topics.
     pub fn topics_config(
         &mut self,
         names: &[&str],
@@ -104,7 +102,7 @@ impl<'a> Admin<'a> {
         Ok(results)
     }
 
-    /// Tells the value that a broker has for a key; `None` if it has none, or does not know the key.
+    /// Returns a broker's value for `key`, or `None` if the key is unset or unknown to the broker.
     pub fn broker_config(&mut self, node: NodeId, key: &str) -> Result<Option<String>, Error> {
         let resource = ConfigResource::Broker(node);
         let request = admin::describe_configs(std::slice::from_ref(&resource), Some(&[key]));
@@ -114,7 +112,7 @@ impl<'a> Admin<'a> {
         Ok(found.and_then(|it| it.value))
     }
 
-    /// Changes single configurations of a resource.
+    /// Changes the given configs of a resource and leaves the others unchanged.
     pub fn alter_configs(
         &mut self,
         resource: &ConfigResource,
@@ -128,8 +126,8 @@ impl<'a> Admin<'a> {
         only(&subject(resource), admin::configs_altered(response))
     }
 
-    /// Changes single configurations of a broker through the controller, which works while the broker is down.
-    /// Kafka refuses it.
+    /// Changes a broker's configs through the controller, which works even while the broker is
+    /// down. Kafka rejects this request.
     pub fn alter_broker_configs_at_controller(
         &mut self,
         node: NodeId,
@@ -140,7 +138,7 @@ impl<'a> Admin<'a> {
         only(&subject(&resource), admin::configs_altered(response))
     }
 
-    /// Raises the level of a feature.
+    /// Raises the finalized level of a feature.
     pub fn upgrade_feature(&mut self, name: &str, level: i16) -> Result<(), Error> {
         let update = update_features::Update {
             feature: name.to_owned(),
@@ -156,9 +154,7 @@ impl<'a> Admin<'a> {
         upgraded.map_err(|refusal| Error::refused(name, refusal))
     }
 
-    /// Chooses leaders anew; without partitions, those of all there are.
-    ///
-    /// *Errors*: [`Error::Refused`] if there was no election at all.
+    /// Runs leader elections for the given partitions, or for all partitions if `keys` is `None`.
     pub fn elect_leaders(
         &mut self,
         election: Election,
@@ -169,31 +165,31 @@ impl<'a> Admin<'a> {
         elected.map_err(|refusal| Error::refused("ElectLeaders", refusal))
     }
 
-    /// Removes a broker that does not run from the cluster.
+    /// Removes a stopped broker from the cluster.
     pub fn unregister_broker(&mut self, node: NodeId) -> Result<(), Error> {
         let response = self.ordered(&unregister_broker::Request { broker_id: node.0 })?;
         let removed = BrokerError::check(response.error_code, response.error_message);
         removed.map_err(|refusal| Error::refused(format!("broker {node}"), refusal))
     }
 
-    /// Lets a member of the quorum vote that only follows it.
+    /// Promotes an observer of the metadata quorum to a voter.
     pub fn add_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
         let response = self.ordered(&admin::add_voter(member, self.timeout))?;
         let added = BrokerError::check(response.error_code, response.error_message);
         added.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
 
-    /// Takes the vote of a member of the quorum.
+    /// Removes a voter from the metadata quorum.
     pub fn remove_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
         let response = self.ordered(&admin::remove_voter(member))?;
         let removed = BrokerError::check(response.error_code, response.error_message);
         removed.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
 
-    /// Has partitions moved to other brokers, or gives such moves up.
+    /// Starts or cancels partition reassignments.
     ///
-    /// *Errors*: [`Error::Refused`] if a request fails as a whole. Many partitions take several requests, and
-    /// the moves of the earlier ones go on.
+    /// Large sets of partitions are split across several requests. If one of them fails, the
+    /// reassignments started by the earlier ones keep running.
     pub fn reassign(&mut self, targets: &Targets) -> Result<PlaceResults<()>, Error> {
         let mut results = PlaceResults::new();
         let mut left = targets.clone().into_iter();
@@ -207,15 +203,15 @@ impl<'a> Admin<'a> {
         Ok(results)
     }
 
-    /// Tells the moves under way.
+    /// Lists the reassignments in progress.
     pub fn reassignments(&mut self) -> Result<Vec<Reassignment>, Error> {
         let request = admin::list_reassignments(self.timeout);
         let moves = self.ordered(&request).map(admin::reassignments)?;
         moves.map_err(|refusal| Error::refused("ListPartitionReassignments", refusal))
     }
 
-    /// Tells offsets of partitions, each asked of its leader; `None` where no record is that
-    /// young. A new leader that does not know its high watermark yet is not waited for.
+    /// Looks up an offset on the leader of each partition. An offset is `None` if no record is at
+    /// or after the timestamp. Does not wait for a new leader to establish its high watermark.
     pub fn offsets(
         &mut self,
         places: &[Place],
@@ -226,7 +222,7 @@ impl<'a> Admin<'a> {
             let results =
                 (self.cluster).despite_lost_nodes(|cluster| ask_leaders(cluster, places, query))?;
             let mut refused = results.values().filter_map(|result| result.as_ref().err());
-            // Another node leads, and the metadata does not tell of it yet.
+            // Leadership has moved, but the metadata does not reflect that yet.
             let has_moved = |refusal: &BrokerError| {
                 refusal.is_retriable() && refusal.known() != Some(ErrorCode::OffsetNotAvailable)
             };
@@ -237,10 +233,8 @@ impl<'a> Admin<'a> {
         }
     }
 
-    /// Tells the quotas of the entities whose parts are as each filter says; without filters of
-    /// all.
-    ///
-    /// *Errors*: [`Error::Refused`] if the filters make no sense to the broker.
+    /// Returns the quotas of the entities that match every filter. An empty map matches all
+    /// entities.
     pub fn quotas(
         &mut self,
         filters: &BTreeMap<String, EntityFilter>,
@@ -250,9 +244,6 @@ impl<'a> Admin<'a> {
         quotas.map_err(|refusal| Error::refused("DescribeClientQuotas", refusal))
     }
 
-    /// Changes quotas of an entity.
-    ///
-    /// *Errors*: [`Error::Refused`] if they were not changed.
     pub fn alter_quotas(
         &mut self,
         entity: &QuotaEntity,
@@ -263,7 +254,8 @@ impl<'a> Admin<'a> {
         altered.map_err(|refusal| Error::refused("AlterClientQuotas", refusal))
     }
 
-    /// Sends an order to the controller. The metadata may be old: who it is, is asked first.
+    /// Sends a request to the controller. Refreshes the metadata first, in case the controller has
+    /// changed.
     fn ordered<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
         self.cluster.despite_lost_nodes(|cluster| {
             cluster.refresh(Some(&[]), false)?;
@@ -272,7 +264,7 @@ impl<'a> Admin<'a> {
     }
 }
 
-/// Asks the leader of each partition for an offset.
+/// Sends a ListOffsets request to the leader of each partition.
 fn ask_leaders(
     cluster: &mut Cluster,
     places: &[Place],
@@ -299,7 +291,7 @@ fn ask_leaders(
     Ok(results)
 }
 
-/// Returns the leader of a partition, or why it has none.
+/// Returns the leader of a partition, or the error that explains why there is none.
 fn leader(metadata: &Metadata, (topic, partition): &Place) -> Result<NodeId, BrokerError> {
     if let Some(leader) = metadata.leader(topic, *partition) {
         return Ok(leader);
@@ -313,7 +305,7 @@ fn leader(metadata: &Metadata, (topic, partition): &Place) -> Result<NodeId, Bro
     })
 }
 
-/// Returns the broker whose own configurations these are: it alone knows them.
+/// Returns the broker to contact for a per-broker resource. Only that broker knows its own configs.
 fn broker_of(resource: &ConfigResource) -> Option<Peer> {
     match resource {
         ConfigResource::Broker(node) => Some(Peer::Node(*node)),
@@ -321,7 +313,7 @@ fn broker_of(resource: &ConfigResource) -> Option<Peer> {
     }
 }
 
-/// Says what a refusal is about.
+/// Describes a resource for use in an error message.
 fn subject(resource: &ConfigResource) -> String {
     match resource {
         ConfigResource::Topic(name) => name.clone(),
@@ -330,7 +322,7 @@ fn subject(resource: &ConfigResource) -> String {
     }
 }
 
-/// Takes the one result of a request about one thing.
+/// Returns the only result of a single-item request.
 fn only<T>(name: &str, results: Results<T>) -> Result<T, Error> {
     let result = results.into_iter().next().map(|(_, result)| result);
     let result = result.unwrap_or_else(|| Err(ErrorCode::UnknownServerError.into()));

@@ -4,7 +4,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use types::{Monotonic, TimestampMs};
 
-/// A clock that starts when it is made.
+/// A monotonic clock that starts at zero when it is created.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     start: Instant,
@@ -26,7 +26,7 @@ impl Clock {
     }
 }
 
-/// Returns the time of this machine: what records are stamped with, and what ages are told by.
+/// Returns the system time, which is used to timestamp records and to compute their age.
 #[expect(
     clippy::disallowed_methods,
     reason = "the blocking half runs outside of the runtime"

@@ -1,4 +1,4 @@
-//! A cluster that is spoken to: its metadata, and a link to each node that was needed.
+//! The client's handle to a cluster, which holds its metadata and connects to nodes on demand.
 
 use std::time::Duration;
 
@@ -11,18 +11,17 @@ use super::options::ClusterOptions;
 use crate::error::{BrokerError, Error};
 use crate::metadata::{self, Metadata};
 
-/// Who is spoken to.
+/// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Peer {
-    /// Whichever of the addresses given answers.
+    /// The first reachable address among the bootstrap addresses and the known brokers.
     Any,
-    /// The node that takes admin requests.
+    /// The node that accepts admin requests.
     Controller,
-    /// A node of the metadata.
+    /// A specific broker, which must be in the metadata.
     Node(NodeId),
 }
 
-/// A cluster that is spoken to.
 #[derive(Debug)]
 pub struct Cluster {
     bootstrap: Vec<String>,
@@ -31,10 +30,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Connects to the first of `bootstrap` (`host:port` each) that answers, and asks for the
-    /// brokers.
-    ///
-    /// *Errors*: that of the last address, if none answers.
+    /// Connects to the first reachable `host:port` in `bootstrap` and fetches the list of brokers.
+    /// If no address is reachable, returns the error for the last one.
     pub fn connect(bootstrap: &[&str], options: ClusterOptions) -> Result<Self, Error> {
         let mut cluster = Self {
             bootstrap: bootstrap
@@ -48,24 +45,23 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns what is known of the cluster.
+    /// Returns the cached metadata.
     pub fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
-    /// Returns how this client connects.
     pub fn options(&self) -> &ClusterOptions {
         self.exchange.options()
     }
 
-    /// Returns the time of this client's own clock.
+    /// Returns the current time on this client's monotonic clock.
     pub fn now(&self) -> Monotonic {
         self.exchange.now()
     }
 
-    /// Asks for brokers and topics, all topics without names.
-    ///
-    /// *Errors*: as [`Self::call`]; topics that are refused are no error but in the metadata.
+    /// Refreshes the metadata for the brokers and the named topics, or for all topics if `names` is
+    /// `None`. Errors for individual topics are recorded in [`Metadata::refused`] instead of being
+    /// returned.
     pub fn refresh(&mut self, names: Option<&[&str]>, auto_create: bool) -> Result<(), Error> {
         let response = self.call(Peer::Any, &metadata::request(names, auto_create))?;
         let refusal = BrokerError::check(response.error_code, None);
@@ -74,11 +70,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks for one topic until it is there, a partition of it with a leader, letting the broker create
-    /// it if `auto_create`.
+    /// Polls the metadata until the topic exists and at least one of its partitions has a leader.
+    /// If `auto_create` is set, the broker may create the topic.
     ///
-    /// *Errors*: [`Error::Refused`] with what the broker said last, when it will not be there, or
-    /// was not within `topic_timeout`.
+    /// Fails with the broker's last error if that error is permanent or `topic_timeout` expires.
     pub fn await_topic(&mut self, name: &str, auto_create: bool) -> Result<(), Error> {
         let give_up = self.now().after(self.options().topic_timeout);
         loop {
@@ -90,7 +85,7 @@ impl Cluster {
                 return Ok(());
             }
             let hopeless = refusal.as_ref().is_some_and(|refusal| {
-                // An unknown topic is worth waiting for only if asking creates it.
+                // An unknown topic is only worth waiting for if the request auto-creates it.
                 let unknown = refusal.known() == Some(ErrorCode::UnknownTopicOrPartition);
                 !refusal.is_retriable() || (unknown && !auto_create)
             });
@@ -102,9 +97,8 @@ impl Cluster {
         }
     }
 
-    /// Asks for a topic until a partition of it has a leader, or all its partitions have.
-    ///
-    /// *Errors*: [`Error::Refused`] that names a partition, if it had none within `topic_timeout`.
+    /// Polls the metadata until the partition has a leader. Fails with `LEADER_NOT_AVAILABLE` if
+    /// `topic_timeout` expires first.
     pub fn await_leaders(&mut self, name: &str, partition: Option<i32>) -> Result<(), Error> {
         let give_up = self.now().after(self.options().topic_timeout);
         loop {
@@ -125,9 +119,8 @@ impl Cluster {
         }
     }
 
-    /// Does something again while it meets a node that cannot be reached, and there are others to take over.
-    ///
-    /// *Errors*: that of the last attempt, after `takeover_timeout`.
+    /// Retries `attempt` while it fails on an unreachable node and other brokers could take over.
+    /// Returns the last error once `failover_timeout` expires.
     pub fn despite_lost_nodes<T>(
         &mut self,
         mut attempt: impl FnMut(&mut Self) -> Result<T, Error>,
@@ -144,26 +137,26 @@ impl Cluster {
         }
     }
 
-    /// Returns whether other nodes may still take over.
+    /// Returns whether another broker could still take over before the deadline.
     pub(super) fn may_recover(&self, give_up: Monotonic) -> bool {
         self.metadata.brokers.len() > 1 && self.now() < give_up
     }
 
-    /// Waits for the pause before asking again; what comes in meanwhile is kept.
+    /// Sleeps for the retry backoff. Responses that arrive in the meantime are queued.
     pub fn pause(&mut self) {
         self.exchange.pause(self.options().retry_pause);
     }
 
-    /// Sends a request and waits for its answer; what else comes in is kept for [`Self::receive`].
+    /// Sends a request and waits for its response. Other responses are queued for
+    /// [`Self::receive`].
     ///
-    /// *Errors*: whatever is wrong with address, connection or answer. Nothing is sent twice.
+    /// Fails if the address is invalid, the connection fails or the response is malformed. The
+    /// request is never retried.
     pub fn call<C: Call>(&mut self, peer: Peer, message: &C) -> Result<C::Response, Error> {
         self.call_at_most(peer, message, i16::MAX)
     }
 
-    /// Does what [`Self::call`] does, in a version up to `version_max`.
-    ///
-    /// *Errors*: as [`Self::call`].
+    /// Like [`Self::call`], but uses a version no higher than `version_max`.
     pub fn call_at_most<C: Call>(
         &mut self,
         peer: Peer,
@@ -174,9 +167,8 @@ impl Cluster {
         self.exchange.call(link, message, version_max)
     }
 
-    /// Returns the highest version in which requests of an API can be written to a peer.
-    ///
-    /// *Errors*: [`Error::NotServed`], or the peer cannot be reached.
+    /// Returns the highest version of an API that both this client and the peer support. Fails if
+    /// there is no such version or the peer is unreachable.
     pub fn version(&mut self, peer: Peer, key: ApiKey) -> Result<i16, Error> {
         let link = self.linked(peer)?;
         self.exchange
@@ -184,9 +176,8 @@ impl Cluster {
             .ok_or(Error::NotServed { key })
     }
 
-    /// Sends a request, in a version up to `version_max`, whose answer [`Self::receive`] will give.
-    ///
-    /// *Errors*: as [`Self::call`]; no event follows then.
+    /// Sends a request in a version no higher than `version_max`, without waiting.
+    /// [`Self::receive`] returns the result later, unless this call fails.
     pub fn send<C: Call>(
         &mut self,
         peer: Peer,
@@ -197,9 +188,7 @@ impl Cluster {
         self.exchange.send(link, message, version_max)
     }
 
-    /// Sends a request that will not be answered.
-    ///
-    /// *Errors*: as [`Self::send`].
+    /// Sends a request for which the broker sends no response.
     pub fn send_unanswered<C: Call>(
         &mut self,
         peer: Peer,
@@ -210,12 +199,12 @@ impl Cluster {
         self.exchange.send_unanswered(link, message, version_max)
     }
 
-    /// Waits up to `wait` for something to come in; cuts links whose answers are overdue.
+    /// Waits up to `wait` for the next event, and closes links whose requests have timed out.
     pub fn receive(&mut self, wait: Duration) -> Option<Event> {
         self.exchange.receive(wait)
     }
 
-    /// Makes sure that there is a link to a peer.
+    /// Connects to the peer unless a link to it is already open.
     fn linked(&mut self, peer: Peer) -> Result<LinkKey, Error> {
         let node = match peer {
             Peer::Any => None,
@@ -259,7 +248,7 @@ fn is_host_and_port(address: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-/// An IPv6 address needs brackets in front of a port.
+/// Formats `host:port`, with brackets around an IPv6 address.
 fn join(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")

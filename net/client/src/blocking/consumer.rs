@@ -1,4 +1,4 @@
-//! The consumer with sockets.
+//! The blocking consumer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::consumer::{
 };
 use crate::error::Error;
 
-/// A consumer on the caller's thread: orders are carried while records are taken.
+/// A consumer that runs on the caller's thread. Requests are only sent and completed while the
+/// caller polls for records.
 #[derive(Debug)]
 pub struct Consumer {
     cluster: Cluster,
@@ -21,7 +22,7 @@ pub struct Consumer {
     carried: BTreeMap<RequestId, (OrderId, Asked)>,
 }
 
-/// What an order asked for.
+/// The API of a request in flight.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
     Offsets,
@@ -29,7 +30,7 @@ enum Asked {
 }
 
 impl Consumer {
-    /// Makes a consumer that reads nothing yet and speaks through `cluster`.
+    /// Creates a consumer with no assigned partitions.
     pub fn new(cluster: Cluster, options: ConsumerOptions) -> Self {
         Self {
             cluster,
@@ -38,14 +39,12 @@ impl Consumer {
         }
     }
 
-    /// Returns the cluster it speaks through.
     pub fn cluster(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
 
-    /// Begins to read one partition.
-    ///
-    /// *Errors*: the topic cannot be had, or has no such partition, or nobody leads it.
+    /// Starts consuming a partition. Fails if the topic or partition does not exist or has no
+    /// leader.
     pub fn assign(&mut self, topic: &str, partition: i32, start: Start) -> Result<(), Error> {
         self.cluster.await_topic(topic, false)?;
         if self
@@ -62,9 +61,6 @@ impl Consumer {
         Ok(())
     }
 
-    /// Begins to read all partitions of a topic; returns their numbers.
-    ///
-    /// *Errors*: the topic cannot be had, or nobody leads one of its partitions.
     pub fn assign_topic(&mut self, topic: &str, start: Start) -> Result<Vec<i32>, Error> {
         self.cluster.await_topic(topic, false)?;
         self.cluster.await_leaders(topic, None)?;
@@ -77,14 +73,13 @@ impl Consumer {
         Ok(partitions)
     }
 
-    /// Reads a partition no further.
+    /// Stops consuming a partition.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
         self.machine.unassign(topic, partition);
     }
 
-    /// Waits up to `wait` for the next record; `None` if there is none.
-    ///
-    /// *Errors*: a partition failed for good; the others can be read on.
+    /// Waits up to `wait` for the next record. An error means that one partition has failed
+    /// permanently. The other partitions can still be consumed.
     pub fn next_record(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, Error> {
         if let Some(record) = self.machine.next_record() {
             return record.map(Some);
@@ -94,7 +89,7 @@ impl Consumer {
             let left = until.since(self.cluster.now());
             self.turn(left);
             if let Some(record) = self.machine.next_record() {
-                // The next fetch is on its way while this one is taken.
+                // Prefetch the next records while the caller processes these.
                 self.carry_orders();
                 return record.map(Some);
             }
@@ -104,12 +99,11 @@ impl Consumer {
         }
     }
 
-    /// Returns whether everything up to the end, as the leaders told it last, was taken.
+    /// Returns whether every partition has been consumed up to its last known high watermark.
     pub fn is_at_end(&self) -> bool {
         self.machine.is_at_end()
     }
 
-    /// Returns the end of a partition as its leader told it last.
     pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
         self.machine.high_watermark(topic, partition)
     }
@@ -123,7 +117,7 @@ impl Consumer {
         let due = self.machine.deadline().map(|time| time.since(now));
         let due = due.filter(|due| !due.is_zero()).unwrap_or(wait);
         let mut wait = wait.min(due);
-        // Everything that has come in, waiting only for the first.
+        // Wait for the first event only, then drain the rest.
         while let Some(event) = self.cluster.receive(wait) {
             wait = Duration::ZERO;
             self.take(event);
@@ -131,7 +125,8 @@ impl Consumer {
         self.carry_orders();
     }
 
-    /// Asks for the leaders anew. If nobody answers, the machine asks again after its pause.
+    /// Refreshes the partition leaders. On failure, the state machine requests another refresh
+    /// after its backoff.
     fn refresh(&mut self) {
         let names: Vec<String> = self
             .machine

@@ -10,10 +10,7 @@ use super::cluster::Peer;
 use crate::admin::{self, DescribedCluster, Feature, LogDirectory, Place, Quorum};
 use crate::error::Error;
 
-/// *Errors* of all methods: those of [`super::Cluster::call`], and [`Error::Refused`] if the broker
-/// does not tell.
 impl Admin<'_> {
-    /// Describes the cluster and its brokers.
     pub fn describe_cluster(&mut self) -> Result<DescribedCluster, Error> {
         let version = self.cluster.version(Peer::Any, ApiKey::DescribeCluster)?;
         let request = admin::describe_cluster(version);
@@ -22,14 +19,15 @@ impl Admin<'_> {
         described.map_err(|refusal| Error::refused("DescribeCluster", refusal))
     }
 
-    /// Tells the quorum that keeps the metadata.
+    /// Describes the metadata quorum.
     pub fn quorum(&mut self) -> Result<Quorum, Error> {
         let response = self.cluster.call(Peer::Any, &admin::describe_quorum())?;
         let quorum = admin::quorum_described(response);
         quorum.map_err(|refusal| Error::refused("DescribeQuorum", refusal))
     }
 
-    /// Tells the features of a broker, and those in force as it knows them.
+    /// Returns the features that a broker supports, with their finalized levels as that broker sees
+    /// them.
     pub fn features(&mut self, node: NodeId) -> Result<Vec<Feature>, Error> {
         let request = admin::describe_features();
         let response = self.cluster.call(Peer::Node(node), &request)?;
@@ -37,8 +35,8 @@ impl Admin<'_> {
         features.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
     }
 
-    /// Tells what is wrong with partitions, each in the words of a broker that keeps it; those of which
-    /// nothing is said are left out, as are brokers that do not answer.
+    /// Returns the storage fault of each partition as reported by its leader, or by its replicas if
+    /// it has no leader. Healthy partitions and unreachable brokers are skipped.
     pub fn partition_faults(&mut self, places: &[Place]) -> BTreeMap<Place, String> {
         let metadata = self.cluster.metadata();
         let mut kept: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
@@ -63,7 +61,8 @@ impl Admin<'_> {
         faults
     }
 
-    /// Tells what is wrong with the replicas that one broker has of these partitions, whether it leads them or not.
+    /// Returns the storage faults of one broker's replicas of these partitions, whether or not it
+    /// is their leader.
     pub fn replica_faults(
         &mut self,
         node: NodeId,
@@ -83,8 +82,9 @@ impl Admin<'_> {
         Ok(admin::faults_described(response))
     }
 
-    /// Has a broker give up the unreadable records of its replica that no other replica has. It does so in the
-    /// background, and is done when the replica has no fault any more.
+    /// Makes a broker discard those unreadable records of its replica that no other replica has.
+    /// The broker does this in the background and is finished when the replica no longer reports a
+    /// fault.
     pub fn accept_loss(&mut self, node: NodeId, place: &Place) -> Result<(), Error> {
         let response = self
             .cluster
@@ -93,7 +93,6 @@ impl Admin<'_> {
         accepted.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
     }
 
-    /// Tells the directories in which a broker keeps logs.
     pub fn log_directories(&mut self, node: NodeId) -> Result<Vec<LogDirectory>, Error> {
         let request = admin::describe_log_directories();
         let response = self.cluster.call(Peer::Node(node), &request)?;

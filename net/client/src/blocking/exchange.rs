@@ -1,4 +1,4 @@
-//! What goes out to the nodes and comes in from them, over all links.
+//! Sends requests and collects responses across the links to all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,24 +15,24 @@ use super::options::ClusterOptions;
 use crate::connection::{Answer, Greeted, Outgoing};
 use crate::error::Error;
 
-/// Frames that wait to be taken, over all links; a link whose frame finds no room waits.
+/// The capacity of the inbox shared by all links. A reader thread blocks while it is full.
 const INBOX_FRAMES_MAX: usize = 256;
 
-/// To which node a link goes; `None` is whichever answered first.
+/// The node that a link is connected to, or `None` for the bootstrap link.
 pub(super) type LinkKey = Option<NodeId>;
 
-/// By which an answer is known.
+/// Identifies a request in flight, so that it can be matched with its [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId {
     link: LinkId,
     correlation_id: i32,
 }
 
-/// What came in.
+/// The completion of a request.
 #[derive(Debug)]
 pub enum Event {
     Answered(RequestId, Answer),
-    /// No answer will come, and why.
+    /// The request failed and will get no response.
     Lost(RequestId, Error),
 }
 
@@ -44,7 +44,7 @@ impl Event {
     }
 }
 
-/// All links, and what is under way on them.
+/// The open links and their requests in flight.
 #[derive(Debug)]
 pub(super) struct Exchange {
     options: ClusterOptions,
@@ -58,7 +58,6 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// Starts without a link.
     pub(super) fn new(options: ClusterOptions) -> Self {
         let (sender, inbox) = sync_channel(INBOX_FRAMES_MAX);
         Self {
@@ -81,19 +80,19 @@ impl Exchange {
         self.clock.now()
     }
 
-    /// Returns whether there is a link; one that ended since is noticed.
+    /// Returns whether a link is open. Drains the inbox first in order to detect closed links.
     pub(super) fn is_linked(&mut self, key: LinkKey) -> bool {
         self.take_in(Duration::ZERO);
         self.links.contains_key(&key)
     }
 
-    /// Returns the highest version of an API that both ends of a link know.
+    /// Returns the highest version of an API that both ends of a link support.
     pub(super) fn version(&self, key: LinkKey, api: ApiKey) -> Option<i16> {
         let versions = self.links.get(&key)?.connection.versions()?;
         versions.choose(api, i16::MAX)
     }
 
-    /// Waits; what comes in meanwhile is kept.
+    /// Sleeps for `duration` and queues the responses that arrive in the meantime.
     pub(super) fn pause(&mut self, duration: Duration) {
         let until = self.now().after(duration);
         while let Some(left) = self.left(until) {
@@ -101,7 +100,7 @@ impl Exchange {
         }
     }
 
-    /// Sends a request and waits for its answer; what else comes in is kept.
+    /// Sends a request and waits for its response. Other responses are queued.
     pub(super) fn call<C: Call>(
         &mut self,
         key: LinkKey,
@@ -124,7 +123,7 @@ impl Exchange {
         }
     }
 
-    /// Sends a request over a link that there is; an event will follow.
+    /// Sends a request on an open link. On success, an event for the request follows.
     pub(super) fn send<C: Call>(
         &mut self,
         key: LinkKey,
@@ -138,7 +137,7 @@ impl Exchange {
         Ok(id)
     }
 
-    /// Sends a request that will not be answered.
+    /// Sends a request for which the broker sends no response.
     pub(super) fn send_unanswered<C: Call>(
         &mut self,
         key: LinkKey,
@@ -150,12 +149,12 @@ impl Exchange {
         self.transmit(key, &outgoing).map(|_| ())
     }
 
-    /// Waits up to `wait` for something to come in; cuts links whose answers are overdue.
+    /// Waits up to `wait` for the next event, and closes links whose requests have timed out.
     pub(super) fn receive(&mut self, wait: Duration) -> Option<Event> {
         self.cut_overdue();
         let until = self.now().after(wait);
         loop {
-            // What has come in is looked at even if there is no time to wait.
+            // Drain the inbox even if there is no time left to wait.
             self.take_in(Duration::ZERO);
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
@@ -169,19 +168,19 @@ impl Exchange {
         self.events.remove(place)
     }
 
-    /// Returns the time left until a point in time; `None` if it has passed.
+    /// Returns the time remaining before `until`, or `None` if it has passed.
     fn left(&self, until: Monotonic) -> Option<Duration> {
         let left = until.since(self.now());
         (!left.is_zero()).then_some(left)
     }
 
-    /// Takes in what has come, waiting up to `wait` for the first.
+    /// Processes all received frames, waiting up to `wait` for the first one.
     fn take_in(&mut self, wait: Duration) {
         let mut received = self.inbox.recv_timeout(wait);
         loop {
             match received {
                 Ok((id, frame)) => self.came(id, frame),
-                // This end holds a sender itself.
+                // The channel never disconnects, because `self` holds a sender.
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return,
             }
             received = self.inbox.recv_timeout(Duration::ZERO);
@@ -209,7 +208,7 @@ impl Exchange {
         }
     }
 
-    /// Ends a link; its requests are lost.
+    /// Closes a link and fails its requests in flight.
     fn cut(&mut self, key: LinkKey, error: Error) {
         let Some(link) = self.links.remove(&key) else {
             return;
@@ -218,7 +217,7 @@ impl Exchange {
         let lost = self.unanswered.keys().copied().filter(of_it);
         let lost: Vec<_> = lost.collect();
         self.unanswered.retain(|id, _| !of_it(id));
-        // The first is told the cause, the others that the link is gone.
+        // The first request gets the original error, and the rest get a generic connection error.
         let gone = || link.broken(io::ErrorKind::ConnectionAborted.into());
         let mut error = Some(error);
         for id in lost {
@@ -271,7 +270,7 @@ impl Exchange {
         Ok(id)
     }
 
-    /// Connects and greets.
+    /// Opens a link and negotiates API versions.
     pub(super) fn open(&mut self, key: LinkKey, address: &str) -> Result<(), Error> {
         let limit = self.options.connect_timeout;
         let until = self.now().after(limit);

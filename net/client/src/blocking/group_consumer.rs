@@ -1,4 +1,4 @@
-//! A consumer that shares its topics with the other members of its group, with sockets.
+//! A blocking consumer that is a member of a consumer group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,40 +15,40 @@ use crate::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use crate::error::{BrokerError, Error};
 use crate::group::{GroupEvent, Member, MemberOptions, Order, OrderId, OrderRequest};
 
-/// How long records are waited for before the coordinator is looked after again.
+/// The longest wait for records before the group membership is serviced again.
 const TURN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long the last commit and the leaving may take.
+/// The time allowed for the final commit and for leaving the group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A member of a group on the caller's thread: the group is looked after while records are taken,
-/// so that a caller who takes none for the session timeout is taken for dead.
+/// A group consumer that runs on the caller's thread. Heartbeats are only sent while the caller
+/// polls for records, so a caller that does not poll within the session timeout is removed from the
+/// group.
 ///
-/// What was taken is committed when the group rebalances, every `commit_interval`, and on closing;
-/// a record counts as taken once the next one is asked for.
+/// A record counts as consumed once the caller requests the next one. Consumed offsets are
+/// committed on a rebalance, every five seconds, and on close.
 #[derive(Debug)]
 pub struct GroupConsumer {
     consumer: Consumer,
-    /// Connections of their own: an answer to JoinGroup may take its time.
+    /// Separate connections for the coordinator, because JoinGroup can block for a long time.
     cluster: Cluster,
     member: Member,
     carried: Option<(RequestId, OrderId)>,
-    /// Where a partition begins for which the group has committed nothing.
+    /// The start position for partitions without a committed offset.
     start: Start,
-    /// The offset behind what was taken of each partition, since the last commit.
+    /// The next offset of each partition that has advanced since the last commit.
     taken: BTreeMap<Place, Committed>,
-    /// The record that was given out last, which is not taken yet.
+    /// The position after the last returned record, which does not count as consumed yet.
     given: Option<(Place, Committed)>,
     commit_interval: Option<Duration>,
     commit_next: Monotonic,
-    /// Why the last commit was refused. What it was about is read again, here or elsewhere.
+    /// The error of the last commit. The affected records will be consumed again by some member.
     commit_refusal: Option<BrokerError>,
 }
 
 impl GroupConsumer {
-    /// Connects, and begins to join; records come once the group has rebalanced.
-    ///
-    /// *Errors*: as [`Cluster::connect`].
+    /// Connects to the cluster and starts joining the group. Records arrive after the first
+    /// rebalance.
     pub fn connect(
         bootstrap: &[&str],
         options: &ClusterOptions,
@@ -74,16 +74,14 @@ impl GroupConsumer {
         })
     }
 
-    /// Sets how often what was taken is committed; `None` for not by itself.
     #[must_use]
     pub fn commit_every(mut self, interval: Option<Duration>) -> Self {
         self.commit_interval = interval;
         self
     }
 
-    /// Waits up to `wait` for the next record; `None` if there is none.
-    ///
-    /// *Errors*: a partition failed for good, or the group refuses this member.
+    /// Waits up to `wait` for the next record. Fails if a partition has failed permanently or the
+    /// coordinator has rejected this member.
     pub fn next_record(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, Error> {
         self.take_given();
         let until = self.cluster.now().after(wait);
@@ -105,9 +103,6 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits what was taken, the last record too, and waits for the answer.
-    ///
-    /// *Errors*: [`Error::Refused`] with the first refusal; as [`Self::next_record`] besides.
     pub fn commit(&mut self) -> Result<(), Error> {
         self.take_given();
         self.commit_refusal = None;
@@ -126,14 +121,14 @@ impl GroupConsumer {
         refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
     }
 
-    /// Commits what was taken, the last record too, and leaves the group.
-    ///
-    /// *Errors*: as [`Self::commit`].
+    /// Commits the consumed offsets, including the last returned record, and leaves the group.
+    /// Fails if the coordinator rejects the commit.
     pub fn close(mut self) -> Result<(), Error> {
         self.take_given();
         self.commit_refusal = None;
         if let Some((group, id)) = self.member.held_up() {
-            // It has nothing to commit: what it had, it gave up to join anew.
+            // There is nothing to commit, because the member's partitions were revoked before it
+            // rejoined.
             let leaving = [LeavingMember::Id(id.to_owned())];
             let mut admin = Admin::new(self.consumer.cluster());
             return admin.remove_members(group, &leaving, "closed").map(drop);
@@ -147,23 +142,23 @@ impl GroupConsumer {
         refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
     }
 
-    /// Takes back the record that was given out last: it is not taken, nor committed.
+    /// Marks the last returned record as not consumed, so that its offset is not committed.
     pub fn give_back(&mut self) {
         self.given = None;
     }
 
-    /// Returns whether the member has its part, and has given out everything up to the end, as the
-    /// leaders told it last.
+    /// Returns whether the member has an assignment and has returned every record up to the last
+    /// known high watermarks.
     pub fn is_at_end(&self) -> bool {
         self.member.has_part() && self.consumer.is_at_end()
     }
 
-    /// Returns the cluster that the records come from.
+    /// Returns the cluster handle that is used for fetching.
     pub fn cluster(&mut self) -> &mut Cluster {
         self.consumer.cluster()
     }
 
-    /// Returns the partitions that are this member's now.
+    /// Returns the partitions currently assigned to this member.
     pub fn places(&self) -> &[Place] {
         self.member.places()
     }
@@ -182,7 +177,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Looks after the group, waiting up to `wait` for an answer of the coordinator.
+    /// Services the group membership, waiting up to `wait` for a response from the coordinator.
     fn turn(&mut self, wait: Duration) -> Result<(), Error> {
         let is_due = self.commit_interval.is_some() && self.cluster.now() >= self.commit_next;
         if is_due && !self.member.is_committing() {
@@ -234,7 +229,7 @@ impl GroupConsumer {
         match event {
             Event::Answered(request, answer) => {
                 if let Some((_, order)) = of(request) {
-                    // A member whose answer cannot be read looks for its coordinator anew.
+                    // If the response is malformed, the member rediscovers its coordinator.
                     let _looks_anew = self.member.answered(now, order, &answer);
                 }
             }

@@ -1,4 +1,4 @@
-//! What an admin asks of the coordinators of groups, with sockets.
+//! The methods of the blocking admin client that talk to group coordinators.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,10 @@ use crate::admin::{
 };
 use crate::error::{BrokerError, Error};
 
-/// *Errors* of all methods about one group: those of [`Cluster::call`], and [`Error::Refused`] if
-/// the coordinator does nothing of what is asked, or is not there and ready in time.
+/// These methods also fail with [`Error::Refused`] if the coordinator is not ready within
+/// `coordinator_timeout`.
 impl Admin<'_> {
-    /// Lists the groups of all brokers.
-    ///
-    /// *Errors*: as below, if one of the brokers does not tell its groups.
+    /// Lists the groups of all brokers, sorted by ID. Fails if any broker returns an error.
     pub fn list_groups(&mut self) -> Result<Vec<ListedGroup>, Error> {
         let all = |cluster: &mut Cluster| {
             cluster.refresh(Some(&[]), false)?;
@@ -39,19 +37,19 @@ impl Admin<'_> {
         Ok(groups)
     }
 
-    /// Describes a group of the classic protocol, and its members.
+    /// Describes a group that uses the classic protocol, including its members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, Error> {
         let request = admin::describe_group(group);
         self.coordinated(group, &request, i16::MAX, admin::group_described)
     }
 
-    /// Forgets a group without members, and its offsets.
+    /// Deletes an empty group and its offsets.
     pub fn delete_group(&mut self, group: &str) -> Result<(), Error> {
         let request = admin::delete_group(group);
         self.coordinated(group, &request, i16::MAX, admin::group_deleted)
     }
 
-    /// Takes members out of a group; the reason is for the broker's log.
+    /// Removes members from a group. The broker logs `reason`.
     pub fn remove_members(
         &mut self,
         group: &str,
@@ -62,7 +60,7 @@ impl Admin<'_> {
         self.coordinated(group, &request, i16::MAX, admin::members_removed)
     }
 
-    /// Tells all offsets that a group has committed.
+    /// Returns all committed offsets of a group.
     pub fn committed_offsets(&mut self, group: &str) -> Result<PlaceResults<Committed>, Error> {
         let asked = |cluster: &mut Cluster| {
             let coordinator = match coordinator(cluster, group)? {
@@ -78,7 +76,7 @@ impl Admin<'_> {
         self.until_ready(group, asked)
     }
 
-    /// Commits offsets for a group without members.
+    /// Commits offsets for an empty group.
     pub fn commit_offsets(
         &mut self,
         group: &str,
@@ -87,7 +85,7 @@ impl Admin<'_> {
         let request = admin::commit_offsets(group, offsets);
         let read = |response| {
             let results = admin::offsets_committed(response);
-            // A coordinator that is not ready says so of every partition.
+            // A coordinator that is not ready reports the error on every partition.
             match results.values().find_map(|result| result.as_ref().err()) {
                 Some(refusal) if is_not_ready(refusal) => Err(refusal.clone()),
                 _ => Ok(results),
@@ -96,7 +94,6 @@ impl Admin<'_> {
         self.coordinated(group, &request, NAMES_VERSION_MAX, read)
     }
 
-    /// Forgets offsets of a group.
     pub fn delete_offsets(
         &mut self,
         group: &str,
@@ -106,7 +103,7 @@ impl Admin<'_> {
         self.coordinated(group, &request, i16::MAX, admin::offsets_deleted)
     }
 
-    /// Asks the coordinator of a group, in a version up to `version_max`.
+    /// Sends a request to the group's coordinator, in a version no higher than `version_max`.
     fn coordinated<C: Call, T>(
         &mut self,
         group: &str,
@@ -124,7 +121,7 @@ impl Admin<'_> {
         self.until_ready(group, asked)
     }
 
-    /// Asks again while the coordinator is elsewhere or not ready.
+    /// Retries `attempt` while the coordinator has moved or is not ready.
     fn until_ready<T>(
         &mut self,
         subject: &str,
@@ -144,7 +141,7 @@ impl Admin<'_> {
     }
 }
 
-/// Finds the coordinator of a group, or says why it is not known.
+/// Looks up the coordinator of a group. The inner error is the broker's error code.
 fn coordinator(cluster: &mut Cluster, group: &str) -> Result<Result<Peer, BrokerError>, Error> {
     let version = cluster.version(Peer::Any, ApiKey::FindCoordinator)?;
     let request = admin::find_coordinator(group, version);
@@ -159,7 +156,8 @@ fn coordinator(cluster: &mut Cluster, group: &str) -> Result<Result<Peer, Broker
     Ok(Ok(Peer::Node(found)))
 }
 
-/// Returns whether a coordinator may answer better in a while, or another one may.
+/// Returns whether the error means that the coordinator is loading, unavailable or on another
+/// broker.
 fn is_not_ready(refusal: &BrokerError) -> bool {
     matches!(
         refusal.known(),

@@ -1,4 +1,4 @@
-//! One socket: written by its owner, read by a thread of its own.
+//! A TCP connection to one broker. The owner writes to it, and a dedicated thread reads from it.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -12,17 +12,17 @@ use types::ByteCount;
 use crate::connection::{Connection, Outgoing};
 use crate::error::Error;
 
-/// The longest answer that is read.
+/// The size of the largest response that is accepted.
 const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
-/// A link's number; never used a second time by one cluster.
+/// Identifies a link. A `Cluster` never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LinkId(pub(super) u64);
 
-/// What a reading thread tells: a frame, or why there are no more.
+/// A message from a reader thread, with either a frame or the error that ended the stream.
 pub(super) type Incoming = (LinkId, io::Result<Bytes>);
 
-/// A socket with its connection. Dropping it ends both, and the thread.
+/// A socket and its protocol state. Dropping it closes the socket and stops the reader thread.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) id: LinkId,
@@ -32,7 +32,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Connects to the first of the host's addresses that answers.
+    /// Connects to the first reachable address that the host name resolves to.
     pub(super) fn open(
         (id, address): (LinkId, &str),
         client_id: &str,
@@ -45,7 +45,7 @@ impl Link {
         };
         let stream = dial(address, timeout).map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
-        // A broker that takes nothing for so long is gone.
+        // A broker that accepts no data for this long is considered dead.
         stream
             .set_write_timeout(Some(timeout))
             .map_err(unreachable)?;
@@ -62,13 +62,13 @@ impl Link {
         })
     }
 
-    /// Sends a request; returns when the kernel has taken it.
+    /// Writes a request and returns once the kernel has accepted all of it.
     pub(super) fn send(&mut self, outgoing: &Outgoing) -> Result<(), Error> {
         let written = write_all(&mut self.stream, &outgoing.pieces);
         written.map_err(|source| self.broken(source))
     }
 
-    /// Says that this link broke.
+    /// Wraps an I/O error with the address of this link.
     pub(super) fn broken(&self, source: io::Error) -> Error {
         Error::Broken {
             address: self.address.clone(),
@@ -79,7 +79,7 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // Wakes the reading thread; a socket that is gone already needs no waking.
+        // Wake the reader thread. An error means that the socket is already closed.
         let _gone_already = self.stream.shutdown(Shutdown::Both);
     }
 }
@@ -95,7 +95,7 @@ fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     Err(failure)
 }
 
-/// Small pieces are joined, so that a small request is one packet.
+/// Writes all pieces, coalescing small ones so that a small request fits in one packet.
 fn write_all(stream: &mut TcpStream, pieces: &[Bytes]) -> io::Result<()> {
     const JOINED_SIZE_MAX: usize = 64 * 1024;
     let mut joined = Vec::new();
@@ -113,7 +113,7 @@ fn write_all(stream: &mut TcpStream, pieces: &[Bytes]) -> io::Result<()> {
     stream.write_all(&joined)
 }
 
-/// Reads frames until the socket ends, fails or is shut down, or nobody listens any more.
+/// Forwards frames to the inbox until the socket closes or fails, or the receiver is dropped.
 fn read_frames(mut stream: TcpStream, id: LinkId, inbox: &SyncSender<Incoming>) {
     loop {
         let frame = read_frame(&mut stream);
@@ -124,7 +124,8 @@ fn read_frames(mut stream: TcpStream, id: LinkId, inbox: &SyncSender<Incoming>) 
     }
 }
 
-/// Reads one frame, without its length. Memory grows with what arrives, not with what is announced.
+/// Reads one frame and strips its length prefix. The buffer grows as data arrives, so a bogus
+/// length cannot force a large allocation.
 fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
@@ -140,9 +141,10 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
     Ok(Bytes::from(frame))
 }
 
-/// Says who may have sent what is no length: servers of other protocols answer as they can.
+/// Explains an invalid length prefix, which usually comes from a server that speaks another
+/// protocol.
 fn stranger(start: [u8; 4]) -> &'static str {
-    /// Of an alert and of a handshake, in front of the version.
+    /// The TLS record types for alerts and handshakes. The protocol version follows this byte.
     const TLS_RECORDS: [u8; 2] = [21, 22];
     match start {
         [b'H', b'T', b'T', b'P'] => "the response is HTTP",

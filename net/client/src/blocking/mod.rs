@@ -1,17 +1,17 @@
-//! The client with sockets: threads, `std::net`, and blocking calls.
+//! The blocking client, built on threads and `std::net`.
 //!
 //! ```text
-//!   Producer   Consumer   Admin   GroupConsumer      one thread, the caller's
+//!   Producer   Consumer   Admin   GroupConsumer      on the caller's thread
 //!        └────────┼────────┴───────────┘
-//!              Cluster ── metadata, a link to each node that is spoken to
+//!              Cluster ── metadata, and a link to each node in use
 //!               │    ▲
-//!        writes │    │ whole frames, through one channel
+//!        writes │    │ complete frames, through one channel
 //!               ▼    │
-//!             socket ─ a reading thread each
+//!             socket ─ one reader thread each
 //! ```
 //!
-//! A reading thread for each socket is what lets one caller wait for several brokers with nothing
-//! but the standard library; it never waits for the caller unless the channel is full.
+//! With one reader thread per socket, a single caller can wait for several brokers using only the
+//! standard library. A reader thread blocks on the caller only when the channel is full.
 
 mod admin;
 mod clock;

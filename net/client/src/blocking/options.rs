@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
-/// How a client connects.
+/// Connection settings and timeouts.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// What the client calls itself.
     pub client_id: String,
-    /// How long a connection may take to be made, greeting included.
+    /// The time allowed for connecting, including version negotiation.
     pub connect_timeout: Duration,
-    /// How long an answer may take.
+    /// The time to wait for a response.
     pub request_timeout: Duration,
-    /// How long a topic that is being created may take to have leaders.
+    /// The time to wait for a new topic to get its leaders.
     pub topic_timeout: Duration,
-    /// How long a group's coordinator may take to be there and ready.
+    /// The time to wait for a group coordinator to become available.
     pub coordinator_timeout: Duration,
-    /// How long other nodes may take until they have taken over from one that cannot be reached.
+    /// The time to wait for other nodes to take over from an unreachable node.
     pub takeover_timeout: Duration,
-    /// The pause before asking again.
+    /// The delay before a retry.
     pub retry_pause: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The producer with sockets.
+//! The blocking producer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,18 @@ use crate::producer::{
     Order, OrderId, Outcome, Producer as Machine, ProducerOptions, PushError, RecordNumber,
 };
 
-/// How often orders are looked for while records are pushed.
+/// The interval at which requests are sent and completed while records are being added.
 const TURN_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A producer on the caller's thread: orders are carried while records are sent and polled.
+/// A producer that runs on the caller's thread. Requests are only sent and completed while the
+/// caller adds records or polls.
 #[derive(Debug)]
 pub struct Producer {
     cluster: Cluster,
     machine: Machine,
     carried: BTreeMap<RequestId, OrderId>,
     turn_next: Monotonic,
-    /// A topic that is not there, since when it is looked for, and when next.
+    /// The lookup state of a topic that is not in the metadata yet.
     missing: Option<Missing>,
     trouble: Option<Error>,
 }
@@ -37,7 +38,6 @@ struct Missing {
 }
 
 impl Producer {
-    /// Makes a producer that speaks through `cluster`.
     pub fn new(cluster: Cluster, options: ProducerOptions) -> Self {
         let seed = u32::try_from(wall_clock().0 & 0x7fff_ffff).unwrap_or_default();
         Self {
@@ -50,20 +50,16 @@ impl Producer {
         }
     }
 
-    /// Returns the cluster it speaks through.
     pub fn cluster(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
 
-    /// Returns what was wrong with the latest request that was answered or failed, while the records
-    /// of failed ones are sent again.
+    /// Returns the error of the most recent request, if it failed. The affected records may still
+    /// be retried.
     pub fn trouble(&self) -> Option<&Error> {
         self.trouble.as_ref()
     }
 
-    /// Takes a record with the time of now; see [`Self::send_record`].
-    ///
-    /// *Errors*: as [`Self::send_record`].
     pub fn send(
         &mut self,
         place: (&str, Option<i32>),
@@ -80,15 +76,11 @@ impl Producer {
         self.send_record(place, &record)
     }
 
-    /// Returns the time that records sent now should carry.
+    /// Returns the timestamp for a record created now.
     pub fn timestamp(&self) -> TimestampMs {
         wall_clock()
     }
 
-    /// Takes a record for a topic, and a partition of it unless the key shall choose; waits while
-    /// the buffer is full. What becomes of it, [`Self::next_outcome`] tells.
-    ///
-    /// *Errors*: the topic cannot be had, the record cannot be written, or no broker is there.
     pub fn send_record(
         &mut self,
         place: (&str, Option<i32>),
@@ -102,10 +94,12 @@ impl Producer {
         }
     }
 
-    /// The same, but does not wait: `None` while the buffer is full or the topic is not there. Poll then,
-    /// and offer it again.
+    /// Buffers a record without waiting for space. If `partition` is `None`, the partitioner
+    /// chooses one. [`Self::next_outcome`] later reports whether the record was delivered.
     ///
-    /// *Errors*: as [`Self::send_record`]; of a topic that is not there, after its timeout.
+    /// Returns `None` if the buffer is full or the topic does not exist yet, in which case the
+    /// caller should poll and try again. Fails if the record cannot be encoded, or if the topic or
+    /// the cluster is still unavailable after `topic_timeout`.
     pub fn offer_record(
         &mut self,
         (topic, partition): (&str, Option<i32>),
@@ -139,9 +133,8 @@ impl Producer {
         }
     }
 
-    /// Asks for a topic that is not known, now and then; returns whether it is now.
-    ///
-    /// *Errors*: it will not be there, or was not in time.
+    /// Refreshes the metadata of an unknown topic, at most once per retry backoff, and returns
+    /// whether the topic now exists. Fails on a permanent error or when `topic_timeout` expires.
     fn look_for(&mut self, topic: &str) -> Result<bool, Error> {
         let now = self.cluster.now();
         let since = self.missing.map_or(now, |missing| missing.since);
@@ -170,21 +163,16 @@ impl Producer {
         }
     }
 
-    /// Carries orders and answers for up to `wait`, or until there is an outcome.
-    ///
-    /// *Errors*: a producer id cannot be had.
+    /// Sends requests and handles responses, waiting up to `wait` for the first response. Fails if
+    /// no producer ID can be obtained.
     pub fn poll(&mut self, wait: Duration) -> Result<(), Error> {
         self.turn(wait)
     }
 
-    /// Takes the next outcome.
     pub fn next_outcome(&mut self) -> Option<Outcome> {
         self.machine.next_outcome()
     }
 
-    /// Waits until every record has its outcome.
-    ///
-    /// *Errors*: as [`Self::poll`].
     pub fn flush(&mut self) -> Result<(), Error> {
         while !self.machine.is_empty() {
             self.machine.flush();
@@ -204,7 +192,7 @@ impl Producer {
         let now = self.cluster.now();
         let due = self.machine.deadline().map_or(wait, |time| time.since(now));
         let mut wait = wait.min(due);
-        // Everything that has come in, waiting only for the first.
+        // Wait for the first event only, then drain the rest.
         while let Some(event) = self.cluster.receive(wait) {
             wait = Duration::ZERO;
             self.take(event);
@@ -238,7 +226,8 @@ impl Producer {
         }
     }
 
-    /// Asks for the leaders anew. If nobody answers, the machine asks again after its pause.
+    /// Refreshes the partition leaders. On failure, the state machine requests another refresh
+    /// after its backoff.
     fn refresh(&mut self) {
         let names: Vec<String> = self
             .machine
@@ -269,7 +258,7 @@ impl Producer {
     fn carry(&mut self, order: &Order) {
         let peer = Peer::Node(order.node);
         if !order.is_answered {
-            // Without answers nobody learns of a failure: that is what was asked for.
+            // With `acks=0`, the user has chosen not to be notified of failures.
             let request = &order.request;
             let _unknown = self
                 .cluster
@@ -316,7 +305,7 @@ impl Producer {
     }
 }
 
-/// Finds the first partition whose records were refused.
+/// Returns the first partition error in a response.
 fn refusal(response: &produce::Response) -> Option<Error> {
     response.responses.iter().find_map(|topic| {
         topic.partition_responses.iter().find_map(|partition| {

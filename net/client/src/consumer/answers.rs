@@ -1,4 +1,4 @@
-//! What the brokers answered.
+//! Handles the consumer's ListOffsets and Fetch responses.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,6 @@ use crate::error::{BrokerError, Error, RecordsFault};
 use crate::metadata::Metadata;
 
 impl Consumer {
-    /// Takes the answer to an order for offsets.
     pub fn offsets_answered(
         &mut self,
         now: Monotonic,
@@ -35,7 +34,7 @@ impl Consumer {
                 self.refused(now, &place, refusal);
             } else if let Some(assigned) = self.partitions.get_mut(&place) {
                 assigned.place = match partition.offset {
-                    // No record is that young: what comes next will be.
+                    // No record is at or after the timestamp, so start at the end of the log.
                     ..0 => Wanted::Offset {
                         timestamp: list_offsets::LATEST,
                     },
@@ -45,7 +44,6 @@ impl Consumer {
         }
     }
 
-    /// Takes the answer to an order for records.
     pub fn records_answered(
         &mut self,
         now: Monotonic,
@@ -73,13 +71,13 @@ impl Consumer {
             match (&whole, told.remove(&key)) {
                 (Some(refusal), _) => self.refused(now, &place, refusal.clone()),
                 (None, Some(partition)) => self.take(now, &place, partition),
-                // Nothing new of this one.
+                // The response has no new data for this partition.
                 (None, None) => {}
             }
         }
     }
 
-    /// Says that no answer to an order will come: the connection broke or was never made.
+    /// Reports that a request will get no response because its connection failed.
     pub fn failed(&mut self, now: Monotonic, id: OrderId) {
         self.metadata_is_stale = true;
         for place in self.answered_places(id) {
@@ -87,7 +85,8 @@ impl Consumer {
         }
     }
 
-    /// Ends an order; returns its partitions as far as they are still assigned as they were then.
+    /// Removes a request from those in flight and returns its partitions, except for any that have
+    /// since been unassigned or reassigned.
     fn answered_places(&mut self, id: OrderId) -> Vec<Place> {
         let places = self.orders.remove(&id).map(|order| order.places);
         let mut places = places.unwrap_or_default();
@@ -119,7 +118,8 @@ impl Consumer {
                 return;
             }
         };
-        // Nothing, or a batch cut short that comes whole when it is first in an answer.
+        // The response is empty or has only a partial batch. The broker returns the whole batch
+        // once it is first in a response.
         let Some(end) = end else { return };
         if end <= from {
             self.damaged(place, from, RecordsFault::NoProgress { end });
@@ -137,7 +137,8 @@ impl Consumer {
         });
     }
 
-    /// Returns whether a leader has been unable to read a partition for so long that it will stay so.
+    /// Returns whether the leader has been unable to read the partition for so long that the
+    /// failure is considered permanent.
     fn is_lost(&mut self, now: Monotonic, place: &Place, refusal: &BrokerError) -> bool {
         let is_unreadable = matches!(
             refusal.known(),

@@ -1,4 +1,4 @@
-//! Fetched bytes, taken apart batch by batch when their records are wanted.
+//! Fetched record batches, which are decoded lazily as the caller consumes them.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -10,54 +10,50 @@ use types::{Offset, TimestampMs};
 
 use crate::error::RecordsFault;
 
-/// How many records are unpacked at a time: each takes far more memory than the smallest one has bytes.
+/// The maximum number of records decoded at once. A decoded record takes far more memory than the
+/// smallest encoded one.
 const RECORDS_MAX: usize = 1024;
 
-/// A record, its bytes shared with the answer it came in.
+/// A record whose key, value and headers share the buffer of their batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
     pub topic: Arc<str>,
     pub partition: i32,
-    /// Its place in the partition.
     pub offset: Offset,
-    /// Its time: the producer's or that of the append, as the topic says.
+    /// The create time or the log append time, depending on the topic's config.
     pub timestamp: TimestampMs,
-    /// The key; `None` is null.
     pub key: Option<Bytes>,
-    /// The value; `None` is null.
     pub value: Option<Bytes>,
-    /// The headers, in order: key, and value or null.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// Whole batches of one partition, from one answer.
+/// The batches of one partition from one Fetch response.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
-    /// The position that was asked for: what is below was in the same batch.
+    /// The fetch offset. The first batch may begin earlier, and those records are skipped.
     pub(super) from: i64,
-    /// Of which assignment of the partition it is.
+    /// The generation of the partition's assignment at the time of the fetch.
     pub(super) assignment: u64,
     pub(super) bytes: Bytes,
-    /// The batch before them, if some of its records are left.
+    /// The partly decoded batch that precedes `bytes`, if any.
     pub(super) begun: Option<Begun>,
 }
 
-/// The records of a batch that are not unpacked yet.
+/// The records of a batch that have not been decoded yet.
 #[derive(Debug)]
 pub(super) struct Begun {
     header: BatchHeader,
     body: Bytes,
     left: u32,
-    /// The offset behind the batch.
+    /// The offset after the batch's last record.
     end: i64,
 }
 
 impl Fetched {
-    /// Returns the offset behind the last whole batch; `None` if there is no whole batch.
-    ///
-    /// *Errors*: what stands there is no batch.
+    /// Returns the offset after the last complete batch, or `None` if there is no complete batch.
+    /// Fails if a batch header is malformed.
     pub(super) fn end(bytes: &[u8]) -> Result<Option<i64>, RecordsFault> {
         let mut end = None;
         for batch in Batches::new(bytes) {
@@ -66,9 +62,8 @@ impl Fetched {
         Ok(end)
     }
 
-    /// Takes the next records of one batch off the front; `None` if no whole batch is left.
-    ///
-    /// *Errors*: the batch or its records are damaged; none of these records is taken then.
+    /// Decodes the next records of the first batch. Returns `None` if no complete batch is left.
+    /// Fails without returning any of these records if the batch or one of the records is corrupt.
     pub(super) fn next_records(
         &mut self,
         headers_max: usize,
@@ -108,7 +103,7 @@ impl Fetched {
             left: 0,
             end: batch_end(&batch),
         };
-        // Markers of transactions take offsets and are not for consumers.
+        // Transaction markers occupy offsets but are not returned to the application.
         if !batch.header().attributes().is_control() {
             batch.check_crc()?;
             begun.left = u32::try_from(batch.header().record_count()).unwrap_or(0);
@@ -138,7 +133,7 @@ impl Fetched {
     }
 }
 
-/// Returns the offset behind a batch.
+/// Returns the offset after the last record of a batch.
 fn batch_end(batch: &Batch<'_>) -> i64 {
     let header = batch.header();
     let span = i64::from(header.last_offset_delta().max(0)) + 1;

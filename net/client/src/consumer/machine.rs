@@ -1,4 +1,4 @@
-//! The machine itself: see the module above.
+//! The consumer's state: assigned partitions, fetch positions and buffered records.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::options::{ConsumerOptions, Start};
 use super::order::{OrderId, Place};
 use crate::error::Error;
 
-/// A consumer without sockets and clocks.
+/// A sans-IO consumer.
 #[derive(Debug)]
 pub struct Consumer {
     pub(super) options: ConsumerOptions,
@@ -25,45 +25,45 @@ pub struct Consumer {
     pub(super) metadata_is_stale: bool,
     pub(super) order_next: u64,
     assignment_next: u64,
-    /// Which partition is named first: each in turn, since the first gets its share in any case.
+    /// Rotates the order of partitions in requests for fairness, because only the first partition
+    /// is guaranteed to get data.
     pub(super) turn: usize,
 }
 
-/// One partition that is read.
+/// The state of an assigned partition.
 #[derive(Debug)]
 pub(super) struct Partition {
-    /// Of which assignment; answers to older ones are void.
+    /// Changes with every assignment, so that responses for an earlier one can be ignored.
     pub(super) assignment: u64,
     pub(super) place: Wanted,
-    /// The end as far as consumers may read, as the leader told it last.
+    /// The last high watermark reported by the leader.
     pub(super) high_watermark: Option<i64>,
     pub(super) paused_until: Monotonic,
-    /// Since when its leader cannot read it.
+    /// The time at which the leader started to report storage errors for this partition.
     pub(super) unreadable_since: Option<Monotonic>,
 }
 
-/// What is wanted of a partition next.
+/// The next request that a partition needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// The offset of a time, or of an end of the log.
+    /// The position must be looked up by timestamp, or at either end of the log.
     Offset { timestamp: i64 },
-    /// Records from an offset on.
+    /// Records can be fetched from this offset.
     Records { from: i64 },
-    /// Nothing: it failed for good.
+    /// The partition has failed permanently.
     Nothing,
 }
 
-/// An order that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Ordered {
     pub(super) node: NodeId,
     pub(super) is_fetch: bool,
-    /// The partitions, each with its assignment.
+    /// The requested partitions, each with its assignment generation.
     pub(super) places: Vec<(Place, u64)>,
 }
 
 impl Consumer {
-    /// Makes a consumer that reads nothing yet.
+    /// Creates a consumer with no assigned partitions.
     pub fn new(options: ConsumerOptions) -> Self {
         Self {
             options,
@@ -81,7 +81,7 @@ impl Consumer {
         }
     }
 
-    /// Begins to read a partition, or begins anew elsewhere.
+    /// Starts consuming a partition, or seeks to `start` if it is already assigned.
     pub fn assign(&mut self, topic: &str, partition: i32, start: Start) {
         let place = match start {
             Start::At(offset) => Wanted::Records { from: offset.get() },
@@ -108,7 +108,7 @@ impl Consumer {
             .insert((Arc::from(topic), partition), assigned);
     }
 
-    /// Reads a partition no further; what was fetched of it is dropped.
+    /// Stops consuming a partition and discards its buffered records.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
         let place = (Arc::from(topic), partition);
         let Some(gone) = self.partitions.remove(&place) else {
@@ -123,17 +123,17 @@ impl Consumer {
         }
     }
 
-    /// Returns the topics that are read.
+    /// Returns the topics of the assigned partitions.
     pub fn topics(&self) -> BTreeSet<&str> {
         self.partitions.keys().map(|(topic, _)| &**topic).collect()
     }
 
-    /// Returns whether the metadata of its topics must be asked for anew, once.
+    /// Returns whether the metadata needs a refresh, and clears the flag.
     pub fn take_metadata_is_stale(&mut self) -> bool {
         std::mem::take(&mut self.metadata_is_stale)
     }
 
-    /// Returns whether everything up to the end, as the leaders told it last, was taken.
+    /// Returns whether every partition has been consumed up to its last known high watermark.
     pub fn is_at_end(&self) -> bool {
         let at_end = |partition: &Partition| match partition.place {
             Wanted::Records { from } => partition.high_watermark.is_some_and(|end| from >= end),
@@ -143,21 +143,20 @@ impl Consumer {
         self.batch.is_empty() && self.fetched.is_empty() && self.partitions.values().all(at_end)
     }
 
-    /// Returns the end of a partition as its leader told it last.
+    /// Returns the last high watermark reported by the partition's leader.
     pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
         self.partitions
             .get(&(Arc::from(topic), partition))?
             .high_watermark
     }
 
-    /// Returns the bytes that were fetched and not taken.
+    /// Returns the number of bytes that have been fetched but not consumed.
     pub fn held(&self) -> u64 {
         self.held
     }
 
-    /// Takes the next record.
-    ///
-    /// *Errors*: a partition failed for good, and is read no further; the others are.
+    /// Returns the next buffered record. An error means that one partition has failed permanently
+    /// and is no longer fetched. The other partitions are unaffected.
     pub fn next_record(&mut self) -> Option<Result<ConsumedRecord, Error>> {
         loop {
             if let Some(record) = self.batch.pop_front() {
@@ -194,7 +193,7 @@ impl Consumer {
         }
     }
 
-    /// Reads a partition no further, and gives out why.
+    /// Stops fetching a partition and queues the error for the caller.
     pub(super) fn give_up(&mut self, place: &Place, error: Error) {
         if let Some(partition) = self.partitions.get_mut(place) {
             partition.place = Wanted::Nothing;
@@ -209,7 +208,7 @@ impl Consumer {
         self.errors.push_back(error);
     }
 
-    /// Leaves a partition alone for a while: its leader must be looked for.
+    /// Backs off from a partition and requests a metadata refresh to find its leader.
     pub(super) fn pause(&mut self, place: &Place, now: Monotonic) {
         self.metadata_is_stale = true;
         if let Some(partition) = self.partitions.get_mut(place) {
@@ -217,7 +216,7 @@ impl Consumer {
         }
     }
 
-    /// Returns when [`Self::poll`] may have something new to do, if nothing else happens.
+    /// Returns the time at which [`Self::poll`] should be called if no other event occurs first.
     pub fn deadline(&self) -> Option<Monotonic> {
         let waiting = self
             .partitions

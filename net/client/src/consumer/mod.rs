@@ -1,24 +1,22 @@
-//! A consumer without sockets and clocks: partitions are assigned, requests go out, answers come
-//! in, records are taken.
+//! A sans-IO consumer for manually assigned partitions. See [`crate::group`] for group membership.
 //!
 //! ```text
-//!  assign(partition, start) ─► offset wanted ─ ListOffsets ─► position known ─┐
+//!  assign(partition, start) ─► no position ─── ListOffsets ─► position known ─┐
 //!                                   ▲                                         ▼
-//!                                   └──── out of range ──── Fetch, one under way for each node
+//!                                   └──── out of range ──── Fetch, one in flight per node
 //!                                                                             │
 //!                         next_record() ◄─ batch by batch ◄─ fetched bytes ◄──┘
 //! ```
 //!
-//! Whoever owns the sockets calls [`Consumer::poll`] after each answer and whenever records were
-//! taken, carries the orders to the nodes they name, and reports the answers. The next fetch of a
-//! node is ordered as soon as the last one was answered, so it is under way while records are
-//! taken. Assignment is manual: there are no groups here.
+//! The owner of the sockets calls [`Consumer::poll`] after each response and after consuming
+//! records. It sends the returned requests and passes the responses back in. The next fetch for a
+//! node is issued as soon as the previous one completes, so fetching overlaps with processing.
 //!
 //! Invariants:
-//! 1. The records of one partition are given out in the order of their offsets, none twice, and
-//!    none below the position that was asked for.
-//! 2. A partition is part of at most one request at a time.
-//! 3. Nothing is fetched while more than `buffer_max` bytes wait to be taken.
+//! 1. The records of a partition are returned in offset order, without duplicates, and never from
+//!    before the requested position.
+//! 2. A partition is in at most one request at a time.
+//! 3. No fetch is issued while more than `buffer_max` bytes are buffered.
 
 mod answers;
 mod fetched;

@@ -1,52 +1,48 @@
-//! What may be set about a consumer.
+//! Consumer options.
 
 use std::time::Duration;
 
 use types::{ByteCount, Offset, TimestampMs};
 
-/// Where reading a partition begins.
+/// The position at which to start consuming a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the first record there is.
+    /// The log start offset.
     Beginning,
-    /// Behind the last record there is now.
+    /// The current end of the log.
     End,
     At(Offset),
-    /// At the first record with this time or a later one; at the end if there is none.
+    /// The first record at or after this time, or the end of the log if there is none.
     Since(TimestampMs),
 }
 
-/// What becomes of a partition whose position does not exist (any more).
+/// The action to take when a fetch offset is out of range, like Kafka's `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// An error is given out, and the partition is read no further.
+    /// Returns an error and stops consuming the partition.
     Fail,
-    /// Reading goes on at the first record there is.
+    /// Resets to the log start offset.
     Beginning,
-    /// Reading goes on behind the last record there is.
+    /// Resets to the end of the log.
     End,
 }
 
-/// How a consumer reads.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// How long a broker waits for records before it answers with none.
+    /// The longest time that the broker waits for records (`fetch.max.wait.ms`).
     pub wait_max: Duration,
-    /// How many bytes a broker waits for.
     pub wait_bytes: ByteCount,
-    /// The most that one answer carries, but for its first batch.
+    /// The size limit of a response (`fetch.max.bytes`). The first batch may exceed it.
     pub fetch_size: ByteCount,
-    /// The most that one answer carries of one partition, but for its first batch.
+    /// The size limit per partition (`max.partition.fetch.bytes`). The first batch may exceed it.
     pub partition_size: ByteCount,
-    /// Nothing more is fetched while this much waits to be taken.
+    /// Fetching pauses while more than this amount is buffered.
     pub buffer_max: ByteCount,
-    /// Only this many headers of a record are returned.
+    /// The maximum number of headers returned per record. Further headers are dropped.
     pub headers_max: usize,
-    /// What becomes of a partition whose position does not exist.
     pub out_of_range: OutOfRange,
-    /// How long after a retriable error the same partition is tried again.
+    /// The delay before a partition is retried after a retriable error.
     pub retry_pause: Duration,
-    /// A partition that its leader cannot read off its disk for so long has failed.
     pub unreadable_time_max: Duration,
 }
 

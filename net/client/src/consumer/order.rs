@@ -5,37 +5,29 @@ use std::sync::Arc;
 use types::{NodeId, TopicId};
 use wire::messages::{fetch, list_offsets};
 
-/// The highest Fetch version that names topics; later ones need their ids.
+/// The last version of Fetch that identifies topics by name instead of ID.
 pub(super) const NAMES_VERSION_MAX: i16 = 12;
 
-/// A topic and a partition of it.
 pub(super) type Place = (Arc<str>, i32);
 
-/// A request's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OrderId(pub(super) u64);
 
-/// A request to be carried to a node.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// By which the answer is reported.
     pub id: OrderId,
-    /// The leader of all its partitions.
     pub node: NodeId,
     pub request: OrderRequest,
-    /// The highest version it can be written in.
     pub version_max: i16,
 }
 
-/// What is asked.
 #[derive(Clone, Debug)]
 pub enum OrderRequest {
-    /// Where the ends of partitions are.
     Offsets(list_offsets::Request),
     Records(fetch::Request),
 }
 
-/// A request being put together.
+/// Collects the partitions of one request to one node.
 pub(super) struct Draft<T> {
     pub(super) topics: Vec<T>,
     pub(super) places: Vec<(Place, u64)>,

@@ -1,4 +1,4 @@
-//! What is asked next, and of whom.
+//! Builds the consumer's next ListOffsets and Fetch requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::order::{Draft, NAMES_VERSION_MAX, Order, OrderId, OrderRequest, Place
 use crate::metadata::Metadata;
 
 impl Consumer {
-    /// Returns the requests that may be sent now, at most two for each node.
+    /// Returns the requests that are ready to send, at most one ListOffsets and one Fetch per node.
     pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<Order> {
         let (busy, fetching) = self.under_way();
         let may_fetch = self.held <= self.options.buffer_max.0; // invariant 3
@@ -76,7 +76,8 @@ impl Consumer {
         all.into_iter().map(|order| self.order(order)).collect()
     }
 
-    /// Returns the partitions that are part of an order, and the nodes that were asked for records.
+    /// Returns the partitions that have a request in flight, and the nodes that have a fetch in
+    /// flight.
     fn under_way(&self) -> (BTreeSet<Place>, BTreeSet<NodeId>) {
         let orders = self.orders.values();
         let places = orders.clone().flat_map(|order| &order.places);
@@ -110,7 +111,7 @@ impl Consumer {
         }
     }
 
-    /// A fetch outside of any session.
+    /// Returns a sessionless Fetch request without any topics.
     fn fetch_base(&self) -> fetch::Request {
         let options = &self.options;
         fetch::Request {

@@ -1,4 +1,4 @@
-//! The machine against logs with batches of any size, gaps, markers and damage.
+//! Tests the consumer against model logs with varying batch sizes, offset gaps and corruption.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn at(milliseconds: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(milliseconds))
 }
 
-/// A log: batches with their first and last offset.
+/// A model log. Each batch is stored with its first and last offset.
 #[derive(Debug, Default)]
 struct Log {
     batches: Vec<(i64, i64, Bytes)>,
@@ -54,7 +54,7 @@ struct Log {
 }
 
 impl Log {
-    /// Appends `count` records behind a gap; every value is its record's offset.
+    /// Skips `gap` offsets, then appends `count` records whose values are their offsets.
     fn append(&mut self, count: u32, gap: i64, compression: Compression) {
         self.end += gap;
         let mut builder = BatchBuilder::new(compression);
@@ -76,7 +76,8 @@ impl Log {
         self.end = last + 1;
     }
 
-    /// Answers as a broker does: whole batches from the one with the offset on, the last one cut.
+    /// Responds like a broker, starting with the batch that contains the fetch offset and
+    /// truncating the last batch at the size limit.
     fn read(&self, request: &fetch::Partition) -> fetch::PartitionResponse {
         let mut response = fetch::PartitionResponse {
             partition_index: request.partition,
@@ -148,7 +149,7 @@ impl Bed {
         }
     }
 
-    /// Answers one of the orders under way, whichever.
+    /// Responds to the request in flight that `which` selects.
     fn serve(&mut self, which: usize) {
         if self.wire.is_empty() {
             return;
@@ -218,7 +219,7 @@ impl Bed {
 
     fn run_to_end(&mut self) {
         for round in 0..10_000 {
-            // The end is what the leaders told last: they are asked anew first.
+            // Run a few rounds first, because the known high watermarks may be stale.
             if round > 10 && self.consumer.is_at_end() {
                 assert_eq!(self.consumer.held(), 0);
                 return;
@@ -289,7 +290,7 @@ proptest! {
                 Step::Lose(_) => {}
                 Step::Take(count) => bed.take(count),
             }
-            // What may be fetched while this much waits: one answer of each node more.
+            // The buffer can exceed its limit by the responses that were already in flight.
             prop_assert!(bed.consumer.held() <= 600 + 3 * 600);
         }
         bed.run_to_end();
@@ -412,7 +413,7 @@ fn an_answer_without_progress_is_an_error_and_no_loop() {
     bed.log(0).append(4, 0, Compression::None);
     bed.consumer
         .assign("t", 0, Start::At(Offset::new(4).unwrap()));
-    // A broker that answers with what lies before the offset asked for.
+    // Simulate a broker that returns only records from before the fetch offset.
     bed.log(0).batches[0].1 = 100;
     bed.poll();
     bed.serve(0);

@@ -1,4 +1,4 @@
-//! What the coordinator answered.
+//! Handles the group coordinator's responses.
 
 use types::{ErrorCode, Monotonic};
 use wire::consumer_protocol::Subscription;
@@ -14,9 +14,8 @@ use crate::connection::Answer;
 use crate::error::{BrokerError, Error};
 
 impl Member {
-    /// Takes the answer to an order.
-    ///
-    /// *Errors*: it cannot be read; the order has failed then.
+    /// Handles the response to a request. If the response is malformed, returns the error and
+    /// treats the request as failed.
     pub fn answered(&mut self, now: Monotonic, id: OrderId, answer: &Answer) -> Result<(), Error> {
         let Some(asked) = self.take(id) else {
             return Ok(());
@@ -68,7 +67,7 @@ impl Member {
         self.commit = None; // invariant 3
         self.protocol = response.protocol_name;
         if matches!(self.phase, Phase::Joining) {
-            // A member whose subscription cannot be read gets nothing.
+            // A member whose subscription cannot be decoded is assigned no partitions.
             let member = |member: join_group::Member| {
                 let subscription = Subscription::decode(&member.metadata).unwrap_or_default();
                 (member.member_id, subscription.topics)
@@ -131,7 +130,7 @@ impl Member {
         }
     }
 
-    /// Returns whether an answer is one; otherwise does what its error code asks for.
+    /// Returns whether `code` means success. Otherwise, handles the error and returns `false`.
     fn check(&mut self, now: Monotonic, code: i16) -> bool {
         match BrokerError::check(code, None) {
             Ok(()) => true,
@@ -166,7 +165,7 @@ impl Member {
         }
     }
 
-    /// Is in no generation any more: what it had may be another's by now.
+    /// Drops out of the current generation. The partitions may already belong to another member.
     fn lose(&mut self) {
         let places = std::mem::take(&mut self.places);
         if !places.is_empty() {
@@ -178,7 +177,7 @@ impl Member {
     }
 
     fn join_again(&mut self) {
-        // One that leaves has been forgotten, which is all it wants.
+        // A leaving member is finished once the coordinator has removed it from the generation.
         if !matches!(self.phase, Phase::Leaving) {
             self.phase = Phase::Joining;
         } else if self.generation == GENERATION_NONE {
@@ -187,7 +186,8 @@ impl Member {
     }
 }
 
-/// Returns whether a commit is refused because of who commits.
+/// Returns whether a commit error concerns the membership or the coordinator rather than a
+/// partition.
 fn is_of_the_member(code: ErrorCode) -> bool {
     matches!(
         code,

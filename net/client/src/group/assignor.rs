@@ -1,4 +1,4 @@
-//! How a leader shares out: by range, as Kafka's assignor of that name does.
+//! The range assignor, which matches Kafka's `RangeAssignor`.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use wire::consumer_protocol::{Assignment, TopicPartitions};
 
 use crate::metadata::Metadata;
 
-/// The name under which members vote for it.
+/// The protocol name that members send in JoinGroup.
 pub(super) const NAME: &str = "range";
 
-/// Gives each member its part: of every topic a run of partitions, the first members in the order
-/// of their ids one more if they do not come out even. Topics that nobody knows are left out.
+/// Assigns each subscriber of a topic a contiguous range of its partitions. If they do not divide
+/// evenly, the members with the lowest IDs get one extra. Unknown topics are skipped.
 pub(super) fn assign(
     members: &BTreeMap<String, Vec<String>>,
     metadata: &Metadata,
@@ -29,7 +29,7 @@ pub(super) fn assign(
         };
         let mut left: Vec<i32> = known.partitions.iter().map(|it| it.index).collect();
         for (place, member) in readers.iter().enumerate() {
-            // What is left, by those who are left, rounded up: larger parts come first.
+            // Rounding up gives the larger ranges to the first members.
             let behind = left.split_off(left.len().div_ceil(readers.len() - place));
             let partitions = std::mem::replace(&mut left, behind);
             if let Some(part) = parts.get_mut(*member).filter(|_| !partitions.is_empty()) {

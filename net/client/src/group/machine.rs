@@ -1,4 +1,4 @@
-//! The machine itself: see the module above.
+//! The state of a group member, and the requests that it sends in each phase.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,53 +14,54 @@ use crate::admin::{self, Committed, Place, PlaceResults};
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
 
-/// The version of the consumer protocol that is written: the first with owned partitions, which
-/// every client reads.
+/// The consumer protocol version to send. It is the first with owned partitions, and every client
+/// can read it.
 const CONSUMER_PROTOCOL_VERSION: i16 = 1;
 
-/// What a member is told.
+/// A membership event for the caller to handle.
 #[derive(Debug)]
 pub enum GroupEvent {
-    /// These partitions are the member's from now on, each with what the group has committed.
+    /// These partitions are now assigned to the member. Each has its committed offset, if there is
+    /// one.
     Assigned(Vec<(Place, Option<Committed>)>),
-    /// These are to be given up; what was read of them can be committed now.
+    /// These partitions are being revoked. Their offsets can still be committed.
     Revoked(Vec<Place>),
-    /// These are the member's no more, and nothing of them can be committed.
+    /// These partitions were lost, and their offsets can no longer be committed.
     Lost(Vec<Place>),
-    /// A commit is answered.
+    /// A commit has completed.
     Committed(PlaceResults<()>),
-    /// The member is out for good, and why.
+    /// The member has stopped because of a fatal error.
     Failed(BrokerError),
 }
 
-/// Where a member stands.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// In no generation, or in one that ends.
+    /// The member has no generation, or its generation is ending.
     Joining,
-    /// The leader; the members, each with its topics.
+    /// The member is the leader and must compute the assignment. Holds each member's subscribed
+    /// topics.
     Assigning(BTreeMap<String, Vec<String>>),
-    /// Its part is to come.
+    /// The member is waiting for its assignment.
     Syncing,
-    /// Its part is known, but not how far the group has read.
+    /// The assignment is known, but its committed offsets are not.
     Locating(Vec<Place>),
-    /// It has its part.
+    /// The member has its assignment and is sending heartbeats.
     Reading,
     Leaving,
     Out,
 }
 
-/// A member of a group without sockets and clocks.
+/// A sans-IO member of a consumer group.
 #[derive(Debug)]
 pub struct Member {
     pub(super) options: MemberOptions,
     pub(super) phase: Phase,
     pub(super) coordinator: Option<NodeId>,
-    /// The id that the coordinator gave; empty before.
+    /// The member ID. Empty until the coordinator assigns one.
     pub(super) id: String,
     pub(super) generation: i32,
     pub(super) protocol: Option<String>,
-    /// What was assigned, and neither revoked nor lost since.
+    /// The partitions that were assigned and have not been revoked or lost since.
     pub(super) places: Vec<Place>,
     pub(super) commit: Option<BTreeMap<Place, Committed>>,
     pub(super) events: VecDeque<GroupEvent>,
@@ -71,7 +72,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Makes a member that has not joined yet.
+    /// Creates a member that has not joined the group yet.
     pub fn new(options: MemberOptions) -> Self {
         Self {
             options,
@@ -90,24 +91,23 @@ impl Member {
         }
     }
 
-    /// Takes the next event.
     pub fn next_event(&mut self) -> Option<GroupEvent> {
         self.events.pop_front()
     }
 
-    /// Returns the partitions that are the member's.
+    /// Returns the partitions currently assigned to this member.
     pub fn places(&self) -> &[Place] {
         &self.places
     }
 
-    /// Returns whether the member has its part of this generation, be it empty, and the event that
-    /// tells it was taken.
+    /// Returns whether the member has its assignment for this generation, even an empty one, and
+    /// the caller has handled all events.
     pub fn has_part(&self) -> bool {
         matches!(self.phase, Phase::Reading) && self.events.is_empty()
     }
 
-    /// Returns the topics whose partitions [`Self::poll`] must find in the metadata: those of all
-    /// members, if this one is to share them out.
+    /// Returns the topics that must be in the metadata passed to [`Self::poll`]. The list is empty
+    /// unless this member is the leader and is about to compute the assignment.
     pub fn topics_wanted(&self) -> Vec<&str> {
         let Phase::Assigning(members) = &self.phase else {
             return Vec::new();
@@ -118,37 +118,39 @@ impl Member {
         topics
     }
 
-    /// Takes offsets to be committed, in place of those that were not sent yet.
+    /// Queues offsets to be committed, replacing any that have not been sent yet.
     pub fn commit(&mut self, offsets: BTreeMap<Place, Committed>) {
         self.commit = (self.generation != GENERATION_NONE).then_some(offsets); // invariant 3
     }
 
-    /// Returns whether a commit is neither answered nor given up.
+    /// Returns whether a commit is queued or in flight.
     pub fn is_committing(&self) -> bool {
         let under_way = self.under_way.map(|(_, asked)| asked);
         self.commit.is_some() || under_way == Some(Asked::Commit)
     }
 
-    /// Gives up everything and leaves; a static member goes without a word, to come back.
+    /// Revokes all partitions and leaves the group. A static member sends no LeaveGroup request, so
+    /// that it can return without a rebalance.
     pub fn leave(&mut self) {
         self.revoke();
         self.phase = Phase::Leaving;
     }
 
-    /// Returns group and member while the group keeps the member waiting for others: its coordinator takes no
-    /// other request on that connection.
+    /// Returns the group ID and member ID of a dynamic member that is blocked in JoinGroup or
+    /// SyncGroup. The coordinator processes no other request on that connection, so leaving
+    /// requires another one.
     pub fn held_up(&self) -> Option<(&str, &str)> {
         let is_held_up = matches!(self.under_way, Some((_, Asked::Join | Asked::Sync)));
         let can_leave = !self.id.is_empty() && self.options.instance_id.is_none();
         (is_held_up && can_leave).then_some((&self.options.group, &self.id))
     }
 
-    /// Returns whether the member is out, and nothing more will be ordered.
+    /// Returns whether the member has left or failed, and will send no more requests.
     pub fn is_out(&self) -> bool {
         matches!(self.phase, Phase::Out)
     }
 
-    /// Returns the next request to be carried.
+    /// Returns the next request to send, if one is due.
     pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Option<Order> {
         let waits = self.under_way.is_some() || !self.events.is_empty(); // invariants 1, 2
         if waits || now < self.paused_until || self.is_out() {
@@ -169,7 +171,7 @@ impl Member {
         request.map(|request| self.order(request))
     }
 
-    /// Returns whether a member that leaves can go at once.
+    /// Returns whether a leaving member can stop without sending another request.
     fn has_nothing_to_say(&self) -> bool {
         let is_unknown = self.id.is_empty() || self.options.instance_id.is_some();
         self.commit.is_none() && is_unknown
@@ -275,7 +277,7 @@ impl Member {
         }
     }
 
-    /// Lets go of what the member has, while it can still be committed.
+    /// Revokes the assignment while its offsets can still be committed.
     pub(super) fn revoke(&mut self) {
         let places = std::mem::take(&mut self.places);
         if !places.is_empty() {
@@ -283,14 +285,15 @@ impl Member {
         }
     }
 
-    /// Reports that an order was not carried, or its answer cannot be read.
+    /// Reports that a request could not be sent or will get no usable response.
     pub fn failed(&mut self, now: Monotonic, id: OrderId) {
         if self.take(id).is_some() {
             self.look_for_coordinator(now);
         }
     }
 
-    /// Takes an order that is answered; `None` if it is not the one under way.
+    /// Completes the request in flight and returns its kind, or returns `None` if `id` does not
+    /// match.
     pub(super) fn take(&mut self, id: OrderId) -> Option<Asked> {
         let (_, asked) = self.under_way.take_if(|(under_way, _)| *under_way == id)?;
         Some(asked)
@@ -305,7 +308,7 @@ impl Member {
         self.paused_until = now.after(self.options.retry_pause);
     }
 
-    /// Returns what a refusal is about.
+    /// Wraps a broker error with the name of this member's group.
     pub fn refused(&self, refusal: BrokerError) -> Error {
         Error::refused(&self.options.group, refusal)
     }

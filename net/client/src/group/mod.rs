@@ -1,24 +1,23 @@
-//! A member of a consumer group without sockets and clocks: requests go out, answers come in, and
-//! events tell which partitions are the member's.
+//! A sans-IO member of a consumer group. It produces requests, handles their responses, and reports
+//! changes to its assignment as events.
 //!
 //! ```text
 //!   FindCoordinator ─► JoinGroup ─► SyncGroup ─► OffsetFetch ─► Assigned
 //!                          ▲                                       │
 //!                          │                                 Heartbeat, OffsetCommit
 //!                          └── Revoked ◄── rebalance ──────────────┤
-//!                          └── Lost ◄───── fenced, forgotten ──────┘
+//!                          └── Lost ◄───── fenced or expired ──────┘
 //! ```
 //!
-//! Whoever owns the sockets carries what [`Member::poll`] orders, one order at a time, reports the
-//! answer, and takes the events. The member speaks the classic protocol, gives up all it has when
-//! the group rebalances, and shares out by range if it leads. A topic that grows is noticed at the
-//! next rebalance.
+//! The owner of the sockets sends each request from [`Member::poll`], passes the response back in,
+//! and handles the events. The member uses the classic protocol with eager rebalancing and the
+//! range assignor. New partitions of a topic are picked up at the next rebalance.
 //!
 //! Invariants:
-//! 1. At most one order is under way.
-//! 2. What is [`GroupEvent::Assigned`] is revoked or lost before the member joins again, and nothing
-//!    is ordered before that event was taken: what it makes known can still be committed.
-//! 3. Offsets are committed only in the generation in which they were read.
+//! 1. At most one request is in flight.
+//! 2. Partitions from [`GroupEvent::Assigned`] are revoked or lost before the member rejoins. No
+//!    request is issued until the caller has taken that event, so the caller can commit first.
+//! 3. Offsets are committed only in the generation in which their records were consumed.
 
 mod answers;
 mod assignor;

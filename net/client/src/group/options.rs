@@ -2,26 +2,24 @@
 
 use std::time::Duration;
 
-/// How a member takes part.
 #[derive(Clone, Debug)]
 pub struct MemberOptions {
     pub group: String,
-    /// The topics that it wants to read.
+    /// The topics to subscribe to.
     pub topics: Vec<String>,
-    /// Its own name, by which it comes back to what it had; `None` for a dynamic member.
+    /// The `group.instance.id` of a static member, or `None` for a dynamic member.
     pub instance_id: Option<String>,
-    /// After how long without a heartbeat it is taken for dead.
+    /// The coordinator removes the member after this long without a heartbeat.
     pub session_timeout: Duration,
-    /// How long it may take to join again.
+    /// The time allowed for rejoining during a rebalance.
     pub rebalance_timeout: Duration,
-    /// The pause between heartbeats.
     pub heartbeat_interval: Duration,
-    /// The pause before asking again after a retriable error.
+    /// The delay before a retry after a retriable error.
     pub retry_pause: Duration,
 }
 
 impl MemberOptions {
-    /// Makes the defaults for a group and topics.
+    /// Returns the default options for a group and subscription.
     pub fn new(group: &str, topics: &[&str]) -> Self {
         Self {
             group: group.to_owned(),

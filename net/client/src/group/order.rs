@@ -5,41 +5,29 @@ use wire::messages::{
     find_coordinator, heartbeat, join_group, leave_group, offset_commit, offset_fetch, sync_group,
 };
 
-/// A request's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OrderId(pub(super) u64);
 
-/// A request to be carried.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// By which the answer is reported.
     pub id: OrderId,
-    /// The coordinator; `None` for any node.
     pub node: Option<NodeId>,
     pub request: OrderRequest,
-    /// The highest version it can be written in.
     pub version_max: i16,
 }
 
-/// What is asked.
 #[derive(Clone, Debug)]
 pub enum OrderRequest {
     Coordinator(find_coordinator::Request),
-    /// To be a member.
     Join(join_group::Request),
-    /// For the member's part.
     Sync(sync_group::Request),
-    /// How far the group has read.
     Offsets(offset_fetch::Request),
-    /// To keep how far it has read.
     Commit(offset_commit::Request),
-    /// Whether all is well.
     Heartbeat(heartbeat::Request),
-    /// To be no member any more.
     Leave(leave_group::Request),
 }
 
-/// The kind of an order that is under way.
+/// The API of the request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     Coordinator,
@@ -64,8 +52,8 @@ impl OrderRequest {
         }
     }
 
-    /// Returns the highest version in which the request says what is meant: later ones name
-    /// groups, members or topics in other fields.
+    /// Returns the highest version that the request may be sent in. Later versions identify groups,
+    /// members or topics in different fields.
     pub(super) fn version_max(&self) -> i16 {
         match self {
             Self::Coordinator(_) => 3,

@@ -1,4 +1,4 @@
-//! The machine against the answers of a coordinator, written out.
+//! Tests the group member against scripted coordinator responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::admin::{Committed, Place};
 use crate::connection::Answer;
 use crate::metadata::Metadata;
 
-/// A member, the metadata it is shown, and its time.
+/// A member with its metadata and a manual clock.
 struct Play {
     member: Member,
     metadata: Metadata,
@@ -127,9 +127,9 @@ impl Play {
         self.now = self.now.after(Duration::from_secs(seconds));
     }
 
-    /// Takes the order that is due, and answers it.
+    /// Polls the next request and completes it with `response`.
     fn answer<C: Call>(&mut self, response: &C::Response) -> OrderRequest {
-        self.pass(1); // Longer than any pause.
+        self.pass(1); // Longer than any backoff.
         let order = self.poll().unwrap();
         let version = order.version_max.min(C::KEY.api().served.max);
         let answer = Answer {
@@ -150,7 +150,7 @@ impl Play {
         self.answer::<find_coordinator::Request>(&found);
     }
 
-    /// Joins as a follower that gets partition 0, of which 5 records are committed.
+    /// Joins as a follower and is assigned partition 0, whose committed offset is 5.
     fn read(&mut self) {
         self.answer::<join_group::Request>(&joined("a", "b", 0));
         self.answer::<sync_group::Request>(&synced(&[0]));
@@ -187,7 +187,7 @@ impl Play {
 fn a_follower_joins_reads_and_beats() {
     let mut play = play(None);
     play.find();
-    // The first answer gives the id to join with.
+    // The first response is `MEMBER_ID_REQUIRED` and provides the ID to join with.
     play.answer::<join_group::Request>(&joined("a", "", 79));
     let request = play.answer::<join_group::Request>(&joined("a", "b", 0));
     let OrderRequest::Join(request) = request else {
@@ -199,7 +199,7 @@ fn a_follower_joins_reads_and_beats() {
         panic!("{request:?}")
     };
     assert_eq!((request.generation_id, request.assignments.len()), (7, 0));
-    // Nothing was assigned: no offsets are asked for, and the next order is a heartbeat.
+    // With an empty assignment, OffsetFetch is skipped and the next request is a heartbeat.
     assert!(play.member.has_part());
     assert!(play.poll().is_none());
     play.heartbeat(0);

@@ -1,4 +1,4 @@
-//! What became of the orders, and so of the records.
+//! Handles Produce responses, retries and delivery timeouts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,6 @@ use crate::error::BrokerError;
 use crate::metadata::Metadata;
 
 impl Producer {
-    /// Takes the answer to an order.
     pub fn answered(
         &mut self,
         now: Monotonic,
@@ -52,7 +51,7 @@ impl Producer {
         }
     }
 
-    /// Says that no answer to an order will come: the connection broke or was never made.
+    /// Reports that a request will get no response because its connection failed.
     pub fn failed(&mut self, now: Monotonic, id: OrderId) {
         self.metadata_is_stale = true;
         for (place, first) in self.orders.remove(&id).unwrap_or_default() {
@@ -72,8 +71,8 @@ impl Producer {
         let Some((batch, _)) = queue.take(first) else {
             return;
         };
-        // A broker appends a sequence only behind the one before it: what came back although it is
-        // older has been appended as well.
+        // The broker appends sequence numbers in order, so any older batches that are waiting for a
+        // retry must have been appended too.
         let implied = queue.take_returned_before(first);
         queue.settle();
         for batch in implied {
@@ -111,7 +110,7 @@ impl Producer {
             self.delivered(place, first, None);
             return;
         }
-        // A gap is the echo of an older batch that came back, or was given up.
+        // A sequence gap is expected if an older batch is being retried or has failed.
         let is_echo = known == Some(ErrorCode::OutOfOrderSequenceNumber)
             && (older_remain || self.identity == Identity::Spent);
         batch.ambiguous |= leaves_doubt(known);
@@ -138,7 +137,8 @@ impl Producer {
         });
     }
 
-    /// A batch with a sequence was given up: those behind it have a gap before them.
+    /// Marks the producer ID for replacement, because a failed batch has left a gap in the sequence
+    /// numbers.
     fn break_sequence(&mut self) {
         if matches!(self.identity, Identity::Known(..)) {
             self.identity = Identity::Spent;
@@ -164,7 +164,8 @@ impl Producer {
         self.held -= batch.body_size();
     }
 
-    /// Gives up what has waited too long; what is under way is given up when it comes back.
+    /// Fails queued batches that have exceeded the delivery timeout. Batches in flight are checked
+    /// when their request completes.
     pub(super) fn expire(&mut self, now: Monotonic) {
         let timeout = self.options.delivery_timeout;
         let Some(oldest) = now
@@ -192,8 +193,8 @@ impl Producer {
         }
     }
 
-    /// Begins every sequence anew. What may be in the log under the old id fails rather than being
-    /// appended twice.
+    /// Resets all sequence numbers for a new producer ID. Batches that may have been appended under
+    /// the old ID are failed, to avoid duplicates.
     pub(super) fn restart_sequences(&mut self) {
         let mut ambiguous = Vec::new();
         for (place, queue) in &mut self.queues {
@@ -211,7 +212,7 @@ impl Producer {
     }
 }
 
-/// What an order without an answer counts as: it may be sent again.
+/// Returns the retriable error that represents a missing response.
 fn no_answer() -> BrokerError {
     BrokerError {
         code: ErrorCode::Network.code(),
@@ -219,7 +220,7 @@ fn no_answer() -> BrokerError {
     }
 }
 
-/// Returns whether the records may have been appended in spite of such an answer.
+/// Returns whether the records may have been appended despite this error.
 fn leaves_doubt(code: Option<ErrorCode>) -> bool {
     matches!(
         code,

@@ -1,4 +1,4 @@
-//! A batch on its way from open to delivered.
+//! A producer batch, and the outcome that is reported for its records.
 
 use bytes::Bytes;
 use record::{BATCH_HEADER_SIZE, BatchBuilder, BuildError, Compression, NewRecord};
@@ -6,23 +6,22 @@ use types::{ByteCount, Monotonic};
 
 use crate::error::BrokerError;
 
-/// A record's number: counted from 0 in the order of pushing, over all partitions.
+/// Numbers records from 0 in the order they were pushed, across all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordNumber(pub u64);
 
-/// Records of one partition that are sent together.
+/// Records for one partition that are sent together.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) builder: BatchBuilder,
     pub(super) numbers: Vec<RecordNumber>,
-    /// When its first record was pushed.
+    /// The time at which the first record was pushed.
     pub(super) since: Monotonic,
-    /// What it is sent as, and sent again, byte by byte.
+    /// The encoded batch, which is kept so that retries send identical bytes.
     pub(super) written: Option<Bytes>,
-    /// Whether a broker may have it already: it was sent, and no answer said that it was not
-    /// appended.
+    /// Whether an earlier attempt may have appended the batch.
     pub(super) ambiguous: bool,
-    /// The error of the latest attempt, if there was one.
+    /// The error from the most recent attempt.
     pub(super) refusal: Option<BrokerError>,
 }
 
@@ -38,7 +37,7 @@ impl Batch {
         }
     }
 
-    /// Adds a record; the batch is unchanged on error.
+    /// Adds a record. On error, the batch is unchanged.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
@@ -49,21 +48,21 @@ impl Batch {
         Ok(())
     }
 
-    /// Returns the size of the records alone, before compression.
+    /// Returns the uncompressed size of the records, without the batch header.
     pub(super) fn body_size(&self) -> u64 {
-        self.plain_size().0 - ByteCount::from(BATCH_HEADER_SIZE).0
+        self.uncompressed_size().0 - ByteCount::from(BATCH_HEADER_SIZE).0
     }
 
-    /// Returns the size before compression.
-    pub(super) fn plain_size(&self) -> ByteCount {
-        ByteCount::from(self.builder.plain_size())
+    /// Returns the uncompressed size, including the batch header.
+    pub(super) fn uncompressed_size(&self) -> ByteCount {
+        ByteCount::from(self.builder.uncompressed_size())
     }
 
-    /// Returns the size that sending takes.
+    /// Returns the encoded size, or the uncompressed size if the batch is not encoded yet.
     pub(super) fn sent_size(&self) -> ByteCount {
         match &self.written {
             Some(written) => ByteCount::of(written),
-            None => self.plain_size(),
+            None => self.uncompressed_size(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The machine itself: see the module above.
+//! The producer's state, which accumulates records into batches and batches into requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,24 +16,24 @@ use super::queue::Queue;
 use crate::metadata::Metadata;
 use crate::partitioner::Partitioner;
 
-/// The least that a record is taken to need of the buffer, beside its bytes.
+/// The estimated buffer space that a record needs in addition to its key, value and headers.
 const RECORD_OVERHEAD: u64 = 32;
 
-/// Why a record was not taken.
+/// The reason that a record was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum PushError {
-    /// The buffer is full: carry orders and answers first.
+    /// The caller must send requests and handle responses to free up space.
     #[error("the buffer is full")]
     BufferFull,
-    /// The topic or partition is not in the metadata: ask the cluster for it first.
+    /// The caller must refresh the topic's metadata first.
     #[error("{topic} has no such partition in the known metadata")]
     UnknownPartition { topic: String },
-    /// The record cannot be written.
+    /// The record cannot be encoded.
     #[error(transparent)]
     Build(#[from] BuildError),
 }
 
-/// A producer without sockets and clocks.
+/// A sans-IO producer.
 #[derive(Debug)]
 pub struct Producer {
     pub(super) options: ProducerOptions,
@@ -50,20 +50,19 @@ pub struct Producer {
     pub(super) metadata_is_stale: bool,
 }
 
-/// The producer id, for idempotence.
+/// The state of the producer ID that idempotence requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Identity {
     NotNeeded,
     Missing,
     Known(ProducerId, ProducerEpoch),
-    /// A sequence is broken: to be replaced when nothing is under way.
+    /// A sequence has a gap. The ID is replaced once no requests are in flight.
     Spent,
 }
 
 impl Producer {
-    /// Makes a producer; `seed` spreads the records without keys of several producers.
-    ///
-    /// Idempotence brings [`Acks::All`] with it, whatever else is said.
+    /// Creates a producer. `seed` spreads the unkeyed records of different producers across
+    /// partitions. Enabling idempotence forces [`Acks::All`].
     pub fn new(mut options: ProducerOptions, seed: u32) -> Self {
         let identity = match options.idempotence {
             Idempotence::Off => Identity::NotNeeded,
@@ -88,9 +87,8 @@ impl Producer {
         }
     }
 
-    /// Takes a record; the partition is chosen by its key unless it is given.
-    ///
-    /// *Errors*: [`PushError`]; the record was not taken.
+    /// Buffers a record. If `partition` is `None`, the partitioner chooses one. On error, the
+    /// record is not buffered.
     pub fn push(
         &mut self,
         now: Monotonic,
@@ -105,7 +103,7 @@ impl Producer {
         let place = self.place(metadata, topic, partition, record.key)?;
         let queue = self.queues.entry(place).or_default();
         let batch_size = self.options.batch_size.0;
-        let full = |open: &Batch| open.plain_size().0 + size > batch_size;
+        let full = |open: &Batch| open.uncompressed_size().0 + size > batch_size;
         if queue.open.as_ref().is_some_and(full) {
             queue.close();
             if record.key.is_none()
@@ -122,7 +120,7 @@ impl Producer {
             .get_or_insert_with(|| Batch::open(compression, now));
         let before = open.body_size();
         if let Err(error) = open.push(record, number) {
-            // An empty batch must not stay: a batch has at least one record.
+            // Drop a batch that was just opened, because a batch must have at least one record.
             queue.open.take_if(|open| open.numbers.is_empty());
             return Err(error.into());
         }
@@ -166,22 +164,23 @@ impl Producer {
         Ok((name, index))
     }
 
-    /// Sends everything without lingering, until [`Self::is_empty`].
+    /// Disables lingering until [`Self::is_empty`] returns true.
     pub fn flush(&mut self) {
         self.flushing = true;
     }
 
-    /// Returns whether every record has its outcome.
+    /// Returns whether every record has been delivered or has failed.
     pub fn is_empty(&self) -> bool {
         self.queues.values().all(Queue::is_empty)
     }
 
-    /// Returns the bytes of records held, uncompressed.
+    /// Returns the uncompressed size of the buffered records, in bytes.
     pub fn held(&self) -> u64 {
         self.held
     }
 
-    /// Returns whether a producer id must be asked for (InitProducerId) before anything is sent.
+    /// Returns whether the caller must obtain a producer ID with InitProducerId before anything can
+    /// be sent.
     pub fn needs_identity(&self) -> bool {
         match self.identity {
             Identity::Missing => true,
@@ -190,7 +189,7 @@ impl Producer {
         }
     }
 
-    /// Takes the producer id that a broker gave.
+    /// Sets the producer ID and epoch from an InitProducerId response.
     pub fn set_identity(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         if self.identity == Identity::Spent {
             self.restart_sequences();
@@ -198,25 +197,24 @@ impl Producer {
         self.identity = Identity::Known(id, epoch);
     }
 
-    /// Returns whether the metadata of its topics must be asked for anew, once.
+    /// Returns whether the metadata needs a refresh, and clears the flag.
     pub fn take_metadata_is_stale(&mut self) -> bool {
         std::mem::take(&mut self.metadata_is_stale)
     }
 
-    /// Returns the topics that have records.
+    /// Returns the topics that records have been pushed to.
     pub fn topics(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.queues.keys().map(|(topic, _)| &**topic).collect();
         names.dedup();
         names
     }
 
-    /// Takes the next outcome.
     pub fn next_outcome(&mut self) -> Option<Outcome> {
         self.outcomes.pop_front()
     }
 
-    /// Returns requests that may be sent now: at most one for each node and one batch for each
-    /// partition, so call it until there are none.
+    /// Returns the requests that are ready to send. Each call yields at most one request per node
+    /// and one batch per partition, so call it until the result is empty.
     pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<Order> {
         self.expire(now);
         self.close_lingered(now);
@@ -294,7 +292,7 @@ impl Producer {
         })
     }
 
-    /// Returns when [`Self::poll`] may have something new to do, if nothing else happens.
+    /// Returns the time at which [`Self::poll`] should be called if no other event occurs first.
     pub fn deadline(&self) -> Option<Monotonic> {
         let linger = self.options.linger;
         let under_way_max = match self.identity {
@@ -309,7 +307,7 @@ impl Producer {
         times.min()
     }
 
-    /// How many batches of one partition may be under way (invariant 1).
+    /// Returns the maximum number of batches in flight per partition (invariant 1).
     fn under_way_max(&self) -> usize {
         match self.options.idempotence {
             Idempotence::On => PRODUCER_BATCHES_MAX,
@@ -327,8 +325,8 @@ impl Producer {
     }
 }
 
-/// Returns the first of a topic's partitions, from one on, that somebody leads; that one if nobody leads
-/// any. What has no key need not go to the others.
+/// Returns the first partition with a leader, searching from `first` and wrapping around, or
+/// `first` if there is none. This keeps unkeyed records away from offline partitions.
 fn led_from(metadata: &Metadata, topic: &str, first: u32, count: u32) -> u32 {
     let is_led = |index| metadata.leader(topic, index).is_some();
     let mut next = (first..count).chain(0..first);

@@ -1,23 +1,23 @@
-//! A producer without sockets and clocks: records in, requests out, answers in, outcomes out.
+//! A sans-IO producer. It turns records into Produce requests, and responses into outcomes.
 //!
 //! ```text
-//!  push(record) ─► open batch ─(full, lingered or flushed)─► ready ─► poll() ─► Order to a leader
-//!                                                              ▲                     │
-//!                                                              └── sent again ◄──────┤ answered()
-//!                                                                                    ▼ failed()
+//!  push(record) ─► open batch ─(full, lingered or flushed)─► ready ─► poll() ─► request
+//!                                                              ▲                   │
+//!                                                              └───── retry ◄──────┤ response
+//!                                                                                  ▼ or failure
 //!                                                          Outcome: Delivered | Failed
 //! ```
 //!
-//! Whoever owns the sockets calls [`Producer::poll`] after each push, each answer and at
-//! [`Producer::deadline`], carries the orders to the nodes they name, and reports what became of
-//! them. Times come in as arguments.
+//! The owner of the sockets calls [`Producer::poll`] after each push, after each response and at
+//! [`Producer::deadline`]. It sends the returned requests and reports their results. The current
+//! time is always passed as an argument.
 //!
 //! Invariants:
-//! 1. The records of one partition are appended in the order in which they were pushed: without
-//!    idempotence one batch of a partition is under way at a time; with it up to five, each with
-//!    its sequence, and none is sent again before all that are under way have come back.
-//! 2. Every record has one outcome, unless the producer is dropped before.
-//! 3. The records held take at most `buffer_max` bytes, uncompressed.
+//! 1. The records of a partition are appended in the order they were pushed. Without idempotence,
+//!    one batch per partition is in flight at a time. With it, up to five sequenced batches are,
+//!    and none is retried until all of them have completed.
+//! 2. Every record gets exactly one outcome, unless the producer is dropped first.
+//! 3. The buffered records take at most `buffer_max` bytes, uncompressed.
 
 mod answers;
 mod batch;

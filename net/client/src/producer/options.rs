@@ -1,23 +1,23 @@
-//! What may be set about a producer.
+//! Producer options.
 
 use std::time::Duration;
 
 use record::Compression;
 use types::ByteCount;
 
-/// When a broker answers.
+/// The acknowledgement that the producer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Never: records may be lost without a word.
+    /// The broker sends no response, so records can be lost silently.
     None,
-    /// When the leader has the records.
+    /// The broker responds once the leader has the records.
     Leader,
-    /// When all replicas in sync have them.
+    /// The broker responds once all in-sync replicas have the records.
     All,
 }
 
 impl Acks {
-    /// Returns the number on the wire.
+    /// Returns the value of the `acks` field on the wire.
     pub(crate) fn wire(self) -> i16 {
         match self {
             Self::None => 0,
@@ -27,37 +27,31 @@ impl Acks {
     }
 }
 
-/// Whether the brokers recognise records that they have already.
+/// Whether brokers deduplicate retried batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Idempotence {
-    /// They do not: a record sent again may stand in the log twice.
+    /// A retried record may appear in the log twice.
     Off,
-    /// They do, by producer id and sequence. Needs [`Acks::All`].
+    /// Brokers deduplicate by producer ID and sequence number. Requires [`Acks::All`].
     On,
 }
 
-/// How a producer sends.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// When a broker answers.
     pub acks: Acks,
-    /// Whether the brokers recognise records that they have already.
     pub idempotence: Idempotence,
-    /// How batches are compressed.
     pub compression: Compression,
-    /// A batch is sent when it has this size, uncompressed; a larger record goes alone.
+    /// The uncompressed size at which a batch is sent. A larger record gets a batch of its own.
     pub batch_size: ByteCount,
-    /// A batch is sent when its first record is this old.
+    /// A batch is sent once its first record has waited this long.
     pub linger: Duration,
-    /// The most that one request carries, in batches; the first goes in any case.
     pub request_size: ByteCount,
-    /// The most that all records together may take, uncompressed.
+    /// The limit on the uncompressed size of all buffered records.
     pub buffer_max: ByteCount,
-    /// How long a broker may wait for its replicas.
+    /// The time that the broker may wait for replication.
     pub request_timeout: Duration,
-    /// How long after a retriable error the same partition is tried again.
+    /// The delay before a partition is retried after a retriable error.
     pub retry_pause: Duration,
-    /// A record that is not delivered this long after it was pushed has failed.
     pub delivery_timeout: Duration,
 }
 

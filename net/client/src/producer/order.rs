@@ -8,31 +8,24 @@ use wire::messages::produce;
 use super::batch::{Batch, RecordNumber};
 use crate::metadata::Metadata;
 
-/// The highest Produce version that names topics; later ones need their ids.
+/// The last version of Produce that identifies topics by name instead of ID.
 pub(super) const NAMES_VERSION_MAX: i16 = 12;
 
-/// A topic and a partition of it.
 pub(super) type Place = (Arc<str>, i32);
 
-/// A request's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OrderId(pub(super) u64);
 
-/// A request to be carried to a node.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// By which the answer is reported.
     pub id: OrderId,
-    /// The leader of all its partitions.
     pub node: NodeId,
     pub request: produce::Request,
-    /// The highest version it can be written in.
     pub version_max: i16,
-    /// Whether there will be an answer; without one, report nothing.
     pub is_answered: bool,
 }
 
-/// A request being put together.
+/// Collects the batches of one request to one node.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) topics: Vec<produce::TopicData>,

@@ -5,22 +5,21 @@ use std::sync::Arc;
 use super::batch::RecordNumber;
 use crate::error::BrokerError;
 
-/// What became of records of one partition.
+/// The final result for the records of one batch.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// They were appended, one behind the other.
+    /// The records were appended at consecutive offsets.
     Delivered {
         topic: Arc<str>,
         partition: i32,
-        /// The offset of the first; `None` if the broker did not say.
+        /// The offset of the first record, if the broker reported it.
         base_offset: Option<i64>,
         records: Vec<RecordNumber>,
     },
-    /// They were not appended, or it is not known.
+    /// The records were not appended, or it is unknown whether they were.
     Failed {
         topic: Arc<str>,
         partition: i32,
-        /// Why.
         refusal: BrokerError,
         records: Vec<RecordNumber>,
     },

@@ -1,13 +1,13 @@
-//! The batches of one partition.
+//! The queue of batches for one partition.
 //!
 //! ```text
-//!   open ──► ready [oldest .. newest] ──► under_way [oldest .. newest] ──► gone
-//!                       ▲                          │ retriable
-//!                       └────── returned ◄─────────┘
+//!   open ──► ready [oldest .. newest] ──► in_flight [oldest .. newest] ──► done
+//!                       ▲                          │ retriable error
+//!                       └─────── retries ◄─────────┘
 //! ```
 //!
-//! A batch that comes back with a retriable error waits in `returned` until nothing of the
-//! partition is under way; then all that came back go to the front of `ready`, in their order.
+//! A batch that fails with a retriable error waits in `retries` until the partition has nothing in
+//! flight. All such batches then move to the front of `ready`, in their original order.
 
 use std::collections::VecDeque;
 
@@ -16,14 +16,13 @@ use types::{Monotonic, ProducerEpoch, ProducerId, Sequence};
 
 use super::batch::{Batch, RecordNumber};
 
-/// The batches of one partition.
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) open: Option<Batch>,
     pub(super) ready: VecDeque<Batch>,
     pub(super) under_way: VecDeque<Batch>,
     returned: Vec<Batch>,
-    /// Nothing is sent before this time.
+    /// The end of the current retry backoff.
     pub(super) paused_until: Monotonic,
     sequence_next: Sequence,
 }
@@ -42,22 +41,22 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// Closes the open batch.
+    /// Closes the open batch and marks it ready to send.
     pub(super) fn close(&mut self) {
         self.ready.extend(self.open.take());
     }
 
-    /// Returns whether the oldest ready batch may be sent while `under_way_max` may be at a time.
+    /// Returns whether the oldest ready batch can be sent now.
     pub(super) fn may_send(&self, now: Monotonic, under_way_max: usize) -> bool {
         self.has_room(under_way_max) && self.paused_until <= now
     }
 
-    /// Returns whether a batch is ready and, but for a pause, may be sent.
+    /// Returns whether a batch could be sent, ignoring any retry backoff.
     pub(super) fn has_room(&self, under_way_max: usize) -> bool {
         !self.ready.is_empty() && self.returned.is_empty() && self.under_way.len() < under_way_max
     }
 
-    /// Writes the oldest ready batch, if it is not written yet, and returns it.
+    /// Returns the oldest ready batch, after encoding it if necessary.
     pub(super) fn write_front(
         &mut self,
         identity: Option<(ProducerId, ProducerEpoch)>,
@@ -81,12 +80,13 @@ impl Queue {
         Ok(Some(batch))
     }
 
-    /// Moves the oldest ready batch to those under way.
+    /// Marks the oldest ready batch as in flight.
     pub(super) fn sent(&mut self) {
         self.under_way.extend(self.ready.pop_front());
     }
 
-    /// Takes the batch under way that starts with `first`, and whether an older one still is.
+    /// Removes the in-flight batch that starts with `first`. Also returns whether an older batch is
+    /// in flight or any batch is waiting for a retry.
     pub(super) fn take(&mut self, first: RecordNumber) -> Option<(Batch, bool)> {
         let starts = |batch: &Batch| batch.numbers.first() == Some(&first);
         let index = self.under_way.iter().position(starts)?;
@@ -94,13 +94,13 @@ impl Queue {
         Some((batch, index > 0 || !self.returned.is_empty()))
     }
 
-    /// Keeps a batch for being sent again.
+    /// Holds a batch for a retry no earlier than `paused_until`.
     pub(super) fn give_back(&mut self, batch: Batch, paused_until: Monotonic) {
         self.returned.push(batch);
         self.paused_until = self.paused_until.max(paused_until);
     }
 
-    /// Takes out what came back and is older than `first`, oldest first.
+    /// Removes the batches that are waiting for a retry and are older than `first`, oldest first.
     pub(super) fn take_returned_before(&mut self, first: RecordNumber) -> Vec<Batch> {
         let is_older = |batch: &mut Batch| batch.numbers.first() < Some(&first);
         let mut older: Vec<_> = self.returned.extract_if(.., is_older).collect();
@@ -108,7 +108,8 @@ impl Queue {
         older
     }
 
-    /// Puts what came back to the front once nothing is under way.
+    /// Moves the batches that are waiting for a retry to the front of `ready`, once nothing is in
+    /// flight.
     pub(super) fn settle(&mut self) {
         if !self.under_way.is_empty() {
             return;
@@ -120,10 +121,8 @@ impl Queue {
         }
     }
 
-    /// Starts the sequence anew, for a new producer id; takes out the batches that a broker may
-    /// have under the old one.
-    ///
-    /// *Panics*: while something is under way.
+    /// Resets the sequence for a new producer ID, and removes the batches that may have been
+    /// appended under the old one. Panics if a batch is in flight.
     pub(super) fn restart(&mut self) -> Vec<Batch> {
         assert!(self.under_way.is_empty(), "a sequence restarts at rest");
         self.settle();
@@ -137,7 +136,7 @@ impl Queue {
         ambiguous
     }
 
-    /// Takes out the batches that are older than `oldest` and not under way.
+    /// Removes the open and ready batches that were created before `oldest`.
     pub(super) fn expire(&mut self, oldest: Monotonic) -> Vec<Batch> {
         let mut expired = Vec::new();
         while self.ready.front().is_some_and(|batch| batch.since < oldest) {
@@ -149,7 +148,6 @@ impl Queue {
         expired
     }
 
-    /// Returns whether it holds no batch.
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_none()
             && self.ready.is_empty()

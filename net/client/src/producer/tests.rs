@@ -1,4 +1,5 @@
-//! The machine against a broker that forgets, refuses and remembers sequences as Kafka does.
+//! Tests the producer against a model broker that drops requests, returns errors and checks
+//! sequence numbers as Kafka does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -42,13 +43,13 @@ fn at(milliseconds: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(milliseconds))
 }
 
-/// One partition's log: the values in order, and what is remembered of its producer.
+/// A model partition with its record values and producer state.
 #[derive(Default)]
 struct Log {
     values: Vec<u64>,
     producer: Option<ProducerId>,
     sequence_next: i32,
-    /// First sequence and offset of the latest batches.
+    /// The base sequence and base offset of the most recent batches.
     remembered: VecDeque<(i32, i64)>,
 }
 
@@ -90,13 +91,13 @@ impl Log {
     }
 }
 
-/// What becomes of the oldest request on the wire.
+/// The way the model broker treats the oldest request in flight.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Served,
-    /// Every partition answers so, and appends nothing.
+    /// Every partition returns this error and appends nothing.
     Refused(ErrorCode),
-    /// The connection breaks: before the broker had it, or after.
+    /// The connection fails, either before or after the broker appends the records.
     Lost {
         appended: bool,
     },
@@ -191,7 +192,7 @@ impl Bed {
             });
         }
         if let Fate::Lost { .. } = fate {
-            // What follows on the same connection is lost with it.
+            // Later requests on the same connection fail too.
             self.producer.failed(at(self.now), order.id);
             let (lost, kept) = self
                 .wire
@@ -224,7 +225,8 @@ impl Bed {
         assert_eq!(self.producer.held(), 0);
     }
 
-    /// Every record has one outcome; what was delivered stands where the outcome says.
+    /// Checks that delivered records are at their reported offsets, and returns the numbers of all
+    /// records that have an outcome.
     fn check_outcomes(&self) -> Vec<u64> {
         let mut seen = Vec::new();
         for outcome in &self.outcomes {
@@ -314,7 +316,7 @@ proptest! {
         run(&mut bed, steps);
         bed.check_outcomes();
         for (partition, pushed) in &bed.pushed {
-            // A batch may stand there twice, but never before what came before it.
+            // A batch may be duplicated, but the last copies must be in the original order.
             let mut values = bed.logs[partition].values.clone();
             values.reverse();
             let mut last_time = Vec::new();
@@ -473,7 +475,7 @@ fn without_a_key_a_record_goes_to_a_partition_that_has_a_leader() {
     }
     let used = |bed: &Bed| -> Vec<i32> { bed.producer.queues.keys().map(|it| it.1).collect() };
     assert_eq!(used(&bed), [2]);
-    // What has a key waits for its partition: murmur2("21") % 3 = 0.
+    // A keyed record waits for its own partition, and murmur2("21") % 3 is 0.
     record.key = Some(b"21");
     bed.producer
         .push(at(0), &bed.cluster, place, &record)

@@ -1,7 +1,7 @@
-//! What one node asks of another, and the responses.
+//! The RPCs between nodes, and the encoding of inter-node messages.
 //!
-//! A request begins with its kind, an int8. A response begins with its status, an int8; its message
-//! follows only if the request was done.
+//! A request starts with an int8 kind, and a response starts with an int8 status. The response
+//! message follows only if the request succeeded.
 
 use bytes::Bytes;
 use types::TopicId;
@@ -11,28 +11,27 @@ use crate::primitive::Writer;
 use crate::schema::{Structure, message};
 use crate::{Malformed, Unencodable};
 
-/// A frame without anything in it, or with something that no release sends.
+/// The error for an empty frame, or for a status that no release sends.
 const NO_KIND: Malformed = Malformed {
     at_bytes: 0,
     want: "the kind of a request or the status of a response",
 };
 
-/// A request of one node to another.
+/// A request from one node to another.
 pub trait NodeCall: Structure {
-    /// What the frame begins with.
+    /// The first byte of the request frame.
     const KIND: i8;
 
-    /// What answers it.
     type Response: Structure;
 }
 
-/// What became of a request.
+/// The status byte of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Done,
-    /// The node that was asked is not the leader of the controller quorum.
+    /// The receiving node is not the leader of the controller quorum.
     NotController,
-    /// It stays refused; the text says why.
+    /// The request was rejected permanently. A [`Refusal`] with the reason follows.
     Refused,
 }
 
@@ -49,14 +48,14 @@ impl Status {
     }
 }
 
-/// Why a request was not done.
+/// The reason that a node did not execute a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotDone {
     NotController,
     Refused(String),
 }
 
-/// Writes a request.
+/// Encodes a request, prefixed with its kind.
 pub fn encode_call<C: NodeCall>(call: &C, version: i16) -> Result<Bytes, Unencodable> {
     let mut writer = Writer::new();
     writer.int8(C::KIND);
@@ -64,13 +63,13 @@ pub fn encode_call<C: NodeCall>(call: &C, version: i16) -> Result<Bytes, Unencod
     Ok(writer.into_bytes())
 }
 
-/// Reads the kind of a request, and returns what follows it.
+/// Splits a request frame into its kind and its body.
 pub fn kind_of(frame: &Bytes) -> Result<(i8, Bytes), Malformed> {
     let &kind = frame.first().ok_or(NO_KIND)?;
     Ok((kind.cast_signed(), frame.slice(1..)))
 }
 
-/// Writes a response.
+/// Encodes a response, prefixed with its status.
 pub fn encode_response<M: Structure>(
     response: &Result<M, NotDone>,
     version: i16,
@@ -91,7 +90,7 @@ pub fn encode_response<M: Structure>(
     Ok(writer.into_bytes())
 }
 
-/// Reads a response.
+/// Decodes a response. The inner result is the status returned by the remote node.
 pub fn decode_response<M: Structure>(
     frame: &Bytes,
     version: i16,
@@ -110,13 +109,13 @@ pub fn decode_response<M: Structure>(
 }
 
 message! {
-    /// Why a request was refused.
+    /// The body of a response with the status [`Status::Refused`].
     pub struct Refusal {
         pub reason: String [0+],
     }
 }
 
-/// Declares which message answers which.
+/// Declares the kind and the response type of each request.
 macro_rules! node_calls {
     ($($kind:literal $request:ident => $response:ident,)+) => {
         $(impl NodeCall for $request {
@@ -144,73 +143,77 @@ node_calls! {
 }
 
 message! {
-    /// A request was done.
+    /// The response to a request that changes metadata.
     pub struct Applied {
-        /// The metadata that has what came of it.
+        /// The metadata revision that includes the change.
         pub revision: i64 [0+],
     }
 }
 
 message! {
-    /// A node that starts says who it is; one that belongs to no cluster yet asks to be taken in.
+    /// Sent by a starting node to identify itself. A node without a cluster also uses it to request
+    /// admission.
     pub struct Introduction {
-        /// Its member of the controller quorum.
+        /// The sender's member ID in the controller quorum.
         pub member: i64 [0+],
-        /// Where it is reached.
+        /// The host at which other nodes can reach the sender.
         pub host: String [0+],
         pub port: u16 [0+],
-        /// The nodes that are to vote, by its configuration, in order.
+        /// The voters in the sender's configuration, in order.
         pub voters: Vec<i32> [0+],
     }
 }
 
 message! {
     pub struct Welcome {
-        /// Whether this node belongs to no cluster either.
+        /// Whether the responding node does not belong to a cluster yet.
         pub is_blank: bool [0+],
-        /// Whether the quorum knows the node now.
+        /// Whether the quorum now knows the requesting node.
         pub is_known: bool [0+],
-        /// The cluster, unless it is blank.
+        /// The cluster ID, unless `is_blank` is set.
         pub cluster_id: [u8; 16] [0+],
-        /// The nodes that are to vote, by the configuration of this one, in order.
+        /// The voters in the responding node's configuration, in order.
         pub voters: Vec<i32> [0+],
     }
 }
 
 message! {
-    /// A broker has started.
+    /// Registers a broker with the controller at startup.
     pub struct RegisterBroker {
         pub run_generation: i32 [0+],
         pub run_id: [u8; 16] [0+],
-        /// The registration that it takes over from; -1 for none.
+        /// The registration that this one replaces, or -1 for none.
         pub replaces: i64 [0+] default (-1),
         pub rack: Option<String> [0+] null [0+],
-        /// Its addresses for clients.
+        /// The listeners for clients.
         pub endpoints: Vec<Endpoint> [0+],
-        /// Its addresses for other nodes.
+        /// The listeners for other nodes.
         pub internal_endpoints: Vec<Endpoint> [0+],
-        /// Its data directories.
+        /// The IDs of the broker's data directories.
         pub directories: Vec<[u8; 16]> [0+],
-        /// The logs that are whole, if the data directories are not those of the last registration.
+        /// The logs that are intact. Used if the data directories have changed since the last
+        /// registration.
         pub intact_logs: Vec<i64> [0+],
-        /// The logs that may lack records.
+        /// The logs that may be missing records.
         pub lost_logs: Vec<i64> [0+],
         /// The logs whose directory is missing.
         pub offline_logs: Vec<i64> [0+],
-        /// The newest log on its disks; -1 for none.
+        /// The newest log on the broker's disks, or -1 for none.
         pub newest_log: i64 [0+] default (-1),
         pub level_max: i16 [0+],
-        /// The logs that may lack what was not synced before a power failure.
+        /// The logs that may have lost unsynced records in a power failure.
         pub unsynced_logs: Vec<i64> [0+ tag 0],
-        /// For each data directory, the ID of the run that shut it down cleanly; zeros if none did.
+        /// For each data directory, the ID of the run that shut it down cleanly, or all zeros if
+        /// none did.
         pub stopped_runs: Vec<[u8; 16]> [0+ tag 1],
-        /// The logs that lack nothing that another replica has, even if their directory is an older copy.
+        /// The logs that are as complete as any other replica, even if their directory is an older
+        /// copy.
         pub recent_logs: Vec<i64> [0+ tag 2],
     }
 }
 
 message! {
-    /// An address of one listener.
+    /// The address of one listener.
     pub struct Endpoint {
         pub listener: String [0+],
         pub host: String [0+],
@@ -221,21 +224,22 @@ message! {
 message! {
     pub struct Registered {
         pub broker_epoch: i64 [0+],
-        /// The metadata that has the registration.
+        /// The metadata revision that includes the registration.
         pub revision: i64 [0+],
     }
 }
 
 message! {
-    /// A broker runs.
+    /// A broker's periodic heartbeat to the controller.
     pub struct Heartbeat {
         pub broker_epoch: i64 [0+],
-        /// How many records of metadata it has applied.
+        /// The number of metadata records that the broker has applied.
         pub revision: i64 [0+],
         pub wants_shutdown: bool [0+],
-        /// Its clock, in milliseconds since 1970.
+        /// The broker's wall clock, in milliseconds since the Unix epoch.
         pub clock: i64 [0+],
-        /// How long it may be silent before it is fenced; 0: the controller's default.
+        /// The broker is fenced after this long without a heartbeat. 0 selects the controller's
+        /// default.
         pub session_timeout_ms: i32 [0+ tag 0],
     }
 }
@@ -243,15 +247,15 @@ message! {
 message! {
     pub struct HeartbeatAnswer {
         pub is_fenced: bool [0+],
-        /// Whether it may stop now.
+        /// Whether controlled shutdown is complete and the broker may stop.
         pub should_shut_down: bool [0+],
-        /// The clock of the controller's node, in milliseconds since 1970.
+        /// The controller's wall clock, in milliseconds since the Unix epoch.
         pub clock: i64 [0+],
     }
 }
 
 message! {
-    /// Leaders propose in-sync replicas.
+    /// Proposes ISR changes for partitions that the broker leads.
     pub struct AlterPartitions {
         pub broker_epoch: i64 [0+],
         pub proposals: Vec<Proposal> [0+],
@@ -259,7 +263,7 @@ message! {
 }
 
 message! {
-    /// The in-sync replicas that one leader proposes.
+    /// The proposed ISR of one partition.
     pub struct Proposal {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
@@ -270,7 +274,7 @@ message! {
 }
 
 message! {
-    /// A broker in one of its registrations.
+    /// An ISR member, with the epoch of its broker registration.
     pub struct Member {
         pub node_id: i32 [0+],
         pub broker_epoch: i64 [0+],
@@ -278,16 +282,16 @@ message! {
 }
 
 message! {
-    /// A data directory has failed.
+    /// Reports that a data directory has failed.
     pub struct TakeOffline {
         pub broker_epoch: i64 [0+],
-        /// The logs in it.
+        /// The logs in the failed directory.
         pub logs: Vec<i64> [0+],
     }
 }
 
 message! {
-    /// A broker needs producer ids to give out.
+    /// Requests a block of producer IDs for the broker to hand out.
     pub struct AllocateProducerIds {
         pub broker_epoch: i64 [0+],
     }
@@ -301,28 +305,28 @@ message! {
 }
 
 message! {
-    /// A client's request that only the controller can carry out.
+    /// Forwards a client request that only the controller can execute.
     pub struct Forward {
-        /// The request's API and version.
         pub api_key: i16 [0+],
         pub api_version: i16 [0+],
         pub client_id: String [0+],
-        /// What followed the request's header.
+        /// The request without its header.
         pub body: Bytes [0+],
     }
 }
 
 message! {
     pub struct Forwarded {
-        /// The metadata that the response is based on: whoever passes the response on has it first.
+        /// The metadata revision that the response is based on. The forwarding broker applies it
+        /// before it responds to the client.
         pub revision: i64 [0+],
-        /// What follows the response's header.
+        /// The response without its header.
         pub body: Bytes [0+],
     }
 }
 
 message! {
-    /// A client's request for partitions that the node which is asked leads now.
+    /// Forwards a client request to the node that now leads its partitions.
     pub struct PassOn {
         pub request: Forward [0+],
     }
@@ -330,43 +334,44 @@ message! {
 
 message! {
     pub struct PassedOn {
-        /// The body of the answer.
+        /// The response without its header.
         pub body: Bytes [0+],
     }
 }
 
 message! {
-    /// A node whose log is damaged needs what was there.
+    /// Reads batches from another replica in order to repair a damaged log.
     pub struct ReadBatches {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
-        /// Batches are wanted that begin here or behind.
+        /// The lowest base offset to return.
         pub from: i64 [0+],
-        /// And before this offset.
+        /// The exclusive upper bound on base offsets.
         pub until: i64 [0+],
     }
 }
 
 message! {
     pub struct FoundBatches {
-        /// Whole batches as they are stored, not all of them if they are many.
+        /// Complete batches in their stored form. A large range is returned only in part.
         pub batches: Bytes [0+],
-        /// The offset from which on more may follow.
+        /// The offset at which to continue reading.
         pub next: i64 [0+],
-        /// Below this offset the log may lack tombstones.
+        /// Tombstones below this offset may have been removed.
         pub tombstones_removed: i64 [0+],
     }
 }
 
 message! {
-    /// A node tells how long groups have had records to read, also in partitions that it has no replica of.
+    /// Reads record timestamps, so that a node can report the time lag of groups on partitions that
+    /// it has no replica of.
     pub struct ReadTimestamps {
         pub places: Vec<RecordPlace> [0+],
     }
 }
 
 message! {
-    /// A leader asks another replica whether it knows a newer one.
+    /// Sent by a leader to check whether another replica knows of a newer leader epoch.
     pub struct TellLeader {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
@@ -375,13 +380,13 @@ message! {
 
 message! {
     pub struct KnownLeader {
-        /// -1 for a partition that the node does not know.
+        /// The epoch is -1 if the node does not know the partition.
         pub leader_epoch: i32 [0+] default (-1),
     }
 }
 
 message! {
-    /// The first record at or behind an offset.
+    /// Identifies the first record at or after an offset.
     pub struct RecordPlace {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
@@ -391,7 +396,7 @@ message! {
 
 message! {
     pub struct FoundTimestamps {
-        /// Without the places where nothing could be read.
+        /// Offsets at which no record could be read are omitted.
         pub found: Vec<StampedPlace> [0+],
     }
 }
@@ -399,13 +404,13 @@ message! {
 message! {
     pub struct StampedPlace {
         pub place: RecordPlace [0+],
-        /// In milliseconds since 1970; -1 for a record that has none.
+        /// Milliseconds since the Unix epoch, or -1 if the record has no timestamp.
         pub timestamp: i64 [0+],
     }
 }
 
 message! {
-    /// A broker says how far its logs reach whose partitions have no leader.
+    /// Reports a broker's log end offsets for partitions that have no leader.
     pub struct TellLogEnds {
         pub broker_epoch: i64 [0+],
         pub logs: Vec<LogEnd> [0+],
@@ -416,30 +421,31 @@ message! {
     pub struct LogEnd {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
-        /// Which log of the partition it is.
+        /// The incarnation of this replica's log.
         pub incarnation: i64 [0+],
-        /// The epoch in which the partition has no leader.
+        /// The leader epoch in which the partition has no leader.
         pub leader_epoch: i32 [0+],
-        /// The last epoch that the log has reached.
+        /// The last leader epoch in the log.
         pub last_epoch: i32 [0+],
         pub end: i64 [0+],
-        /// 1 if this replica syncs records before it acknowledges them, 0 if not, -1 if it does not say.
+        /// 1 if this replica syncs records before it acknowledges them, 0 if it does not, and -1 if
+        /// unknown.
         pub is_synced: i8 [0+ tag 0] default (-1),
     }
 }
 
 message! {
-    /// A node says how it is, and is told the same.
+    /// The status that two nodes exchange. It is both the request and the response.
     pub struct NodeStatus {
-        /// Its clock, in milliseconds since 1970.
+        /// The sender's wall clock, in milliseconds since the Unix epoch.
         pub clock: i64 [0+],
-        /// The release that it runs.
+        /// The riverrun release that the sender runs.
         pub release: String [0+],
     }
 }
 
 message! {
-    /// A node gives up its part in partitions, because of its disk.
+    /// Gives up a node's leadership or eligibility for partitions because of a disk problem.
     pub struct Resign {
         pub broker_epoch: i64 [0+],
         pub partitions: Vec<ResignedPartition> [0+],
@@ -450,9 +456,10 @@ message! {
     pub struct ResignedPartition {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
-        /// An eligible replica that is to lead if no other is in sync; -1: none.
+        /// An eligible replica that should become leader if no other replica is in sync, or -1 for
+        /// none.
         pub successor: i32 [0+ tag 0] default (-1),
-        /// The node does not lead, and gives up being eligible.
+        /// Whether the node is a follower that is giving up its eligibility to lead.
         pub is_follower: bool [0+ tag 1],
     }
 }

@@ -7,16 +7,14 @@ use crate::primitive::{Layout, Reader, Writer};
 use crate::schema::Structure;
 use crate::{Malformed, Unencodable};
 
-/// Writes a message.
-///
-/// *Errors*: [`Unencodable`] if the version cannot say it.
+/// Encodes an inter-node message. Fails if the version cannot represent it.
 pub fn encode<M: Structure>(message: &M, version: i16) -> Result<Writer, Unencodable> {
     let mut writer = Writer::new();
     write(&mut writer, message, version)?;
     Ok(writer)
 }
 
-/// Writes a message behind what is there.
+/// Appends an encoded message to `writer`.
 pub(super) fn write<M: Structure>(
     writer: &mut Writer,
     message: &M,
@@ -25,9 +23,7 @@ pub(super) fn write<M: Structure>(
     message.encode_fields(writer, layout(version))
 }
 
-/// Reads a message and returns what stands behind it, too.
-///
-/// *Errors*: [`Malformed`].
+/// Decodes an inter-node message and also returns the bytes that follow it.
 pub fn decode<M: Structure>(body: &Bytes, version: i16) -> Result<(M, Bytes), Malformed> {
     let mut reader = Reader::new(body, REQUEST_DECODED_SIZE_MAX);
     let message = M::decode_fields(&mut reader, layout(version))?;

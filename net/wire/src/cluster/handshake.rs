@@ -1,58 +1,58 @@
-//! How two nodes find out who they are.
+//! The handshake in which two nodes identify and authenticate each other.
 
 use bytes::Bytes;
 
 use crate::schema::message;
 
 message! {
-    /// What the node that connects says first.
+    /// The first message, sent by the connecting node.
     pub struct Hello {
-        /// The oldest version of the protocol that it speaks.
+        /// The oldest protocol version that the sender supports.
         pub version_min: i16 [0+],
-        /// The newest one.
+        /// The newest protocol version that the sender supports.
         pub version_max: i16 [0+],
         pub node_id: i32 [0+],
-        /// Zeros: it belongs to no cluster yet.
+        /// All zeros if the node does not belong to a cluster yet.
         pub cluster_id: [u8; 16] [0+],
-        /// How many shards it has.
+        /// The sender's shard count.
         pub shards: i32 [0+],
-        /// What the connection is for.
+        /// The kind of traffic that the connection will carry.
         pub purpose: i8 [0+],
-        /// Which shard is to serve it.
+        /// The shard that should serve the connection.
         pub shard: i32 [0+],
-        /// Drawn for this connection.
+        /// A random value generated for this connection.
         pub nonce: [u8; 16] [0+],
     }
 }
 
 message! {
-    /// What the other one answers.
+    /// The accepting node's response to [`Hello`].
     pub struct Challenge {
-        /// The version that both speak from now on.
+        /// The negotiated protocol version.
         pub version: i16 [0+],
         pub node_id: i32 [0+],
-        /// Zeros: it belongs to no cluster yet.
+        /// All zeros if the node does not belong to a cluster yet.
         pub cluster_id: [u8; 16] [0+],
-        /// How many shards it has.
+        /// The sender's shard count.
         pub shards: i32 [0+],
-        /// Drawn for this connection.
+        /// A random value generated for this connection.
         pub nonce: [u8; 16] [0+],
-        /// Why the connection is refused already.
+        /// The reason, if the connection is rejected before authentication.
         pub refusal: Option<String> [0+] null [0+],
     }
 }
 
 message! {
-    /// That a node knows the secret of the cluster.
+    /// Proves that the sender knows the cluster secret.
     pub struct Proof {
         pub proof: Bytes [0+],
     }
 }
 
 message! {
-    /// Whether the connection may be used.
+    /// The final result of the handshake.
     pub struct Verdict {
-        /// Why not.
+        /// The reason for rejecting the connection, or null if it is accepted.
         pub refusal: Option<String> [0+] null [0+],
     }
 }

@@ -1,6 +1,7 @@
-//! Messages between the nodes of a cluster, in the same notation as Kafka's, in a protocol of its own.
+//! The inter-node protocol. It uses the same schema notation as the Kafka messages but is never
+//! exposed to clients.
 //!
-//! Two nodes agree on one version of the whole protocol when they connect. Clients never see it.
+//! Two nodes negotiate a single version for the whole protocol when they connect.
 
 pub mod calls;
 mod codec;
@@ -10,8 +11,8 @@ pub mod replication;
 pub use codec::{decode, encode};
 pub use handshake::{Challenge, Hello, Proof, Verdict};
 
-/// The oldest version of the protocol that this release speaks.
+/// The oldest protocol version that this release supports.
 pub const VERSION_MIN: i16 = 0;
 
-/// The newest one.
+/// The newest protocol version that this release supports.
 pub const VERSION_MAX: i16 = 0;

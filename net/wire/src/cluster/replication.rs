@@ -1,34 +1,36 @@
-//! Records on their way from leaders to followers.
+//! The messages that replicate records from leaders to followers.
 //!
-//! A follower's shard sends fetches for any of its partitions at any time; the leader's shard answers each
-//! when it has something to say. Behind the answers of a frame stand the records, in the same order.
+//! A follower's shard can send fetches for any of its partitions at any time. The leader's shard
+//! responds to each fetch when it has something to report. In a response frame, the records follow
+//! the partition responses in the same order.
 
 use types::TopicId;
 
 use crate::schema::message;
 
 message! {
-    /// What a follower's shard asks its leader.
+    /// A set of fetches from a follower's shard to the leader.
     pub struct Fetches {
-        /// The registration of the broker that asks.
+        /// The epoch of the follower's broker registration.
         pub broker_epoch: i64 [0+],
         pub partitions: Vec<PartitionFetch> [0+],
     }
 }
 
 message! {
-    /// What a follower asks about one partition.
+    /// A follower's fetch for one partition.
     pub struct PartitionFetch {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
-        /// Names the follower's log: one that is placed anew has another.
+        /// Identifies the follower's log. It changes if the replica is assigned again.
         pub incarnation: i64 [0+],
         pub number: i64 [0+],
         pub leader_epoch: i32 [0+],
-        /// The end of the follower's log, and the epoch of the record before it; -1 if there never was one.
+        /// The follower's log end offset. `last_epoch` is the epoch of the preceding record, or -1
+        /// if there never was one.
         pub offset: i64 [0+],
         pub last_epoch: i32 [0+],
-        /// Below it the follower's records are as safe as the topic asks.
+        /// The follower's records below this offset meet the topic's durability requirement.
         pub promised_end: i64 [0+],
         pub log_start: i64 [0+],
         pub wants_records: bool [0+],
@@ -36,40 +38,40 @@ message! {
 }
 
 message! {
-    /// What a leader's shard answers.
+    /// A set of fetch responses from a leader's shard.
     pub struct Answers {
         pub partitions: Vec<PartitionAnswer> [0+],
     }
 }
 
-/// The log matches, and records follow.
+/// The follower's log matches the leader's, and records follow.
 pub const MATCHES: i8 = 0;
-/// The logs differ from `end_offset` on, by leader epoch.
+/// The leader epochs show that the logs diverge at `end_offset`.
 pub const DIVERGES: i8 = 1;
-/// The leader's log starts above the fetch offset.
+/// The leader's log start offset is above the fetch offset.
 pub const STARTS_LATER: i8 = 2;
-/// This is not the leader, or not yet.
+/// The node is not the leader, or is not the leader yet.
 pub const REFUSED: i8 = 3;
 
 message! {
-    /// What a leader answers to one fetch.
+    /// The leader's response to one [`PartitionFetch`].
     pub struct PartitionAnswer {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
-        /// The fetch that is answered.
+        /// The `number` of the corresponding fetch.
         pub number: i64 [0+],
         pub leader_epoch: i32 [0+],
-        /// How the logs relate.
+        /// One of [`MATCHES`], [`DIVERGES`], [`STARTS_LATER`] and [`REFUSED`].
         pub relation: i8 [0+],
-        /// Of [`DIVERGES`]: an epoch, and where it ends in the leader's log.
+        /// For [`DIVERGES`], the epoch that ends at `end_offset` in the leader's log.
         pub end_epoch: i32 [0+],
         pub end_offset: i64 [0+],
-        /// Where the leader's epoch starts.
+        /// The start offset of the leader's current epoch.
         pub epoch_start: i64 [0+],
         pub high_watermark: i64 [0+],
         pub log_start: i64 [0+],
         pub tombstones_removed_to: i64 [0+],
-        /// How many bytes of the records behind the answers are for this partition.
+        /// The size in bytes of this partition's records, which follow the responses.
         pub size: i32 [0+],
     }
 }

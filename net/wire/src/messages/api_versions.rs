@@ -1,9 +1,9 @@
-//! ApiVersions (18): what the broker serves; the first question of every connection.
+//! ApiVersions (18) lists the supported APIs and versions. It is the first request on a connection.
 //!
-//! The response header is always the short one, and a request of an unknown version is answered
-//! in version 0 with error 35, so that any client understands any broker.
+//! The response always uses the non-flexible header, and an unsupported request version gets a
+//! version 0 response with `UNSUPPORTED_VERSION`. This lets any client negotiate with any broker.
 //!
-//! *Source*: KIP-35, KIP-511, KIP-584.
+//! See KIP-35, KIP-511 and KIP-584.
 
 use types::error_code::ErrorCode;
 
@@ -13,75 +13,62 @@ use crate::schema::{call, message};
 call!(ApiVersions);
 
 message! {
-    /// Asks what is served.
     pub struct Request {
-        /// The client library's name: letters, digits, dots and dashes, else error 42.
+        /// May contain only letters, digits, dots and dashes.
         pub client_software_name: String [3+ ignorable],
-        /// The client library's version: the same characters.
+        /// May contain only letters, digits, dots and dashes.
         pub client_software_version: String [3+ ignorable],
     }
 }
 
 message! {
-    /// Tells what is served.
     pub struct Response {
-        /// 0, 35 for a version of this API that is not served, 42 for a bad client name.
+        /// The error is `UNSUPPORTED_VERSION` for an unsupported request version, or
+        /// `INVALID_REQUEST` for an invalid client software name.
         pub error_code: i16 [0+],
         pub api_keys: Vec<ApiVersion> [0+],
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [1+ ignorable],
-        /// The features that this broker can do.
         pub supported_features: Vec<SupportedFeature> [3+ tag 0 ignorable],
-        /// The version of the features in force; -1 if unknown.
+        /// The epoch of `finalized_features`, or -1 if unknown.
         pub finalized_features_epoch: i64 [3+ tag 1 ignorable] default (-1),
-        /// The features in force in the cluster.
+        /// The feature levels that are in effect across the cluster.
         pub finalized_features: Vec<FinalizedFeature> [3+ tag 2 ignorable],
-        /// Whether a migration from ZooKeeper is prepared: never, here.
+        /// Always false, because riverrun does not migrate from ZooKeeper.
         pub zk_migration_ready: bool [3+ tag 3 ignorable] default (false),
     }
 }
 
 message! {
     pub struct ApiVersion {
-        /// The API's number.
         pub api_key: i16 [0+],
-        /// The lowest version.
         pub min_version: i16 [0+],
-        /// The highest version.
         pub max_version: i16 [0+],
     }
 }
 
 message! {
-    /// A feature that this broker can do.
+    /// The range of levels that this broker supports for a feature.
     pub struct SupportedFeature {
-        /// The feature's name.
         pub name: String [3+],
-        /// The lowest level.
         pub min_version: i16 [3+],
-        /// The highest level.
         pub max_version: i16 [3+],
     }
 }
 
 message! {
-    /// A feature that is in force.
+    /// The range of levels that is in effect for a feature.
     pub struct FinalizedFeature {
-        /// The feature's name.
         pub name: String [3+],
-        /// The highest level in force.
         pub max_version_level: i16 [3+],
-        /// The lowest level in force.
         pub min_version_level: i16 [3+],
     }
 }
 
 impl Response {
-    /// Returns the answer to a request of `version`: the table of [`crate::api`], and of the
-    /// features those that the client can take.
+    /// Builds the response to a request of `version` from the table in [`crate::api`].
     ///
-    /// *Source*: KAFKA-17492: clients below version 4 refuse an answer that names a feature whose
-    /// lowest level is 0.
+    /// Below version 4, features with a minimum level of 0 are omitted, because those clients
+    /// reject the response otherwise (KAFKA-17492).
     pub fn advertising(version: i16, features: Vec<SupportedFeature>) -> Self {
         let bearable = |feature: &SupportedFeature| version >= 4 || feature.min_version > 0;
         Self {
@@ -91,8 +78,8 @@ impl Response {
         }
     }
 
-    /// Returns the answer to a request of a version that is not served; it is written as version
-    /// 0, whatever the request's was.
+    /// Builds the response to a request with an unsupported version. It must be encoded as
+    /// version 0.
     pub fn unsupported_version() -> Self {
         Self {
             error_code: ErrorCode::UnsupportedVersion.code(),
@@ -127,7 +114,7 @@ mod tests {
     fn tagged_fields_at_their_default_are_never_written() {
         let response = Response::default();
         let body = response.encode(3).unwrap().into_bytes();
-        // Error, empty array, throttle time, and a count of tagged fields that is zero.
+        // The error code, an empty array, the throttle time, and a tagged field count of zero.
         assert_eq!(body, &[0, 0, 1, 0, 0, 0, 0, 0][..]);
     }
 

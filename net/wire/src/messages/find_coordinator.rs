@@ -1,62 +1,57 @@
-//! FindCoordinator (10): the broker that coordinates a group or a transaction. From version 4 on
-//! a request is about many.
+//! FindCoordinator (10) finds the coordinator of a group or transaction. From version 4, one
+//! request can look up several keys.
 //!
-//! *Source*: KIP-98, KIP-699 (many keys), KIP-932 (share groups).
+//! See KIP-98, KIP-699 (batching) and KIP-932 (share groups).
 
 use crate::schema::{call, message};
 
 call!(FindCoordinator);
 
-/// A group, as the type of a key.
+/// The key is a group ID.
 pub const KEY_GROUP: i8 = 0;
-/// A transactional id, as the type of a key.
+/// The key is a transactional ID.
 pub const KEY_TRANSACTION: i8 = 1;
-/// A partition of a share group, `group:topic id:partition`, as the type of a key.
+/// The key is a share partition, in the form `group:topic_id:partition`.
 pub const KEY_SHARE: i8 = 2;
 
 message! {
-    /// Asks for coordinators.
     pub struct Request {
         pub key: String [0-3],
-        /// What the keys are: one of the `KEY_` constants.
+        /// One of the `KEY_` constants.
         pub key_type: i8 [1+],
         pub coordinator_keys: Vec<String> [4+],
     }
 }
 
 message! {
-    /// Tells coordinators.
     pub struct Response {
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [1+ ignorable],
-        /// Why the one key has no coordinator, or 0; see [`Coordinator`].
+        /// See [`Coordinator`] for the possible errors.
         pub error_code: i16 [0-3],
-        /// The reason in words.
         pub error_message: Option<String> [1-3 ignorable] null [1-3],
-        /// The broker's id; -1 with an error.
+        /// Set to -1 on error.
         pub node_id: i32 [0-3],
-        /// The broker's host name or address; empty with an error.
+        /// Empty on error.
         pub host: String [0-3],
-        /// The broker's port; -1 with an error.
+        /// Set to -1 on error.
         pub port: i32 [0-3],
-        /// The coordinators, in the order of the request.
+        /// The results, in request order.
         pub coordinators: Vec<Coordinator> [4+],
     }
 }
 
 message! {
-    /// The coordinator of one key.
     pub struct Coordinator {
         pub key: String [4+],
-        /// The broker's id; -1 with an error.
+        /// Set to -1 on error.
         pub node_id: i32 [4+],
-        /// The broker's host name or address; empty with an error.
+        /// Empty on error.
         pub host: String [4+],
-        /// The broker's port; -1 with an error.
+        /// Set to -1 on error.
         pub port: i32 [4+],
-        /// 0, or why there is none: 15 if it is not known yet, 42 for a key that is none.
+        /// The error is `COORDINATOR_NOT_AVAILABLE` if the coordinator is not known yet, or
+        /// `INVALID_REQUEST` for an invalid key.
         pub error_code: i16 [4+],
-        /// The reason in words.
         pub error_message: Option<String> [4+ ignorable] null [4+],
     }
 }

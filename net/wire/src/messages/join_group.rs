@@ -1,8 +1,8 @@
-//! JoinGroup (11): enters a group, or answers a call to rebalance. The answer waits for the
-//! others; the leader's names them all.
+//! JoinGroup (11) joins a group, or rejoins it during a rebalance. The response is delayed until
+//! the other members have joined, and the leader's response lists them all.
 //!
-//! *Source*: KIP-62 (rebalance timeout), KIP-345 (static members), KIP-394 (id required),
-//! KIP-559, KIP-800 (reason), KIP-814 (skip assignment).
+//! See KIP-62 (rebalance timeout), KIP-345 (static membership), KIP-394 (member ID required),
+//! KIP-559, KIP-800 (reason) and KIP-814 (skip assignment).
 
 use bytes::Bytes;
 
@@ -11,70 +11,64 @@ use crate::schema::{call, message};
 call!(JoinGroup);
 
 message! {
-    /// Asks to be a member.
     pub struct Request {
         pub group_id: String [0+],
-        /// After how many milliseconds without a heartbeat the member is taken for dead.
+        /// The coordinator removes the member after this long without a heartbeat.
         pub session_timeout_ms: i32 [0+],
-        /// How many milliseconds the member may take to join again; -1 for the session timeout.
+        /// The time allowed for rejoining during a rebalance, or -1 to use the session timeout.
         pub rebalance_timeout_ms: i32 [1+ ignorable] default (-1),
-        /// The member; empty for a new one.
+        /// Empty for a new member.
         pub member_id: String [0+],
-        /// The static member's own name; null for a dynamic one.
+        /// The `group.instance.id` of a static member, or null for a dynamic member.
         pub group_instance_id: Option<String> [5+] null [5+],
-        /// The kind of group: `consumer`, `connect` or any other.
+        /// For example `consumer` or `connect`.
         pub protocol_type: String [0+],
-        /// The protocols that the member can do, the one it likes best first.
+        /// The protocols that the member supports, in order of preference.
         pub protocols: Vec<Protocol> [0+],
-        /// Why the member joins, in words for the broker's log.
+        /// The reason for joining, which the broker logs.
         pub reason: Option<String> [8+ ignorable] null [8+],
     }
 }
 
 message! {
-    /// A protocol that a member can do.
     pub struct Protocol {
-        /// Its name; for consumers that of an assignor.
+        /// For consumers, this is the name of an assignor.
         pub name: String [0+],
-        /// What the leader must know of the member; see `consumer_protocol` for consumers'.
+        /// Opaque data for the group leader. Consumers use the format in `consumer_protocol`.
         pub metadata: Bytes [0+],
     }
 }
 
 message! {
-    /// Tells a member what it has joined.
     pub struct Response {
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [2+ ignorable],
-        /// 0, or why it has not: 14, 15 or 16 for a coordinator that is not ready, unknown or
-        /// elsewhere, 23 for no protocol in common, 24 for a group id that is none, 25 or 82 for a
-        /// member that is none, 26 for a session timeout out of bounds, 79 to join again with the
-        /// id given here, 81 for a group that is full.
+        /// `MEMBER_ID_REQUIRED` means that the member must retry with the returned `member_id`.
+        /// Other errors include `INCONSISTENT_GROUP_PROTOCOL`, `INVALID_GROUP_ID`,
+        /// `UNKNOWN_MEMBER_ID`, `INVALID_SESSION_TIMEOUT`, `GROUP_MAX_SIZE_REACHED`,
+        /// `FENCED_INSTANCE_ID` and the coordinator errors.
         pub error_code: i16 [0+],
-        /// The generation; -1 with an error.
+        /// Set to -1 on error.
         pub generation_id: i32 [0+] default (-1),
-        /// The kind of group.
         pub protocol_type: Option<String> [7+ ignorable] null [7+],
-        /// The protocol that all can do; null with an error, which older versions show as empty.
+        /// The selected protocol. On error it is null, or empty in older versions.
         pub protocol_name: Option<String> [0+] null [7+],
-        /// The member that assigns.
+        /// The member ID of the leader, which computes the assignment.
         pub leader: String [0+],
-        /// Whether the leader keeps to the assignment that there is.
+        /// Whether the leader must keep the existing assignment.
         pub skip_assignment: bool [9+],
-        /// The member that asked, or the id it is to ask with.
+        /// The ID of the requesting member, or the ID that it must retry with.
         pub member_id: String [0+],
-        /// Every member; empty for all but the leader.
+        /// All members of the group. Empty unless the recipient is the leader.
         pub members: Vec<Member> [0+],
     }
 }
 
 message! {
-    /// A member of the generation.
     pub struct Member {
         pub member_id: String [0+],
-        /// The static member's own name; null for a dynamic one.
+        /// The `group.instance.id` of a static member, or null for a dynamic member.
         pub group_instance_id: Option<String> [5+ ignorable] null [5+],
-        /// What it said of itself for the protocol chosen.
+        /// The member's metadata for the selected protocol.
         pub metadata: Bytes [0+],
     }
 }

@@ -1,35 +1,31 @@
-//! Who leads now: told in tagged fields of Produce and Fetch beside "not the leader".
-//!
-//! *Source*: KIP-951.
+//! The leader hints that Produce and Fetch responses include with `NOT_LEADER_OR_FOLLOWER`
+//! (KIP-951).
 
 use crate::Unencodable;
 use crate::primitive::{Layout, Writer};
 use crate::schema::{Structure, message};
 
 message! {
-    /// The leader of a partition.
     pub struct LeaderIdAndEpoch {
-        /// Its id; -1 if unknown.
+        /// Set to -1 if unknown.
         pub leader_id: i32 [0+] default (-1),
-        /// Its epoch; -1 if unknown.
+        /// Set to -1 if unknown.
         pub leader_epoch: i32 [0+] default (-1),
     }
 }
 
 message! {
-    /// Where a leader is reached.
+    /// The address of a partition leader.
     pub struct NodeEndpoint {
         pub node_id: i32 [0+],
-        /// Its host name or address.
         pub host: String [0+],
         pub port: i32 [0+],
-        /// Its rack, if it has one.
         pub rack: Option<String> [0+] null [0+],
     }
 }
 
-/// Ends an answer of Produce or Fetch: its tagged fields are the endpoints, as tag 0, in versions
-/// from `first_version` on; older versions leave them out.
+/// Writes the tagged fields that end a Produce or Fetch response. The endpoints are written as tag
+/// 0 from `first_version` on, and are omitted in older versions.
 pub(crate) fn end_with_endpoints(
     writer: &mut Writer,
     endpoints: &[NodeEndpoint],

@@ -1,55 +1,47 @@
-//! LeaveGroup (13): takes members out of a group. Until version 2 it is the one that asks.
+//! LeaveGroup (13) removes members from a group. Before version 3, a member can only remove itself.
 //!
-//! *Source*: KIP-345, KIP-800 (reason).
+//! See KIP-345 and KIP-800 (reason).
 
 use crate::schema::{call, message};
 
 call!(LeaveGroup);
 
 message! {
-    /// Orders members to be taken out.
     pub struct Request {
         pub group_id: String [0+],
-        /// The member that leaves.
         pub member_id: String [0-2],
-        /// The members that leave.
         pub members: Vec<Member> [3+],
     }
 }
 
 message! {
-    /// A member that leaves.
     pub struct Member {
-        /// Its id; empty if a static member is known by its name alone.
+        /// Empty if a static member is identified only by its instance ID.
         pub member_id: String [3+],
-        /// The static member's own name; null for a dynamic one.
+        /// The `group.instance.id` of a static member, or null for a dynamic member.
         pub group_instance_id: Option<String> [3+] null [3+],
-        /// Why it leaves, in words for the broker's log.
+        /// The reason for leaving, which the broker logs.
         pub reason: Option<String> [5+ ignorable] null [5+],
     }
 }
 
 message! {
-    /// Tells who has left.
     pub struct Response {
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [1+ ignorable],
-        /// 0, or why nobody has: 14, 15 or 16 for a coordinator that is not ready, unknown or
-        /// elsewhere, 24 for a group id that is none; until version 2 also as in [`MemberResult`].
+        /// Possible errors include `INVALID_GROUP_ID` and the coordinator errors. Before version 3,
+        /// this also carries the errors of [`MemberResult`].
         pub error_code: i16 [0+],
-        /// The members, in the order of the request.
+        /// The results, in request order.
         pub members: Vec<MemberResult> [3+],
     }
 }
 
 message! {
-    /// What became of one member.
     pub struct MemberResult {
-        /// Its id, as in the request.
         pub member_id: String [3+],
-        /// Its own name, as in the request.
         pub group_instance_id: Option<String> [3+] null [3+],
-        /// 0, 25 for a member that is none, 82 for a name that another member has now.
+        /// The error is `UNKNOWN_MEMBER_ID` for an unknown member, or `FENCED_INSTANCE_ID` if
+        /// another member now has the instance ID.
         pub error_code: i16 [3+],
     }
 }

@@ -1,9 +1,16 @@
-//! The messages: one file per API, request and response together.
+//! The Kafka messages, with one module per API.
 //!
-//! Each file holds a `Request` and a `Response` in the notation of [`crate::schema`]. Numbers are
-//! as the wire has them: what -1 means is said beside each field, and error codes are those of
-//! `types::error_code`. Produce and Fetch have, besides, a view of the request that allocates
-//! nothing, and writers for their answers.
+//! Each module defines a `Request` and a `Response` in the notation of [`crate::schema`]. Fields
+//! keep Kafka's names and raw wire values, and their comments explain sentinels such as -1. Produce
+//! and Fetch also have allocation-free request views and hand-written response encoders.
+//!
+//! These fields have the same meaning in every message:
+//! - `error_code` is 0 for success, or one of the codes in `types::error_code`. The "coordinator
+//!   errors" are `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE` and `NOT_COORDINATOR`.
+//! - `error_message` is an optional human-readable description of the error.
+//! - `throttle_time_ms` is the time that the client should wait because it exceeded a quota.
+//! - `timeout_ms` is the time that the broker may spend on the request.
+//! - `validate_only` checks the request without applying it.
 
 pub mod add_raft_voter;
 pub mod alter_client_quotas;

@@ -1,6 +1,6 @@
-//! OffsetCommit (8): how far a group has read.
+//! OffsetCommit (8) stores the consumed offsets of a group.
 //!
-//! *Source*: KIP-211 (no retention time since version 5), KIP-345, KIP-848.
+//! See KIP-211 (retention time removed in version 5), KIP-345 and KIP-848.
 
 use types::ids::TopicId;
 
@@ -8,30 +8,28 @@ use crate::schema::{call, message};
 
 call!(OffsetCommit);
 
-/// The generation of a client that commits without being a member of a group.
+/// The generation ID of a client that commits without being a member of the group.
 pub const GENERATION_NONE: i32 = -1;
 
-/// The retention time that leaves it to the broker's configuration.
+/// Selects the offset retention time that is configured on the broker.
 pub const RETENTION_DEFAULT: i64 = -1;
 
 message! {
-    /// Orders offsets to be kept.
     pub struct Request {
         pub group_id: String [0+],
-        /// The generation that the member is of, or [`GENERATION_NONE`].
+        /// The member's generation ID, or [`GENERATION_NONE`].
         pub generation_id_or_member_epoch: i32 [1+ ignorable] default (-1),
-        /// The member; empty for a client that is none.
+        /// Empty if the client is not a member of the group.
         pub member_id: String [1+ ignorable],
-        /// The static member's own name; null for a dynamic one.
+        /// The `group.instance.id` of a static member, or null for a dynamic member.
         pub group_instance_id: Option<String> [7+] null [7+],
-        /// How long to keep the offsets, in milliseconds, or [`RETENTION_DEFAULT`].
+        /// The time to retain the offsets, or [`RETENTION_DEFAULT`].
         pub retention_time_ms: i64 [2-4 ignorable] default (-1),
         pub topics: Vec<Topic> [0+],
     }
 }
 
 message! {
-    /// A topic of which offsets are to be kept.
     pub struct Topic {
         pub name: String [0-9 ignorable],
         pub topic_id: TopicId [10+ ignorable] default (TopicId::ZERO),
@@ -40,31 +38,26 @@ message! {
 }
 
 message! {
-    /// A partition of which the offset is to be kept.
     pub struct Partition {
-        /// Its number.
         pub partition_index: i32 [0+],
-        /// The offset of the next record that the group is to read.
+        /// The offset of the next record to consume.
         pub committed_offset: i64 [0+],
-        /// The leader epoch of the last record that was read; -1 if unknown.
+        /// The leader epoch of the last consumed record, or -1 if unknown.
         pub committed_leader_epoch: i32 [6+ ignorable] default (-1),
-        /// What the client wants to find beside the offset; null is kept as empty.
+        /// Client-defined metadata to store with the offset. Null is stored as an empty string.
         pub committed_metadata: Option<String> [0+] null [0+],
     }
 }
 
 message! {
-    /// Tells which offsets are kept.
     pub struct Response {
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [3+ ignorable],
-        /// The topics, in the order of the request.
+        /// The results, in request order.
         pub topics: Vec<TopicResult> [0+],
     }
 }
 
 message! {
-    /// What became of one topic.
     pub struct TopicResult {
         pub name: String [0-9 ignorable],
         pub topic_id: TopicId [10+ ignorable] default (TopicId::ZERO),
@@ -73,13 +66,11 @@ message! {
 }
 
 message! {
-    /// What became of one partition.
     pub struct PartitionResult {
-        /// Its number.
         pub partition_index: i32 [0+],
-        /// 0, or why nothing was kept: 3 or 100 for a topic that nobody knows, 12 for too much
-        /// metadata, 14 or 16 for a coordinator that is not ready or elsewhere, 22, 25 or 82 for
-        /// a member that is none, 69 for a group that nobody knows (version 9 and up).
+        /// Possible errors include `UNKNOWN_TOPIC_OR_PARTITION`, `UNKNOWN_TOPIC_ID`,
+        /// `OFFSET_METADATA_TOO_LARGE`, `ILLEGAL_GENERATION`, `UNKNOWN_MEMBER_ID`,
+        /// `FENCED_INSTANCE_ID`, the coordinator errors and, from version 9, `GROUP_ID_NOT_FOUND`.
         pub error_code: i16 [0+],
     }
 }

@@ -1,6 +1,6 @@
-//! SyncGroup (14): the leader hands in the assignment, and every member waits for its part.
+//! SyncGroup (14) submits the leader's assignment and returns each member's share of it.
 //!
-//! *Source*: KIP-345, KIP-559.
+//! See KIP-345 and KIP-559.
 
 use bytes::Bytes;
 
@@ -9,45 +9,41 @@ use crate::schema::{call, message};
 call!(SyncGroup);
 
 message! {
-    /// Asks for a member's part.
     pub struct Request {
         pub group_id: String [0+],
-        /// The generation that the member is of.
         pub generation_id: i32 [0+],
         pub member_id: String [0+],
-        /// The static member's own name; null for a dynamic one.
+        /// The `group.instance.id` of a static member, or null for a dynamic member.
         pub group_instance_id: Option<String> [3+] null [3+],
-        /// The kind of group; null if not said, error 23 if it is another.
+        /// If set, it must match the group's, or the request fails with
+        /// `INCONSISTENT_GROUP_PROTOCOL`.
         pub protocol_type: Option<String> [5+ ignorable] null [5+],
-        /// The protocol chosen; null if not said, error 23 if it is another.
+        /// If set, it must match the group's, or the request fails with
+        /// `INCONSISTENT_GROUP_PROTOCOL`.
         pub protocol_name: Option<String> [5+ ignorable] null [5+],
-        /// Every member's part; empty from all but the leader.
+        /// The assignment of every member. Empty unless the sender is the leader.
         pub assignments: Vec<Assignment> [0+],
     }
 }
 
 message! {
-    /// One member's part.
     pub struct Assignment {
         pub member_id: String [0+],
-        /// Its part; see `consumer_protocol` for consumers'.
+        /// Opaque to the coordinator. Consumers use the format in `consumer_protocol`.
         pub assignment: Bytes [0+],
     }
 }
 
 message! {
-    /// Tells a member its part.
     pub struct Response {
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [1+ ignorable],
-        /// 0, 27 to join again, 15 or 16 for a coordinator that is unknown or elsewhere, 22, 25 or
-        /// 82 for a member that is none, 23 for another protocol.
+        /// `REBALANCE_IN_PROGRESS` means that the member must rejoin. Other errors include
+        /// `ILLEGAL_GENERATION`, `INCONSISTENT_GROUP_PROTOCOL`, `UNKNOWN_MEMBER_ID`,
+        /// `FENCED_INSTANCE_ID` and the coordinator errors.
         pub error_code: i16 [0+],
-        /// The kind of group.
         pub protocol_type: Option<String> [5+ ignorable] null [5+],
-        /// The protocol chosen.
         pub protocol_name: Option<String> [5+ ignorable] null [5+],
-        /// The part; empty if the leader gave the member none.
+        /// Empty if the leader assigned nothing to this member.
         pub assignment: Bytes [0+],
     }
 }

@@ -1,4 +1,4 @@
-//! A topic as requests name it: by name in older versions, by id in newer ones.
+//! Topic references, and the zero-copy topic iterators shared by the Produce and Fetch views.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,9 +8,7 @@ use types::ids::TopicId;
 use crate::primitive::{Layout, Reader, Writer};
 use crate::{Malformed, Unencodable};
 
-/// A topic, by the one of its names that the version uses.
-///
-/// *Source*: KIP-516.
+/// A topic, identified by name in older API versions and by ID in newer ones (KIP-516).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopicRef<'a> {
     Name(Cow<'a, str>),
@@ -18,7 +16,7 @@ pub enum TopicRef<'a> {
 }
 
 impl<'a> TopicRef<'a> {
-    /// Reads a topic; from version `first_with_id` on it is an id.
+    /// Decodes a topic name, or a topic ID from version `first_with_id` on.
     pub(crate) fn decode(
         reader: &mut Reader<'a>,
         layout: Layout,
@@ -31,7 +29,7 @@ impl<'a> TopicRef<'a> {
         }
     }
 
-    /// Writes the topic as it was read.
+    /// Encodes the topic in the form in which it was decoded.
     pub(crate) fn encode(&self, writer: &mut Writer, layout: Layout) -> Result<(), Unencodable> {
         match self {
             Self::Name(name) => writer.nullable_string(Some(name), layout.flexible),
@@ -42,7 +40,7 @@ impl<'a> TopicRef<'a> {
         }
     }
 
-    /// Returns the least number of bytes that a topic takes.
+    /// Returns the minimum encoded size, in bytes.
     pub(crate) fn size_min(layout: Layout, first_with_id: i16) -> usize {
         match (layout.version >= first_with_id, layout.flexible) {
             (true, _) => 16,

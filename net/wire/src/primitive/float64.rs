@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// A number in IEEE 754's 64 bits.
+/// An IEEE 754 double that is compared bit by bit.
 ///
-/// Two are equal if their bits are: a NaN equals itself, and -0 is not 0. So a message with one
-/// equals what it is read back as, whatever a client put there.
+/// NaN equals itself, and -0 differs from 0. A message therefore always equals its decoded copy,
+/// whatever value a client sent.
 #[derive(Clone, Copy, Default)]
 pub struct Float64(pub f64);
 

@@ -1,10 +1,9 @@
 //! What a version decides about the bytes of a message.
 
-/// How the bytes of one message are arranged.
+/// The version-dependent encoding of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// The message's version.
     pub version: i16,
-    /// Whether lengths are compact and structures end in tagged fields.
+    /// Whether lengths are compact and structures end with tagged fields.
     pub flexible: bool,
 }

@@ -1,6 +1,6 @@
-//! Integers, strings, arrays and tagged fields: the bytes that every message is made of.
+//! The primitive types of the protocol: integers, strings, arrays and tagged fields.
 //!
-//! All integers are big-endian. Lengths come in two forms, by the message's version:
+//! All integers are big-endian. The message version selects one of two encodings:
 //!
 //! | | classic | flexible (KIP-482) |
 //! |---|---|---|
@@ -8,7 +8,7 @@
 //! | bytes, records | int32, -1 is null | varint of length + 1, 0 is null |
 //! | array | int32, -1 is null | varint of count + 1, 0 is null |
 //! | end of a structure | nothing | varint count, then (tag, size, bytes) by ascending tag |
-//! | structure that may be null | | int8, negative is null, then the structure |
+//! | nullable structure | | int8, negative is null, then the structure |
 
 mod float64;
 mod layout;

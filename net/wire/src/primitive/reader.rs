@@ -1,4 +1,5 @@
-//! Reading: every step checks what remains before it believes a length.
+//! The decoder for primitive types. Every length is checked against the remaining input before it
+//! is used.
 
 #![expect(
     clippy::inline_always,
@@ -14,14 +15,14 @@ use types::size::ByteCount;
 use crate::Malformed;
 use crate::primitive::text::{Text, text_of};
 
-/// The longest string, in bytes: its length is an int16 wherever a classic form exists.
+/// The maximum string size in bytes, set by the int16 length of the classic encoding.
 const STRING_SIZE_MAX: usize = 32767;
 
-/// A place in a message, moving from its first byte to its last.
+/// A cursor that moves forward through a message.
 ///
 /// Invariants:
-/// 1. `rest` is the end of `frame`.
-/// 2. `memory_left` is what decoding may still allocate for the elements of arrays.
+/// 1. `rest` is a suffix of `frame`.
+/// 2. `memory_left` is the number of bytes that decoding may still allocate for array elements.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
@@ -29,14 +30,15 @@ pub struct Reader<'a> {
     memory_left: u64,
 }
 
-/// A place in a message that reading can go on from later: see [`Reader::resume`].
+/// A saved position in a message, for use with [`Reader::resume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     at_bytes: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first byte; arrays may take `memory_max` bytes once decoded.
+    /// Creates a reader at the start of `frame`. Decoded arrays may use up to `memory_max` bytes in
+    /// total.
     pub fn new(frame: &'a Bytes, memory_max: ByteCount) -> Self {
         Self {
             frame,
@@ -45,33 +47,31 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns how far reading has come, in bytes from the start.
+    /// Returns the current position, in bytes from the start of the frame.
     pub fn at_bytes(&self) -> usize {
         self.frame.len() - self.rest.len()
     }
 
-    /// Returns how many bytes remain.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// Remembers this place.
+    /// Saves the current position.
     pub fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             at_bytes: self.at_bytes(),
         }
     }
 
-    /// Goes on from a place that a reader of the same frame has reached before.
-    ///
-    /// *Errors*: [`Malformed`] if the frame is shorter than the place.
+    /// Creates a reader at a checkpoint taken on the same frame. Fails if the frame is too short.
     pub fn resume(frame: &'a Bytes, checkpoint: Checkpoint) -> Result<Self, Malformed> {
         let mut reader = Self::new(frame, ByteCount::ZERO);
         reader.bytes(checkpoint.at_bytes)?;
         Ok(reader)
     }
 
-    /// Makes the error that says what should stand here, or before this place.
+    /// Creates an error at the current position. `want` describes the expected input.
     #[cold]
     pub fn malformed(&self, want: &'static str) -> Malformed {
         Malformed {
@@ -80,7 +80,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads `count` bytes.
     #[inline(always)]
     pub fn bytes(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self
@@ -91,7 +90,6 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// Reads a fixed number of bytes.
     #[inline(always)]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (taken, rest) = self
@@ -102,32 +100,27 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    /// Reads an int8.
     #[inline(always)]
     pub fn int8(&mut self) -> Result<i8, Malformed> {
         self.array().map(i8::from_be_bytes)
     }
 
-    /// Reads an int16.
     #[inline(always)]
     pub fn int16(&mut self) -> Result<i16, Malformed> {
         self.array().map(i16::from_be_bytes)
     }
 
-    /// Reads an int32.
     #[inline(always)]
     pub fn int32(&mut self) -> Result<i32, Malformed> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Reads an int64.
     #[inline(always)]
     pub fn int64(&mut self) -> Result<i64, Malformed> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// Reads an unsigned varint: seven bits a byte, lowest first, in at most five bytes; what goes
-    /// beyond 32 bits is dropped.
+    /// Reads an unsigned LEB128 varint of at most five bytes. Bits beyond the 32nd are discarded.
     #[inline(always)]
     pub fn varint(&mut self) -> Result<u32, Malformed> {
         match self.rest.split_first() {
@@ -156,7 +149,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed("a varint of at most five bytes"))
     }
 
-    /// Reads a length or count of the given form; any negative one is null.
+    /// Reads a length or count. Any negative value means null.
     #[inline(always)]
     fn length(&mut self, flexible: bool, classic: Classic) -> Result<Option<usize>, Malformed> {
         let length = if flexible {
@@ -170,9 +163,8 @@ impl<'a> Reader<'a> {
         Ok(usize::try_from(length).ok())
     }
 
-    /// Reads a string that may be null: as it stands, or repaired where it is not UTF-8.
-    ///
-    /// *Source*: Kafka reads every string with Java's `new String(bytes, UTF_8)`, and refuses none.
+    /// Reads a nullable string. Invalid UTF-8 is replaced rather than rejected, because Kafka
+    /// decodes strings with Java's `new String(bytes, UTF_8)`.
     #[inline(always)]
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>, Malformed> {
         let Some(length) = self.length(flexible, Classic::Int16)? else {
@@ -180,7 +172,7 @@ impl<'a> Reader<'a> {
         };
         self.check_string_size(length)?;
         let text = text_of(self.bytes(length)?);
-        // Repairing makes it longer, and what was read can be written.
+        // Replacement characters can make the string longer, and it must still be encodable.
         self.check_string_size(text.len())?;
         Ok(Some(text))
     }
@@ -193,14 +185,15 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads a string, as [`Reader::nullable_string`] does.
+    /// Like [`Reader::nullable_string`], but rejects null.
     #[inline(always)]
     pub fn string(&mut self, flexible: bool) -> Result<Cow<'a, str>, Malformed> {
         let text = self.nullable_string(flexible)?;
         text.ok_or_else(|| self.malformed("a string, not null"))
     }
 
-    /// Reads a string that may be null, as text that shares the frame if nothing was repaired.
+    /// Reads a nullable string as [`Text`], which shares the frame's memory if the string is valid
+    /// UTF-8.
     pub fn nullable_text(&mut self, flexible: bool) -> Result<Option<Text>, Malformed> {
         let bytes = match self.nullable_string(flexible)? {
             None => return Ok(None),
@@ -213,7 +206,7 @@ impl<'a> Reader<'a> {
         Ok(Text::new(bytes))
     }
 
-    /// Reads a byte string that may be null, as a slice that shares the frame.
+    /// Reads a nullable byte string without copying it.
     pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Bytes>, Malformed> {
         match self.length(flexible, Classic::Int32)? {
             None => Ok(None),
@@ -221,7 +214,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads over record bytes that may be null.
+    /// Skips a nullable records field.
     #[inline(always)]
     pub fn skip_records(&mut self, flexible: bool) -> Result<(), Malformed> {
         match self.length(flexible, Classic::Int32)? {
@@ -230,7 +223,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads `count` bytes as a slice that shares the frame.
+    /// Reads `count` bytes without copying them.
     #[inline(always)]
     pub fn shared(&mut self, count: usize) -> Result<Bytes, Malformed> {
         let start = self.at_bytes();
@@ -238,8 +231,8 @@ impl<'a> Reader<'a> {
         Ok(self.frame.slice(start..start + count))
     }
 
-    /// Reads the count of an array that may be null and whose elements are at least
-    /// `element_size_min` bytes each: a count that cannot fit what remains is refused here.
+    /// Reads the length of a nullable array. Fails if that many elements of at least
+    /// `element_size_min` bytes cannot fit in the remaining input.
     #[inline(always)]
     pub fn nullable_count(
         &mut self,
@@ -255,18 +248,17 @@ impl<'a> Reader<'a> {
         Ok(Some(count))
     }
 
-    /// Reads the count of an array; see [`Reader::nullable_count`].
+    /// Like [`Reader::nullable_count`], but rejects null.
     #[inline(always)]
     pub fn count(&mut self, flexible: bool, element_size_min: usize) -> Result<usize, Malformed> {
         let count = self.nullable_count(flexible, element_size_min)?;
         count.ok_or_else(|| self.malformed("an array, not null"))
     }
 
-    /// Books the memory of `count` decoded elements before they are allocated.
-    ///
-    /// *Errors*: [`Malformed`] if the message would take more than its bound.
+    /// Charges `count` decoded elements to the memory limit before they are allocated. Fails if
+    /// that would exceed the limit.
     pub fn book<T>(&mut self, count: usize) -> Result<(), Malformed> {
-        // A partition number takes four bytes here, and much more in the response.
+        // A partition index takes four bytes in the request but much more in the response.
         const ELEMENT_SIZE_MIN: usize = 16;
         let size = ByteCount::from(count.saturating_mul(size_of::<T>().max(ELEMENT_SIZE_MIN)));
         self.memory_left = self
@@ -276,18 +268,18 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads the tagged fields that end a flexible structure, in any order; of a tag that occurs
-    /// twice, the last one counts.
+    /// Reads the tagged fields at the end of a flexible structure. As in Kafka's generated readers,
+    /// tags may be in any order and the last duplicate wins.
     ///
-    /// `read` is called for every tag. It reads the field and says so, or reads nothing and returns
-    /// `false` if it does not know the tag: only then does the size count that stands before it.
-    ///
-    /// *Source*: the readers that Kafka generates from its message definitions.
+    /// `read` is called for each tag. It either reads the field and returns `true`, or reads
+    /// nothing and returns `false` for an unknown tag. The encoded size is only used to skip
+    /// unknown tags.
     pub fn tagged_fields<F>(&mut self, mut read: F) -> Result<(), Malformed>
     where
         F: FnMut(u32, &mut Self) -> Result<bool, Malformed>,
     {
-        // A count beyond an int32 is a negative one there: none.
+        // Kafka reads the count as a signed int32, so a larger count is negative and means no
+        // fields.
         for _ in 0..self.varint()?.cast_signed() {
             let (tag, size) = (self.varint()?, self.varint()?);
             if !read(tag, self)? {
@@ -297,7 +289,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads over the tagged fields that end a flexible structure none of whose tags are known.
+    /// Skips the tagged fields of a flexible structure that defines no tags.
     #[inline(always)]
     pub fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), Malformed> {
         match self.rest.split_first() {
@@ -311,7 +303,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The width of a length field outside the flexible encoding.
+/// The width of a length field in the non-flexible encoding.
 #[derive(Clone, Copy)]
 enum Classic {
     Int16,
@@ -351,7 +343,7 @@ mod tests {
             assert_eq!(reader(&bytes).nullable_string(flexible), Ok(None));
             assert!(reader(&bytes).string(flexible).is_err());
         }
-        // One below the lowest int32 is the highest.
+        // Subtracting one from `i32::MIN` wraps around to `i32::MAX`.
         let bytes = Bytes::from_static(&[0x80, 0x80, 0x80, 0x80, 0x08]);
         assert!(reader(&bytes).nullable_string(true).is_err());
     }

@@ -1,4 +1,4 @@
-//! Text as a frame has it: what is UTF-8 is shared, what is not is repaired.
+//! Wrapper types for string and floating-point fields, and Java-compatible UTF-8 decoding.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,17 +8,16 @@ use bytes::Bytes;
 
 /// UTF-8 text that shares the memory of its frame.
 ///
-/// Keeping one keeps the whole frame: make a `String` of what must outlive the request.
+/// It keeps the whole frame alive, so copy it to a `String` if it must outlive the request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Text(Bytes);
 
 impl Text {
-    /// Accepts bytes that are UTF-8; `None` otherwise.
+    /// Returns `None` if the bytes are not valid UTF-8.
     pub fn new(bytes: Bytes) -> Option<Self> {
         str::from_utf8(&bytes).is_ok().then_some(Self(bytes))
     }
 
-    /// Returns the text.
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).expect("checked when it was made")
     }
@@ -38,9 +37,8 @@ impl fmt::Debug for Text {
     }
 }
 
-/// Reads bytes as Java's `new String(bytes, UTF_8)` does: U+FFFD stands for whatever is not UTF-8.
-///
-/// *Cost*: no copy if there is nothing to repair.
+/// Decodes bytes like Java's `new String(bytes, UTF_8)`, replacing invalid sequences with U+FFFD.
+/// Valid input is not copied.
 pub(super) fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
@@ -48,8 +46,8 @@ pub(super) fn text_of(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// Java and Rust agree on how many bytes one U+FFFD stands for, but for the three bytes that would be
-/// half of a surrogate pair (CESU-8): one in Java, one for each byte in Rust.
+/// Replaces invalid sequences as Java does. Java differs from Rust only for an encoded surrogate
+/// (CESU-8), where it emits one U+FFFD for all three bytes instead of one for each.
 #[cold]
 fn repaired(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -81,7 +79,8 @@ mod tests {
         );
     }
 
-    /// *Source*: `new String(bytes, UTF_8)` of Java 17; `_` stands for U+FFFD.
+    /// The expected values come from Java 17's `new String(bytes, UTF_8)`, with `_` in place of
+    /// U+FFFD.
     #[test]
     fn what_is_not_utf_8_is_repaired_as_java_does_it() {
         for (bytes, want) in [

@@ -1,4 +1,4 @@
-//! Writing: into one growing buffer, with large byte strings passed along uncopied.
+//! The encoder for primitive types. It writes to one buffer but does not copy large byte strings.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -6,29 +6,29 @@ use crate::Unencodable;
 use crate::api::ApiKey;
 use crate::error_codes::known_error_code;
 
-/// Byte strings up to this size are copied into the buffer rather than sent as a part: copying
-/// them costs less than one more entry of a vectored write.
+/// Byte strings up to this size are copied into the buffer, which is cheaper than an extra entry in
+/// a vectored write.
 const BYTES_COPIED_MAX: usize = 4096;
 
-/// The largest string, in bytes: the length is an int16 wherever a classic form exists.
+/// The maximum string size in bytes, set by the int16 length of the classic encoding.
 const STRING_SIZE_MAX: usize = 32767;
 
-/// The largest array or byte string, in elements or bytes: the length is an int32.
+/// The maximum length of an array or byte string, set by its int32 length field.
 const COUNT_MAX: usize = 2_147_483_647;
 
-/// A message being written.
+/// A message that is being encoded.
 ///
 /// Invariants:
-/// 1. `insertions` are in the order of their places, which lie inside `buffer`.
+/// 1. `insertions` are sorted by position, and every position is within `buffer`.
 #[derive(Debug, Default)]
 pub struct Writer {
     buffer: Vec<u8>,
     insertions: Vec<Insertion>,
-    /// The API of a response that a broker sends; any other message is written as it is.
+    /// The API, if this is a broker's response. Error codes are only downgraded when it is set.
     response_of: Option<ApiKey>,
 }
 
-/// Bytes that stand before the byte `at_bytes` of the buffer, and are not copied into it.
+/// A byte string that belongs at position `at_bytes` of the buffer but is not copied into it.
 #[derive(Debug)]
 struct Insertion {
     at_bytes: usize,
@@ -36,12 +36,10 @@ struct Insertion {
 }
 
 impl Writer {
-    /// Starts an empty message.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Starts an empty message with room for `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             buffer: Vec::with_capacity(capacity),
@@ -49,7 +47,8 @@ impl Writer {
         }
     }
 
-    /// Makes the message a broker's response, which has only error codes that its version knows.
+    /// Marks the message as a broker's response, so that error codes are downgraded for its
+    /// version.
     pub(crate) fn response_of(self, key: ApiKey) -> Self {
         Self {
             response_of: Some(key),
@@ -57,7 +56,7 @@ impl Writer {
         }
     }
 
-    /// Replaces the error code that was written last, if the version of the response does not know it.
+    /// Downgrades the error code that was just written, if the response version does not define it.
     pub(crate) fn adapt_error_code(&mut self, version: i16) {
         if let Some(key) = self.response_of
             && let Some(code) = self.buffer.last_chunk_mut::<2>()
@@ -66,13 +65,13 @@ impl Writer {
         }
     }
 
-    /// Counts the bytes written.
+    /// Returns the number of bytes written so far.
     pub fn size(&self) -> usize {
         let inserted = self.insertions.iter().map(|it| it.bytes.len());
         inserted.sum::<usize>() + self.buffer.len()
     }
 
-    /// Returns what was written as one piece, copying only if there are several.
+    /// Returns the message as one buffer. This copies only if the message has several parts.
     pub fn into_bytes(self) -> Bytes {
         if self.insertions.is_empty() {
             return Bytes::from(self.buffer);
@@ -84,7 +83,7 @@ impl Writer {
         whole.freeze()
     }
 
-    /// Returns what was written, in order, with large byte strings as they were given.
+    /// Returns the message as a list of buffers, without copying large byte strings.
     pub fn into_parts(self) -> Vec<Bytes> {
         let mut parts = Vec::with_capacity(2 * self.insertions.len() + 1);
         let mut rest = Bytes::from(self.buffer);
@@ -100,37 +99,33 @@ impl Writer {
         parts
     }
 
-    /// Writes bytes as they are.
+    /// Writes raw bytes without a length prefix.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Writes an int8.
     #[inline]
     pub fn int8(&mut self, value: i8) {
         self.bytes(&value.to_be_bytes());
     }
 
-    /// Writes an int16.
     #[inline]
     pub fn int16(&mut self, value: i16) {
         self.bytes(&value.to_be_bytes());
     }
 
-    /// Writes an int32.
     #[inline]
     pub fn int32(&mut self, value: i32) {
         self.bytes(&value.to_be_bytes());
     }
 
-    /// Writes an int64.
     #[inline]
     pub fn int64(&mut self, value: i64) {
         self.bytes(&value.to_be_bytes());
     }
 
-    /// Writes an unsigned varint in as few bytes as it takes.
+    /// Writes an unsigned varint in its shortest form.
     #[inline]
     pub fn varint(&mut self, value: u32) {
         let mut left = value;
@@ -141,9 +136,7 @@ impl Writer {
         self.buffer.push(low_seven_bits(left));
     }
 
-    /// Writes a string, or null.
-    ///
-    /// *Errors*: [`Unencodable::TooLong`] above 32,767 bytes.
+    /// Writes a nullable string. Fails if it is longer than 32,767 bytes.
     #[inline]
     pub fn nullable_string(
         &mut self,
@@ -164,9 +157,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the count of an array, or null.
-    ///
-    /// *Errors*: [`Unencodable::TooLong`] above 2^31-1.
+    /// Writes the length of a nullable array. Fails if it exceeds `i32::MAX`.
     #[inline]
     pub fn nullable_count(
         &mut self,
@@ -184,9 +175,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a byte string, or null; a large one is not copied.
-    ///
-    /// *Errors*: [`Unencodable::TooLong`] above 2^31-1 bytes.
+    /// Writes a nullable byte string, without copying it if it is large. Fails if its length
+    /// exceeds `i32::MAX`.
     pub fn nullable_bytes(
         &mut self,
         bytes: Option<&Bytes>,
@@ -207,9 +197,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes one tagged field: tag, size, bytes.
-    ///
-    /// *Errors*: [`Unencodable::TooLong`] above 2^31-1 bytes.
+    /// Writes the tag, size and contents of a tagged field. Fails if the size exceeds `i32::MAX`.
     pub fn tagged_field(&mut self, tag: u32, field: Self) -> Result<(), Unencodable> {
         self.varint(tag);
         self.varint(checked(field.size(), COUNT_MAX)?);
@@ -219,7 +207,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the end of a flexible structure without tagged fields.
+    /// Writes an empty tagged field section if the encoding is flexible.
     #[inline]
     pub fn no_tagged_fields(&mut self, flexible: bool) {
         if flexible {

@@ -1,4 +1,4 @@
-//! Whole messages: a body, its API and version, and the pairing of request and response.
+//! The traits for top-level messages, which tie a request and its response to an API.
 
 use bytes::Bytes;
 use types::limits;
@@ -9,20 +9,17 @@ use crate::primitive::{Layout, Reader, Writer};
 use crate::schema::value::Structure;
 use crate::{Malformed, Unencodable};
 
-/// The largest body: a frame's int32 counts its header, too.
+/// The maximum body size. It leaves room for the header, which the frame's int32 length includes.
 const BODY_SIZE_MAX: usize = 2_147_483_647 - 65_536;
 
-/// Which way a message goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From client to broker.
     Request,
-    /// From broker to client.
     Response,
 }
 
 impl Direction {
-    /// Returns how much memory the arrays of one decoded message may take.
+    /// Returns the memory limit for the arrays of one decoded message.
     pub const fn memory_max(self) -> ByteCount {
         match self {
             Self::Request => limits::REQUEST_DECODED_SIZE_MAX,
@@ -31,18 +28,15 @@ impl Direction {
     }
 }
 
-/// The outermost structure of a body.
+/// The top-level structure of a request or response body.
 pub trait Message: Structure {
-    /// The API that it belongs to.
     const KEY: ApiKey;
 
-    /// Which way it goes.
     const DIRECTION: Direction;
 
-    /// Returns whether bodies of a version begin with the time that the client is asked to keep
-    /// still, an int32: it may then be filled in when the rest is written.
-    ///
-    /// *Source*: KIP-219; only ApiVersions and Produce have it elsewhere.
+    /// Returns whether the body starts with the int32 throttle time in this version, so that it can
+    /// be patched in after encoding. Only ApiVersions and Produce have it in another position
+    /// (KIP-219).
     fn begins_with_throttle(version: i16) -> bool {
         let mut ordered = Self::FIELDS
             .iter()
@@ -51,10 +45,8 @@ pub trait Message: Structure {
         first.is_some_and(|field| field.name == "throttle_time_ms")
     }
 
-    /// Reads a body; what stands behind its last field is left alone.
-    ///
-    /// *Errors*: [`Malformed`], also for a version that is not served.
-    /// *Cost*: one allocation for each string and array; byte strings are shared.
+    /// Decodes a body and ignores trailing bytes. Strings and arrays are allocated, but byte
+    /// strings share the frame. Fails if the body is malformed or the version is not supported.
     fn decode(body: &Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, Self::DIRECTION.memory_max());
         let layout = layout(Self::KEY.api(), version)
@@ -62,23 +54,19 @@ pub trait Message: Structure {
         Self::decode_fields(&mut reader, layout)
     }
 
-    /// Writes a whole body.
-    ///
-    /// *Errors*: [`Unencodable`] if the version cannot say it, or a frame cannot hold it.
+    /// Encodes a body. Fails if the version cannot represent it or it is too large for a frame.
     fn encode(&self, version: i16) -> Result<Writer, Unencodable> {
         encode_body(self, Writer::new(), version)
     }
 
-    /// Writes a whole body as a broker sends it: error codes that the version does not know are replaced.
-    ///
-    /// *Errors*: as [`Self::encode`].
+    /// Like [`Self::encode`], but downgrades error codes that the version does not define. The
+    /// broker uses this for its responses.
     fn encode_response(&self, version: i16) -> Result<Writer, Unencodable> {
         encode_body(self, Writer::new().response_of(Self::KEY), version)
     }
 
-    /// Writes a whole body behind what the writer already holds.
-    ///
-    /// *Errors*: [`Unencodable`] if the version cannot say it; the writer then holds a part of it.
+    /// Appends a body to `writer`. Fails if the version cannot represent it, which leaves a partial
+    /// body in the writer.
     fn encode_into(&self, writer: &mut Writer, version: i16) -> Result<(), Unencodable> {
         let api = Self::KEY.api();
         let layout = layout(api, version).ok_or(Unencodable::NoVersion {
@@ -104,12 +92,12 @@ fn encode_body<M: Message>(
     Ok(writer)
 }
 
-/// A request, and the response that answers it.
+/// A request with its associated response type.
 pub trait Call: Message {
     type Response: Message;
 }
 
-/// Returns how a version that is served is laid out.
+/// Returns the layout of an API version, or `None` if the version is not supported.
 pub(crate) fn layout(api: &Api, version: i16) -> Option<Layout> {
     api.served.contains(version).then(|| Layout {
         version,
@@ -117,7 +105,7 @@ pub(crate) fn layout(api: &Api, version: i16) -> Option<Layout> {
     })
 }
 
-/// Says that `Request` and `Response` of this module are the two messages of an API.
+/// Declares the `Request` and `Response` of the current module as the messages of an API.
 macro_rules! call {
     ($key:ident) => {
         impl $crate::schema::Message for Request {

@@ -1,11 +1,11 @@
-//! The rules of reading and writing one field: when it is there, and when it may be left out.
+//! Encodes and decodes a single field according to its versions, nullability and default.
 
 use crate::primitive::{Layout, Reader, Writer};
 use crate::schema::field::{Field, Kind};
 use crate::schema::value::Value;
 use crate::{Malformed, Unencodable};
 
-/// Reads one field into `place` if the version has it.
+/// Decodes a field into `target` if the field exists in this version.
 #[inline]
 pub(crate) fn decode_field<T: Value>(
     place: &mut T,
@@ -23,10 +23,8 @@ pub(crate) fn decode_field<T: Value>(
     Ok(())
 }
 
-/// Reads a tagged field whose tag was met.
-///
-/// *Errors*: [`Malformed`] also if the tag is one of other versions alone, as in Kafka: only a tag that
-/// no version knows is skipped.
+/// Decodes a tagged field after its tag has been read. As in Kafka, a tag that exists only in other
+/// versions is an error, and only completely unknown tags are skipped.
 pub(crate) fn decode_tagged<T: Value>(
     place: &mut T,
     field: &Field,
@@ -39,10 +37,10 @@ pub(crate) fn decode_tagged<T: Value>(
     decode_field(place, field, reader, layout)
 }
 
-/// Writes one ordered field if the version has it.
+/// Encodes an untagged field if it exists in this version.
 ///
-/// *Errors*: [`Unencodable::NoField`] if the version lacks it and it is neither ignorable nor at
-/// its default; [`Unencodable::Null`] if it is null where that is forbidden.
+/// Fails if the version lacks the field and the value is neither ignorable nor the default, or if
+/// the value is null where the version forbids that.
 #[inline]
 pub(crate) fn encode_field<T: Value + PartialEq>(
     value: &T,
@@ -62,10 +60,8 @@ pub(crate) fn encode_field<T: Value + PartialEq>(
     Ok(())
 }
 
-/// Returns whether a tagged field is to be written: the version has it, and it is not at its
-/// default.
-///
-/// *Errors*: as [`encode_field`].
+/// Returns whether a tagged field must be written, which is when it exists in this version and
+/// differs from its default. Fails like [`encode_field`].
 pub(crate) fn is_written<T: Value + PartialEq>(
     value: &T,
     default: &T,
@@ -79,7 +75,6 @@ pub(crate) fn is_written<T: Value + PartialEq>(
     }
 }
 
-/// Writes one tagged field.
 pub(crate) fn encode_tagged<T: Value>(
     value: &T,
     field: &Field,

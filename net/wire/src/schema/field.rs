@@ -1,42 +1,39 @@
-//! One field as the notation has it: its name, wire form, versions and place.
+//! Field descriptors, which record the name, wire type, versions and location of each field.
 
-/// A range of versions, both ends included; empty if `min` is above `max`.
+/// An inclusive range of versions. It is empty if `min` is greater than `max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The lowest version.
     pub min: i16,
-    /// The highest version; `i16::MAX` for "and all later ones".
+    /// `i16::MAX` means that there is no upper bound.
     pub max: i16,
 }
 
 impl Versions {
-    /// No version.
+    /// The empty range.
     pub const NONE: Self = Self { min: 1, max: 0 };
 
-    /// Returns whether the version lies inside.
     pub const fn contains(self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }
 }
 
-/// Where a field stands.
+/// The location of a field within its structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// In its turn, after the field before it.
+    /// The field directly follows the previous one.
     Ordered {
-        /// Whether a version without the field drops its value rather than refusing it.
+        /// See [`Location::is_ignorable`].
         ignorable: bool,
     },
-    /// At the end, behind this number.
+    /// The field is in the tagged section at the end of the structure.
     Tagged {
         tag: u32,
-        /// Whether a version without the field drops its value rather than refusing it.
+        /// See [`Location::is_ignorable`].
         ignorable: bool,
     },
 }
 
 impl Place {
-    /// Returns the tag of a tagged field.
     pub const fn tag(self) -> Option<u32> {
         match self {
             Self::Ordered { .. } => None,
@@ -44,7 +41,8 @@ impl Place {
         }
     }
 
-    /// Returns whether a version without the field drops its value rather than refusing it.
+    /// Returns whether versions without the field silently drop its value instead of failing to
+    /// encode.
     pub const fn is_ignorable(self) -> bool {
         match self {
             Self::Ordered { ignorable } | Self::Tagged { ignorable, .. } => ignorable,
@@ -52,56 +50,47 @@ impl Place {
     }
 }
 
-/// The wire form of a value.
+/// The wire type of a value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// One byte.
     Bool,
-    /// One byte.
     Int8,
-    /// Two bytes.
     Int16,
-    /// Two bytes, unsigned.
     Uint16,
-    /// Four bytes.
     Int32,
-    /// Eight bytes.
     Int64,
-    /// Eight bytes, a floating-point number.
     Float64,
-    /// Sixteen bytes.
+    /// Sixteen raw bytes.
     Uuid,
-    /// A length and UTF-8 text.
+    /// Length-prefixed UTF-8.
     String,
-    /// A length and bytes: record batches, or what only clients understand.
+    /// Length-prefixed bytes, used for record batches and opaque client data.
     Bytes,
-    /// A count and elements.
     Array {
-        /// The wire form of every element.
+        /// The element type.
         of: &'static Self,
     },
-    /// Fields one after the other.
-    Structure { fields: &'static [Field] },
+    Structure {
+        fields: &'static [Field],
+    },
 }
 
-/// The notation of one field.
+/// The descriptor of one field.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    /// The name, in the spelling of Rust.
+    /// The field name in snake case.
     pub name: &'static str,
-    /// The wire form.
     pub kind: Kind,
-    /// The versions that have the field.
+    /// The versions in which the field exists.
     pub versions: Versions,
-    /// The versions in which it may be null.
+    /// The versions in which the field is nullable.
     pub null: Versions,
-    /// Where it stands.
     pub place: Place,
-    /// The default as written, empty if it is zero, empty or null.
+    /// The source text of the default. Empty if the default is zero, empty or null.
     pub default: &'static str,
 }
 
-/// Turns `[3+]`, `[0-12]` or `[0]`, with the words behind it, into [`Versions`].
+/// Converts `[3+]`, `[0-12]` or `[0]` into [`Versions`], ignoring any modifiers after the range.
 macro_rules! versions {
     () => {
         $crate::schema::Versions::NONE
@@ -127,7 +116,7 @@ macro_rules! versions {
 }
 pub(crate) use versions;
 
-/// Turns the words behind the versions into a [`Place`].
+/// Converts the modifiers after a version range into a [`Location`].
 macro_rules! place {
     ([$min:literal + $($word:tt)*]) => {
         $crate::schema::place!($($word)*)

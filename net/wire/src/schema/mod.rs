@@ -1,10 +1,8 @@
-//! The notation in which messages are written down, and what it turns into.
+//! The notation for defining messages, and the traits that it implements.
 //!
 //! ```text
 //! message! {
-//!     /// One line about the structure.
 //!     pub struct Response {
-//!         /// One line about the field.
 //!         pub throttle_time_ms: i32 [3+ ignorable],
 //!         pub topics: Option<Vec<Topic>> [0+] null [1+],
 //!         pub controller_id: i32 [1+ ignorable] default (-1),
@@ -13,16 +11,17 @@
 //! }
 //! ```
 //!
-//! - `[3+]`, `[0-12]`, `[0]`: the versions that have the field. In the others it has its default.
-//! - `ignorable`: the field may hold more than its default where the version has no place for it,
-//!   and is then left out; any other field refuses to be left out ([`crate::Unencodable::NoField`]).
-//! - `tag N`: a tagged field of a flexible structure, written only if it differs from its default.
-//!   Tagged fields stand last, in ascending order.
-//! - `null [1+]`: the versions in which an `Option` may be null.
-//! - `default (…)`: the default, where it is not zero, empty or null.
+//! - `[3+]`, `[0-12]` and `[0]` give the versions in which the field exists. In other versions it
+//!   decodes to its default.
+//! - `ignorable` drops the value in versions that lack the field. Without it, a non-default value
+//!   fails with [`crate::Unencodable::NoField`].
+//! - `tag N` declares a tagged field, which is only written if it differs from its default. Tagged
+//!   fields must come last, in ascending order.
+//! - `null [1+]` gives the versions in which an `Option` may be null.
+//! - `default (…)` sets a default other than zero, empty or null.
 //!
-//! The wire type follows from the Rust type: [`Value`]. Each structure also keeps its notation as
-//! a value, [`Structure::FIELDS`], which tests compare with Kafka's own definitions.
+//! The Rust type determines the wire type through [`Value`]. Each structure also exposes its field
+//! descriptors as [`Structure::FIELDS`], which tests compare with Kafka's definitions.
 
 mod call;
 mod codec;

@@ -1,6 +1,6 @@
-//! The macro that turns the notation into a structure and its codec.
+//! The macro that generates a struct and its codec from the schema notation.
 
-/// Declares one structure of a message; see the module `schema` for the notation.
+/// Declares one structure of a message. See the `schema` module for the notation.
 macro_rules! message {
     (
         $(#[$meta:meta])*
@@ -30,7 +30,7 @@ macro_rules! message {
             use $crate::primitive::{Layout, Reader, Writer};
             use $crate::schema::{self, Field, Structure, Value};
 
-            /// The notation of each field, under the field's own name.
+            /// One descriptor constant per field, named after the field.
             #[expect(non_upper_case_globals, reason = "named as the fields they describe")]
             impl $name {
                 $(
@@ -124,7 +124,7 @@ macro_rules! message {
 }
 pub(crate) use message;
 
-/// Returns the default that the notation gives, or the type's own.
+/// Expands to the declared default, or to the type's `Default` if none is declared.
 macro_rules! default_of {
     () => {
         Default::default()

@@ -1,4 +1,4 @@
-//! The wire type that each Rust type stands for.
+//! Maps Rust types to wire types.
 //!
 //! | Rust | wire |
 //! |---|---|
@@ -9,8 +9,8 @@
 //! | `String` | string |
 //! | `Bytes` | bytes or records, sharing the frame |
 //! | `Vec<T>` | array |
-//! | `Option<T>` | the same, or null |
-//! | a structure | its fields, one after the other |
+//! | `Option<T>` | nullable `T` |
+//! | a structure | its fields in order |
 
 use bytes::Bytes;
 use types::ids::TopicId;
@@ -19,56 +19,50 @@ use crate::primitive::{Float64, Layout, Reader, Writer};
 use crate::schema::field::{Field, Kind};
 use crate::{Malformed, Unencodable};
 
-/// A type with a wire form.
+/// A type that can be encoded on the wire.
 pub trait Value: Sized {
-    /// The name of the wire form.
     const KIND: Kind;
 
-    /// Returns the least number of bytes that a value takes.
+    /// Returns the minimum encoded size, in bytes.
     fn size_min(layout: Layout) -> usize;
 
-    /// Reads a value.
     fn decode(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, Malformed>;
 
-    /// Writes the value.
     fn encode(&self, writer: &mut Writer, layout: Layout) -> Result<(), Unencodable>;
 
-    /// Returns whether this is null.
     fn is_null(&self) -> bool {
         false
     }
 }
 
-/// A type whose wire form has a null.
+/// A type whose wire encoding can represent null.
 pub trait Nullable: Value {
-    /// Reads a value, or null.
     fn decode_nullable(reader: &mut Reader<'_>, layout: Layout) -> Result<Option<Self>, Malformed>;
 
-    /// Writes a value, or null.
     fn encode_nullable(
         value: Option<&Self>,
         writer: &mut Writer,
         layout: Layout,
     ) -> Result<(), Unencodable>;
 
-    /// Returns the least number of bytes that a value or null takes.
+    /// Returns the minimum encoded size of the nullable form, in bytes.
     fn nullable_size_min(layout: Layout) -> usize {
         Self::size_min(layout)
     }
 }
 
-/// Fields one after the other: what the notation makes.
+/// A sequence of fields. The `message!` macro implements this trait.
 pub trait Structure: Default + PartialEq {
-    /// The structure's notation, in its order.
+    /// The field descriptors, in declaration order.
     const FIELDS: &'static [Field];
 
-    /// Returns the least number of bytes that the fields take.
+    /// Returns the minimum encoded size of all fields, in bytes.
     fn fields_size_min(layout: Layout) -> usize;
 
-    /// Reads all fields of the version.
+    /// Decodes the fields that exist in the layout's version.
     fn decode_fields(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, Malformed>;
 
-    /// Writes all fields of the version.
+    /// Encodes the fields that exist in the layout's version.
     fn encode_fields(&self, writer: &mut Writer, layout: Layout) -> Result<(), Unencodable>;
 }
 

@@ -1,5 +1,4 @@
-//! What consumers tell each other is read as Kafka's library and the oracle write it, and only
-//! what is there is believed.
+//! Tests the consumer protocol against Kafka's own encodings, the oracle and malformed input.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
@@ -10,13 +9,13 @@ use wire::{Malformed, Unencodable};
 
 use crate::frames::{self, Frame};
 
-/// What was read, written again.
+/// The result of decoding a value and encoding it again.
 type Round = Result<Result<Bytes, Unencodable>, Malformed>;
 
-/// One of the two structures, behind a plain function.
+/// A type-erased codec for `Subscription` or `Assignment`.
 struct Embedded {
     name: &'static str,
-    /// Reads bytes, and writes what they say in the version given.
+    /// Decodes the bytes and re-encodes them in the given version.
     round: fn(&Bytes, i16) -> Round,
 }
 
@@ -31,7 +30,7 @@ const EMBEDDED: [Embedded; 2] = [
     },
 ];
 
-/// Returns the bytes with their version before them.
+/// Prepends the version to the encoded fields.
 fn versioned(version: i16, fields: &[u8]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(version);
@@ -39,7 +38,7 @@ fn versioned(version: i16, fields: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Calls `check` with every body that Kafka wrote, and its version before it.
+/// Calls `check` with every golden body from Kafka, prefixed with its version.
 fn for_every_frame(check: impl Fn(&Embedded, &Frame, Bytes)) {
     for embedded in EMBEDDED {
         let mut count = 0;
@@ -130,7 +129,7 @@ prop_compose! {
     }
 }
 
-/// Returns what the oracle makes of the fields behind the version.
+/// Decodes and re-encodes the bytes with the oracle.
 fn oracle<M: Encodable + Decodable>(bytes: &Bytes, version: i16) -> Bytes {
     let mut rest = bytes.slice(2..);
     let message = M::decode(&mut rest, version).unwrap();

@@ -1,11 +1,11 @@
-//! The text that `derive(Debug)` makes, taken apart again: how two implementations with types of
-//! their own are compared field by field.
+//! A parser for `derive(Debug)` output. It lets tests compare two implementations with different
+//! types field by field.
 
 use std::collections::BTreeMap;
 
 use types::ids::TopicId;
 
-/// A value as its debug text shows it. Names of structures and wrappers of one value are dropped.
+/// A parsed debug value. Struct names and single-value wrappers are dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tree {
     Leaf(String),
@@ -32,7 +32,7 @@ impl<'a> Parser<'a> {
             return Tree::List(self.separated("]", Self::value));
         }
         if self.take("{") {
-            // A map; the only ones are those of unknown tagged fields, which are empty here.
+            // The only maps hold unknown tagged fields, and they are always empty here.
             assert!(self.take("}"), "an empty map at {}", self.rest);
             return Tree::List(Vec::new());
         }
@@ -58,7 +58,7 @@ impl<'a> Parser<'a> {
     fn field(&mut self) -> (String, Tree) {
         let name = self.until(|character| character == ':').to_owned();
         assert!(self.take(": "), "a field at {}", self.rest);
-        // Word boundaries around digits are a matter of taste.
+        // The implementations place underscores around digits differently.
         (name.replace('_', ""), self.value())
     }
 
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
         word
     }
 
-    /// Reads `"text"` or `b"bytes"`, quotes and escapes included.
+    /// Reads `"text"` or `b"bytes"`, keeping the quotes and escapes.
     fn quoted(&mut self) -> Option<&'a str> {
         let start = if self.rest.starts_with("b\"") { 2 } else { 1 };
         if start == 1 && !self.rest.starts_with('"') {
@@ -115,7 +115,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Brings a UUID with dashes to the plain form.
+/// Removes the dashes from a UUID and leaves any other word unchanged.
 fn plain(word: &str) -> String {
     let dashes = word.match_indices('-').map(|(place, _)| place);
     if dashes.eq([8, 13, 18, 23]) {
@@ -125,7 +125,7 @@ fn plain(word: &str) -> String {
     }
 }
 
-/// Shows sixteen bytes as a UUID without dashes.
+/// Formats sixteen bytes as a UUID without dashes.
 pub(crate) fn hex(bytes: &[u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(*bytes))
 }

@@ -1,4 +1,4 @@
-//! Bodies written by Kafka's own library are read and written back unchanged.
+//! Checks that bodies encoded by Kafka's own library round-trip unchanged.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// Returns every line.
+/// Returns every entry of the golden file.
 pub(crate) fn all() -> impl Iterator<Item = Frame> {
     FRAMES.lines().map(|line| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -25,7 +25,7 @@ pub(crate) fn all() -> impl Iterator<Item = Frame> {
     })
 }
 
-/// Returns the lines of requests and responses.
+/// Returns only the entries for requests and responses.
 fn frames() -> impl Iterator<Item = Frame> {
     let suffixes = ["Request", "Response"];
     all().filter(move |frame| suffixes.iter().any(|suffix| frame.name.ends_with(suffix)))

@@ -1,4 +1,4 @@
-//! Headers and frames, byte by byte.
+//! Byte-level tests of headers and frames.
 
 use bytes::Bytes;
 use wire::api::ApiKey;
@@ -84,7 +84,7 @@ fn unknown_keys_and_versions_are_told_apart() {
     let parsed = RequestHeader::parse(&unknown).unwrap_err();
     assert_eq!(parsed, HeaderError::UnknownKey { key: 4 });
 
-    // Java 4.3 opens with version 5.
+    // The Java 4.3 client starts with version 5.
     let newer = Bytes::from_static(&[0, 18, 0, 5, 0, 0, 0, 7, 0xff, 0xff, 0]);
     let want = HeaderError::UnknownVersion {
         key: ApiKey::ApiVersions,

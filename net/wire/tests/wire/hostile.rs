@@ -1,4 +1,5 @@
-//! What nobody should send: absurd lengths, forbidden nulls, bombs of tagged fields, arbitrary bytes.
+//! Tests with hostile input: huge lengths, forbidden nulls, floods of tagged fields and random
+//! bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -8,14 +9,14 @@ use wire::messages::{fetch, produce};
 use crate::sample::{self, Form, Length, Quirk};
 use crate::served;
 
-/// How much memory a whole message takes at most for each byte of its body: an empty string of a
-/// flexible version is one byte, and 24 once decoded.
+/// The maximum decoded memory per byte of body. In a flexible version, an empty string takes one
+/// byte on the wire and 24 in memory.
 const MEMORY_PER_BYTE_MAX: usize = 32;
 
-/// How many arrays stand in each other at most.
+/// The maximum nesting depth of arrays in any message.
 const NESTING_MAX: usize = 4;
 
-/// Returns the body with one length replaced by the largest that its form can say.
+/// Returns the body with one length field set to its maximum value.
 fn with_absurd_length(body: &[u8], length: Length) -> Bytes {
     let absurd: &[u8] = match length.form {
         Form::Varint => &[0xff, 0xff, 0xff, 0xff, 0x07],
@@ -70,7 +71,7 @@ fn null_is_refused_wherever_the_version_forbids_it() {
 
 #[test]
 fn bombs_of_empty_tagged_fields_cost_no_memory() {
-    // 65,535 announced fields, each of two bytes: a tag and the size 0.
+    // The body declares 65,535 tagged fields, each with a size of zero.
     let mut bomb = vec![0xff, 0xff, 0x03];
     for tag in 100..100 + 65_535_u32 {
         let low = u8::try_from(tag & 0x7f).unwrap() | 0x80;
@@ -100,7 +101,7 @@ fn full_arrays_of_the_smallest_elements_stay_within_the_memory_bound() {
     for message in served::all() {
         for version in message.versions() {
             for fill in [0_u8, 1, 2] {
-                // Whatever this decodes to, the counts inside are as large as the bytes allow.
+                // The padding lets the counts in the body be as large as the size check allows.
                 let mut body = sample::sample(&message, version, &[]).body.to_vec();
                 body.extend(std::iter::repeat_n(fill, 4096));
                 check_memory(&message, version, &Bytes::from(body));
@@ -109,11 +110,10 @@ fn full_arrays_of_the_smallest_elements_stay_within_the_memory_bound() {
     }
 }
 
-/// Shows that a body takes no more memory than its bytes allow.
+/// Asserts that decoding uses memory proportional to the size of the body.
 ///
-/// An array books the memory of all the elements it announces. If they do not come, the arrays within
-/// those that do come book it for the same bytes again: once for each level, until the body ends too
-/// soon.
+/// An array reserves memory for all the elements that it declares. In a truncated body, nested
+/// arrays can reserve memory against the same input bytes, once per nesting level.
 fn check_memory(message: &served::Served, version: i16, body: &Bytes) {
     let is_refused_within = |levels| {
         let memory_max = ByteCount::from(MEMORY_PER_BYTE_MAX * levels * body.len());
@@ -131,7 +131,7 @@ fn arrays_that_announce_more_than_comes_book_once_for_each_level() {
     let all = served::all();
     let message = all.iter().find(|it| it.name == "DescribeConfigsRequest");
     let message = message.unwrap();
-    // 49 resources are announced; the first one takes all that is left for its 199 keys.
+    // The body declares 49 resources, but the 199 keys of the first one use all remaining bytes.
     let body = [&[50, 2, 1, 0xc8, 0x01][..], &[1; 204]].concat();
     let body = Bytes::from(body);
     let decode = |levels: usize| {
@@ -147,7 +147,7 @@ fn arrays_that_announce_more_than_comes_book_once_for_each_level() {
 
 #[test]
 fn the_memory_bound_is_what_refuses_a_message_beyond_it() {
-    // Positive control for the check above.
+    // A positive control for `check_memory`.
     let all = served::all();
     let message = all
         .iter()

@@ -1,5 +1,4 @@
-//! What Kafka reads although it is not quite what the protocol says: it is read here, too, and means
-//! the same.
+//! Checks that non-canonical encodings that Kafka accepts are accepted here with the same meaning.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -7,7 +6,7 @@ use proptest::prelude::*;
 use crate::sample::{self, HARMLESS, Quirk};
 use crate::served::{self, Served};
 
-/// Shows that a body says what the plain one says.
+/// Asserts that a non-canonical body decodes to the same value as the canonical one.
 fn check_same(message: &Served, version: i16, plain: &Bytes, strange: &Bytes, how: Quirk) {
     let said = |body| {
         let decoded = (message.decode)(body, version);
@@ -26,7 +25,7 @@ fn check_same(message: &Served, version: i16, plain: &Bytes, strange: &Bytes, ho
 #[test]
 fn strange_spellings_say_the_same_in_every_version_of_every_message() {
     let mut strange = [0; HARMLESS.len()];
-    // Everything has a value, or is null.
+    // Cover both fully populated bodies and bodies of nulls.
     for entropy in [sample::rich_entropy(), Vec::new()] {
         for message in served::all() {
             for version in message.versions() {

@@ -1,16 +1,8 @@
-//! Tests of the protocol against what others say it is, and against what nobody should send.
+//! Tests of the protocol codec.
 //!
-//! | module | against |
-//! |---|---|
-//! | `schema` | the facts of Kafka's message definitions, `golden/schema.txt` |
-//! | `frames` | bodies that Kafka's own library wrote, `golden/frames.txt` |
-//! | `oracle` | the crate `kafka-protocol`, both ways, over generated bodies |
-//! | `consumer_protocol` | the same three, for what consumers put into the bytes of a group |
-//! | `hostile` | absurd counts, cut bodies, arbitrary bytes |
-//! | `lenient` | what Kafka reads although no client should write it |
-//! | `views` | our own owned structures: views and writers of Produce and Fetch agree with them |
-//! | `headers` | headers and frames |
-//! | `protocol_doc` | `docs/protocol.md` |
+//! The references are Kafka's message definitions (`golden/schema.txt`), bodies encoded by Kafka's
+//! own library (`golden/frames.txt`), and the `kafka-protocol` crate, which serves as an oracle.
+//! Other tests cover malformed and non-canonical input.
 
 #![expect(
     clippy::unwrap_used,

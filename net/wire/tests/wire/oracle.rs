@@ -1,5 +1,5 @@
-//! An independent implementation reads what we write, finds the same values in the same fields,
-//! and writes the same bytes.
+//! Checks that an independent implementation decodes our output to the same field values and
+//! re-encodes it to the same bytes.
 
 use std::fmt::Debug;
 
@@ -14,10 +14,10 @@ use crate::debug_tree::{Tree, hex};
 use crate::sample;
 use crate::served::{self, Served};
 
-/// A message of the other implementation, behind plain functions.
+/// A type-erased codec from the `kafka-protocol` crate.
 struct Oracle {
     versions: VersionRange,
-    /// Decodes a body, and returns its debug text and the bytes it is written back as.
+    /// Decodes a body and returns its debug output and its re-encoded bytes.
     round: fn(&Bytes, i16) -> (String, Bytes),
 }
 
@@ -102,7 +102,6 @@ fn oracle_of(message: &Served) -> Oracle {
     }
 }
 
-/// Checks one body against the oracle.
 fn check(message: &Served, version: i16, oracle: &Oracle, body: &Bytes) {
     let name = format!("{} v{version}", message.name);
     let ours = (message.decode)(body, version).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -167,7 +166,7 @@ fn the_oracle_knows_all_but_five_of_our_versions() {
             }
         }
     }
-    // These are checked against the bodies that Kafka wrote alone.
+    // These versions are only checked against Kafka's golden bodies.
     let want = [
         "ListOffsetsRequest v11",
         "ListOffsetsResponse v11",

@@ -1,6 +1,6 @@
-//! `docs/protocol.md` says what the table says.
+//! Checks that `docs/protocol.md` matches the API table.
 //!
-//! `RIVERRUN_WRITE_DOCS=1 cargo test -p riverrun-wire protocol` writes the file anew.
+//! Run `RIVERRUN_WRITE_DOCS=1 cargo test -p riverrun-wire protocol` to regenerate the file.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -1,6 +1,8 @@
-//! Bodies made from the field tables, by an encoder that shares nothing with the crate's own.
+//! Generates message bodies from the field descriptors, with an encoder that is independent of the
+//! crate's own.
 //!
-//! The values come from a string of entropy, so that a property test shrinks by cutting it.
+//! Values are drawn from a byte string of entropy, so property tests can shrink a case by
+//! truncating it.
 
 use bytes::Bytes;
 use wire::primitive::Layout;
@@ -8,16 +10,16 @@ use wire::schema::{Field, Kind};
 
 use crate::served::Served;
 
-/// A body, and where its lengths and counts stand.
+/// A generated body and the positions of its length fields.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) body: Bytes,
     pub(crate) lengths: Vec<Length>,
-    /// How many values there are whose wire form has a null that the version forbids.
+    /// The number of values that could be encoded as null but are not nullable in this version.
     pub(crate) never_null_count: usize,
 }
 
-/// A length or count inside a body.
+/// The position and encoding of a length or count in a body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Length {
     pub(crate) start: usize,
@@ -32,27 +34,26 @@ pub(crate) enum Form {
     Int32,
 }
 
-/// What is strange about a body, on purpose.
+/// A deliberate deviation from the canonical encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quirk {
-    /// Nothing.
     None,
-    /// Every structure of a flexible version ends in tagged fields that nobody knows: one of them
-    /// twice, and none in its order.
+    /// Every flexible structure ends with unknown tagged fields that are unordered and include a
+    /// duplicate.
     UnknownTags,
-    /// No known tagged field has the size that stands before it.
+    /// Every known tagged field has an incorrect size prefix.
     WrongTagSizes,
-    /// A byte that is not UTF-8 stands for each U+FFFD.
+    /// Each U+FFFD is replaced with an invalid UTF-8 byte.
     Garbled,
-    /// True is not 1.
+    /// True is encoded as 0xff instead of 1.
     LoudTrue,
-    /// Null is the length -2.
+    /// Null is encoded as the length -2.
     LowNull,
-    /// One value is null that must not be: the one with this number among all such values.
+    /// The non-nullable value with this index is encoded as null.
     ForbiddenNull(usize),
 }
 
-/// The quirks that change nothing about what a body says.
+/// The quirks that do not change the decoded value.
 pub(crate) const HARMLESS: [Quirk; 5] = [
     Quirk::UnknownTags,
     Quirk::WrongTagSizes,
@@ -64,12 +65,12 @@ pub(crate) const HARMLESS: [Quirk; 5] = [
 /// The tags that [`Quirk::UnknownTags`] adds.
 const UNKNOWN_TAGS: [u32; 3] = [1000, 1000, 999];
 
-/// Makes a body of the version whose every choice is drawn from `entropy`.
+/// Generates a canonical body, drawing every choice from `entropy`.
 pub(crate) fn sample(message: &Served, version: i16, entropy: &[u8]) -> Sample {
     quirky(message, version, entropy, Quirk::None)
 }
 
-/// Makes the same body as [`sample`], but for its quirk.
+/// Generates the same body as [`sample`], with a quirk applied.
 pub(crate) fn quirky(message: &Served, version: i16, entropy: &[u8], quirk: Quirk) -> Sample {
     let mut maker = Maker {
         entropy,
@@ -88,12 +89,11 @@ pub(crate) fn quirky(message: &Served, version: i16, entropy: &[u8], quirk: Quir
     }
 }
 
-/// Whether a value can be null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Null {
     Allowed,
     Forbidden,
-    /// Allowed, and the default of a tagged field, which would then not be written.
+    /// Null is allowed, but is avoided because a tagged field at its default is not written.
     Avoided,
 }
 
@@ -114,12 +114,14 @@ struct Maker<'a> {
     body: Vec<u8>,
     lengths: Vec<Length>,
     never_null_count: usize,
-    /// False inside a tagged field, where a value at its default would not be written.
+    /// False inside a tagged field, where default values must be avoided because they are not
+    /// written.
     plain: bool,
 }
 
 impl Maker<'_> {
-    /// Draws a byte; when entropy is spent, zeros: null, empty and false.
+    /// Draws a byte. Once the entropy runs out it returns zeros, which produce null, empty and
+    /// false values.
     fn draw(&mut self) -> u8 {
         let (byte, rest) = self.entropy.split_first().unwrap_or((&0, &[]));
         self.entropy = rest;
@@ -216,7 +218,8 @@ impl Maker<'_> {
         }
     }
 
-    /// Writes an integer; in a tagged field a positive one, which is no default.
+    /// Writes an integer. Inside a tagged field it is positive, so that it differs from the
+    /// default.
     fn number(&mut self, size: usize) {
         let mut bytes: Vec<u8> = (0..size).map(|_| self.draw()).collect();
         if !self.plain {
@@ -306,7 +309,7 @@ impl Maker<'_> {
     }
 
     fn varint(&mut self, value: u32) {
-        // Base 128, lowest digit first; all but the last carry the top bit.
+        // Base 128, least significant digit first, with the top bit set on all but the last.
         let digits = (1..5).take_while(|digit| value >> (7 * digit) > 0).count() + 1;
         for digit in 0..digits {
             let bits = u8::try_from((value >> (7 * digit)) & 0x7f).unwrap();
@@ -316,8 +319,7 @@ impl Maker<'_> {
     }
 }
 
-/// Returns entropy in which every array has elements and nothing is null, for tests that want a
-/// rich body without drawing one.
+/// Returns fixed entropy that makes every array non-empty and no value null.
 pub(crate) fn rich_entropy() -> Vec<u8> {
     (0..4096_u32)
         .map(|step| u8::try_from((step * 7919 + 13) % 251).unwrap() | 1)

@@ -1,10 +1,10 @@
-//! Every field of ours is the field of Kafka's definition: name, type, versions, null, tag,
-//! default, and whether it may be left out.
+//! Checks every field against Kafka's definition, including its name, type, versions, nullability,
+//! tag, default and ignorability.
 //!
-//! Both sides are turned into the same lines and compared. Two things are brought to one form: a
-//! field has only the versions that its message and its parent have, and a nullable field without
-//! a stated default is null here where Kafka's is empty (no version we serve shows the difference
-//! on the wire: such fields are always written).
+//! Both sides are rendered to the same text format, with two normalizations. A field's versions are
+//! limited to those of its message and parent. A nullable field without an explicit default is
+//! treated as null, although Kafka defaults it to empty. That makes no difference on the wire,
+//! because such fields are always written.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +95,7 @@ fn tagged_fields_stand_last_in_ascending_order() {
     }
 }
 
-/// One line of the golden file, with those indented below it.
+/// One line of the golden file, with the lines nested under it.
 struct Definition {
     line: &'static str,
     fields: Vec<Self>,
@@ -199,7 +199,7 @@ fn our_kind(kind: Kind) -> (String, &'static [Field]) {
     }
 }
 
-/// Brings a default as written in the notation to the spelling of the golden file.
+/// Converts a default from the schema notation to the format of the golden file.
 fn our_default(written: &str) -> String {
     let plain = written.replace([' ', '_'], "");
     match plain.as_str() {
@@ -239,7 +239,7 @@ fn write_theirs(fields: &[Definition], parent: Versions, path: &str, lines: &mut
 
 fn their_tag(field: &Definition) -> Option<u32> {
     let (tag, versions) = field.find("tag")?.split_once(':')?;
-    // A field that is tagged in some of its versions only would need another notation.
+    // The notation cannot express a field that is tagged in only some of its versions.
     assert_eq!(versions, field.word(2), "{}", field.line);
     tag.parse().ok()
 }
@@ -250,7 +250,7 @@ fn their_kind(kind: &str) -> String {
     }
     match kind {
         structure if structure.starts_with(char::is_uppercase) => "structure",
-        // One form on the wire, and one type of ours.
+        // Records and bytes have the same encoding and map to the same Rust type.
         "records" => "bytes",
         simple => simple,
     }

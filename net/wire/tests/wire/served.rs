@@ -1,4 +1,4 @@
-//! Every message that is served, as one list that tests can walk over.
+//! A list of all supported messages for tests to iterate over.
 
 use std::fmt::Debug;
 
@@ -9,18 +9,18 @@ use wire::primitive::{Layout, Reader};
 use wire::schema::{Direction, Field};
 use wire::{Call, Malformed, Message, Unencodable, messages};
 
-/// One message, with its codec behind plain functions.
+/// A message with a type-erased codec.
 pub(crate) struct Served {
-    /// The name in Kafka's definitions: `MetadataRequest`.
+    /// The name in Kafka's definitions, such as `MetadataRequest`.
     pub(crate) name: String,
     pub(crate) api: &'static Api,
     pub(crate) fields: &'static [Field],
     pub(crate) decode: fn(&Bytes, i16) -> Result<Decoded, Malformed>,
-    /// Decodes with a bound on the memory of arrays, and drops what came out.
+    /// Decodes a body under a memory limit for arrays, and discards the result.
     pub(crate) decode_within: fn(&Bytes, Layout, ByteCount) -> Result<(), Malformed>,
 }
 
-/// What came out of a body, as text and written back.
+/// The debug output of a decoded message, and the result of encoding it again.
 pub(crate) struct Decoded {
     pub(crate) debug: String,
     pub(crate) encoded: Result<Bytes, Unencodable>,
@@ -72,7 +72,7 @@ where
     [served::<C>(), served::<C::Response>()]
 }
 
-/// Returns every message, in the order of the keys, requests first.
+/// Returns the request and the response of every supported API.
 pub(crate) fn all() -> Vec<Served> {
     let all: Vec<Served> = [
         pair::<messages::produce::Request>(),

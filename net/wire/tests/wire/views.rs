@@ -1,4 +1,4 @@
-//! The hand-written views and writers of Produce and Fetch say what the owned structures say.
+//! Checks that the hand-written Produce and Fetch views and encoders agree with the owned structs.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ fn named(name: &str) -> Served {
     all.find(|message| message.name == name).unwrap()
 }
 
-/// Returns the owned form of a topic: its name, or its id.
+/// Converts a topic reference to the name and ID fields of the owned structs.
 fn owned(topic: TopicRef<'_>) -> (String, TopicId) {
     match topic {
         TopicRef::Name(name) => (name.into_owned(), TopicId::ZERO),
@@ -33,7 +33,7 @@ fn named_as_the_version_does(version: i16, name: &str, id: TopicId) -> TopicRef<
     }
 }
 
-/// Collects what a view shows into the owned structure.
+/// Converts a view to the owned request.
 fn produce_request(view: &produce::RequestView) -> produce::Request {
     let topics = view.topics().map(|topic| {
         let (name, topic_id) = owned(topic.topic);
@@ -55,7 +55,7 @@ fn produce_request(view: &produce::RequestView) -> produce::Request {
     }
 }
 
-/// Collects what a view shows into the owned structure, which also has the cluster id.
+/// Converts a view to the owned request. The view drops the cluster ID, so the caller supplies it.
 fn fetch_request(view: &fetch::RequestView, cluster_id: Option<String>) -> fetch::Request {
     let topics = view.topics().map(|topic| {
         let (name, topic_id) = owned(topic.topic);
@@ -126,7 +126,7 @@ fn check_fetch(body: &Bytes, version: i16) {
     }
 }
 
-/// Writes the answer to a request twice: through the view, and as the owned structure.
+/// Asserts that the view and the owned struct encode the same response.
 fn check_produce_answer(view: &produce::RequestView, seed: i64) {
     let leaders = view.version() >= 10;
     let endpoints: Vec<NodeEndpoint> = (0..i32::from(leaders))
@@ -175,7 +175,7 @@ fn check_produce_answer(view: &produce::RequestView, seed: i64) {
     );
 }
 
-/// Writes an answer through the writer, with the records of each partition as one payload.
+/// Encodes a response with `ResponseWriter`, splitting each partition's records into two payloads.
 fn fetch_answer(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> {
     let head = fetch::ResponseHead {
         throttle_time_ms: response.throttle_time_ms,
@@ -212,7 +212,7 @@ fn check_fetch_answer(body: &Bytes, version: i16) {
     let mut response = fetch::Response::decode(body, version).unwrap();
     for topic in &mut response.responses {
         for partition in &mut topic.partitions {
-            // The writer never sends null records, nor pointers to snapshots.
+            // The writer never emits null records or snapshot IDs.
             partition.records.get_or_insert_default();
             partition.snapshot_id = fetch::SnapshotId::default();
         }
@@ -281,7 +281,7 @@ fn the_tag_of_the_follower_is_refused_before_version_15() {
     let body = request.encode(14).unwrap().into_bytes();
     let (none, fields) = body.split_last().unwrap();
     assert_eq!(*none, 0, "the body ends in its count of tagged fields");
-    // Follower 9 of epoch 0 and no tags of its own, behind tag 1.
+    // Tag 1 holds replica 9 with epoch 0 and no nested tagged fields.
     let follower = [1, 1, 13, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let body = Bytes::from([fields, &follower].concat());
     assert!(fetch::RequestView::parse(body.clone(), 14).is_err());

@@ -1,4 +1,4 @@
-//! The answer: heads written here, record bytes left to the caller as payloads.
+//! Encodes a Fetch response without copying its records, which stay in the caller's payloads.
 
 use super::message::{
     AbortedTransaction, ENDPOINTS_VERSION, EpochEndOffset, Request, TOPIC_ID_VERSION,
@@ -10,37 +10,33 @@ use crate::messages::topic::TopicRef;
 use crate::primitive::{Layout, Writer};
 use crate::schema::{Message, Structure, Value, layout};
 
-/// What stands before the topics of an answer.
+/// The fields of a response that precede the topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResponseHead {
-    /// How long the client is asked to keep still, in milliseconds.
     pub throttle_time_ms: i32,
-    /// Why there is no answer at all, or 0.
     pub error_code: i16,
-    /// The session; 0 for none.
+    /// The fetch session ID, or 0 for no session.
     pub session_id: i32,
 }
 
-/// What stands around the records of one partition.
+/// The fields of a partition response other than its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionHead {
-    /// The partition's number.
     pub index: i32,
-    /// Why there are no records, or 0.
     pub error_code: i16,
-    /// The first offset that consumers may not read yet; -1 with an error.
+    /// Set to -1 on error.
     pub high_watermark: i64,
-    /// The first offset that consumers of committed records may not read yet; -1 if unknown.
+    /// The end offset for `read_committed` consumers, or -1 if unknown.
     pub last_stable_offset: i64,
-    /// The first offset of the log; -1 if unknown.
+    /// Set to -1 if unknown.
     pub log_start_offset: i64,
-    /// The aborted transactions among these records; `None` if not reading committed.
+    /// The aborted transactions among the returned records. `None` for `read_uncommitted`.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// The replica that the client should read from instead; -1 for none.
+    /// The replica that the client should fetch from instead, or -1 for none.
     pub preferred_read_replica: i32,
-    /// Where the log of a follower departs from the leader's.
+    /// The point at which a follower's log diverges from the leader's.
     pub diverging_epoch: EpochEndOffset,
-    /// Who leads the partition, beside "not the leader".
+    /// The current leader, sent with `NOT_LEADER_OR_FOLLOWER`.
     pub current_leader: LeaderIdAndEpoch,
 }
 
@@ -60,7 +56,7 @@ impl Default for PartitionHead {
     }
 }
 
-/// A payload that stands before the byte `at_bytes` of what the writer holds.
+/// A payload to insert at position `at_bytes` of the writer's output.
 #[derive(Debug)]
 struct PlacedPayload<P> {
     at_bytes: usize,
@@ -68,13 +64,13 @@ struct PlacedPayload<P> {
     size: usize,
 }
 
-/// Writes an answer from front to back as a list of parts.
+/// Encodes a response in a single pass, as a list of parts.
 ///
-/// `P` is whatever the caller can send: memory, a range of a file.
+/// `P` is any payload that the caller can send, such as memory or a file range.
 ///
 /// Invariants:
-/// 1. Counts are written before what they count, so the caller names them first; that as many
-///    topics and partitions follow is asserted.
+/// 1. An array's length precedes its elements, so the caller declares each count first. Assertions
+///    check that exactly that many topics and partitions follow.
 #[derive(Debug)]
 pub struct ResponseWriter<P> {
     layout: Layout,
@@ -85,9 +81,7 @@ pub struct ResponseWriter<P> {
 }
 
 impl<P> ResponseWriter<P> {
-    /// Starts an answer to a request of `version`, with this many topics.
-    ///
-    /// *Errors*: [`Unencodable::NoVersion`] if the version is not served.
+    /// Starts a response with `topic_count` topics. Fails if `version` is not supported.
     pub fn new(version: i16, head: ResponseHead, topic_count: usize) -> Result<Self, Unencodable> {
         let api = Request::KEY.api();
         let layout = layout(api, version).ok_or(Unencodable::NoVersion {
@@ -110,10 +104,10 @@ impl<P> ResponseWriter<P> {
         })
     }
 
-    /// Starts a topic with this many partitions.
+    /// Starts a topic with `partition_count` partitions.
     ///
-    /// *Panics*: if partitions of the topic before are missing, if it is one topic too many, or if
-    /// the version names topics the other way.
+    /// Panics if the previous topic is incomplete, if there are more topics than declared, or if
+    /// `topic` is a name where the version requires an ID or vice versa.
     pub fn topic(
         &mut self,
         topic: &TopicRef<'_>,
@@ -132,10 +126,8 @@ impl<P> ResponseWriter<P> {
         Ok(())
     }
 
-    /// Writes one partition of the topic; `records` are payloads with their sizes in bytes, in
-    /// offset order.
-    ///
-    /// *Panics*: if it is one partition too many.
+    /// Writes one partition of the current topic. `records` holds the payloads in offset order,
+    /// each with its size in bytes. Panics if there are more partitions than declared.
     pub fn partition(
         &mut self,
         head: &PartitionHead,
@@ -160,9 +152,7 @@ impl<P> ResponseWriter<P> {
         Ok(())
     }
 
-    /// Ends the answer.
-    ///
-    /// *Panics*: if topics or partitions are missing.
+    /// Finishes the response. Panics if any declared topic or partition was not written.
     pub fn finish(mut self, node_endpoints: &[NodeEndpoint]) -> Result<Vec<Part<P>>, Unencodable> {
         assert_eq!(self.topics_left, 0, "as many topics as announced"); // invariant 1
         assert_eq!(self.partitions_left, 0, "the last topic is complete"); // invariant 1

@@ -1,12 +1,11 @@
-//! Fetch (1): record batches to be read.
+//! Fetch (1) reads record batches.
 //!
-//! The broker reads a request as a [`RequestView`], which allocates nothing, and answers with a
-//! [`ResponseWriter`], which leaves the record bytes to the caller as payloads. The owned
-//! [`Request`] and [`Response`] are what a client writes and reads; the records of a response
-//! share the memory of its frame.
+//! The broker parses a request as a [`RequestView`], which does not allocate. It responds with a
+//! [`ResponseWriter`], which leaves the records in the caller's payloads. Clients use the owned
+//! [`Request`] and [`Response`], whose records share the memory of the frame.
 //!
-//! *Source*: KIP-74 (sizes), KIP-227 (sessions), KIP-320 (epochs), KIP-392 (racks), KIP-516
-//! (topic ids), KIP-951 (leaders).
+//! See KIP-74 (size limits), KIP-227 (sessions), KIP-320 (epochs), KIP-392 (racks), KIP-516 (topic
+//! IDs) and KIP-951 (leader discovery).
 
 mod answer;
 mod message;

@@ -1,4 +1,4 @@
-//! A request as a view over its frame: checked once as a whole, then walked without failing.
+//! A zero-copy view of a Fetch request.
 
 use bytes::Bytes;
 use types::size::ByteCount;
@@ -11,11 +11,8 @@ use crate::schema::{Message, Structure, layout};
 
 const CHECKED: &str = "the whole structure was walked when the view was made";
 
-/// A request that lies in its frame.
-///
-/// Invariants:
-/// 1. All fields of `body` were walked over when the view was made, so walking over them again
-///    cannot fail.
+/// A Fetch request that is read in place from its frame. [`Self::parse`] validates the whole body,
+/// so iterating over it cannot fail.
 #[derive(Clone, Debug)]
 pub struct RequestView {
     body: Bytes,
@@ -32,7 +29,6 @@ pub struct RequestView {
     rack_id: Option<Text>,
 }
 
-/// An array that was walked over: where its elements start, and how many they are.
 #[derive(Clone, Copy, Debug)]
 struct List {
     start: Checkpoint,
@@ -40,10 +36,8 @@ struct List {
 }
 
 impl RequestView {
-    /// Checks the structure of a body; what stands behind its last field is left alone.
-    ///
-    /// *Errors*: [`Malformed`], also for a version that is not served.
-    /// *Cost*: one walk over the structure; no allocation, no copy.
+    /// Validates a request body in one pass, without allocating or copying. Trailing bytes are
+    /// ignored. Fails if the body is malformed or the version is not supported.
     pub fn parse(body: Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(&body, ByteCount::ZERO);
         let layout = layout(Request::KEY.api(), version)
@@ -85,58 +79,55 @@ impl RequestView {
         })
     }
 
-    /// Returns the request's version.
     pub fn version(&self) -> i16 {
         self.layout.version
     }
 
-    /// Returns the follower that asks; its id is -1 for a client.
+    /// Returns the follower that sent the request. Its ID is -1 for a consumer.
     pub fn replica(&self) -> &ReplicaState {
         &self.replica
     }
 
-    /// Returns how long to wait for [`RequestView::min_bytes`], in milliseconds.
+    /// Returns the maximum time to wait for [`RequestView::min_bytes`] of data.
     pub fn max_wait_ms(&self) -> i32 {
         self.max_wait_ms
     }
 
-    /// Returns how many bytes to wait for.
     pub fn min_bytes(&self) -> i32 {
         self.min_bytes
     }
 
-    /// Returns how many bytes to send at most.
     pub fn max_bytes(&self) -> i32 {
         self.max_bytes
     }
 
-    /// Returns what to read: 0 what is written, 1 what is committed; any number is possible.
+    /// Returns 0 for `read_uncommitted` or 1 for `read_committed`. The value is not validated.
     pub fn isolation_level(&self) -> i8 {
         self.isolation_level
     }
 
-    /// Returns the session; 0 for none, or to open one.
+    /// Returns the fetch session ID, or 0 for no session or a new one.
     pub fn session_id(&self) -> i32 {
         self.session_id
     }
 
-    /// Returns the request's number in its session; -1 in versions without sessions.
+    /// Returns the request's sequence number in its session, or -1 in versions without sessions.
     pub fn session_epoch(&self) -> i32 {
         self.session_epoch
     }
 
-    /// Returns the client's rack, empty if it has none.
+    /// Returns the client's rack, or an empty string if it has none.
     pub fn rack_id(&self) -> &str {
         self.rack_id.as_deref().unwrap_or_default()
     }
 
-    /// Walks over the topics asked for, in their order.
+    /// Iterates over the requested topics in request order.
     pub fn topics(&self) -> Topics<'_> {
         let reader = Reader::resume(&self.body, self.topics.start).expect(CHECKED);
         Topics::new(reader, self.layout, self.topics.count)
     }
 
-    /// Walks over the topics of which partitions leave the session, in their order.
+    /// Iterates over the partitions to remove from the session, grouped by topic.
     pub fn forgotten(&self) -> Forgotten<'_> {
         Forgotten {
             reader: Reader::resume(&self.body, self.forgotten.start).expect(CHECKED),
@@ -173,8 +164,8 @@ fn walk_forgotten(reader: &mut Reader<'_>, layout: Layout) -> Result<List, Malfo
     Ok(List { start, count })
 }
 
-/// Reads the end of the request: the cluster id (tag 0), which only followers send and which is
-/// checked but not kept, and the follower (tag 1).
+/// Reads the request's tagged fields. Tag 0 is a follower's cluster ID, which is validated and
+/// discarded. Tag 1 is the replica state.
 fn read_tagged_fields(
     reader: &mut Reader<'_>,
     layout: Layout,
@@ -197,13 +188,11 @@ fn read_tagged_fields(
     })
 }
 
-/// The topics asked for; a topic that occurs twice is met twice.
 #[derive(Clone, Debug)]
 pub struct Topics<'a> {
     reader: Reader<'a>,
     layout: Layout,
     left: usize,
-    /// The partitions of the topic met last, which stand before the next one.
     unread: Option<usize>,
 }
 
@@ -217,7 +206,6 @@ impl<'a> Topics<'a> {
         }
     }
 
-    /// Reads one topic; at the end, goes to the place behind the last one.
     fn read(&mut self) -> Result<Option<TopicView<'a>>, Malformed> {
         if let Some(unread) = self.unread.take() {
             for _ in 0..unread {
@@ -259,15 +247,12 @@ impl<'a> Iterator for Topics<'a> {
 
 impl ExactSizeIterator for Topics<'_> {}
 
-/// One topic asked for.
 #[derive(Clone, Debug)]
 pub struct TopicView<'a> {
     pub topic: TopicRef<'a>,
-    /// Its partitions, in their order.
     pub partitions: Partitions<'a>,
 }
 
-/// The partitions of one topic; a partition that occurs twice is met twice.
 #[derive(Clone, Debug)]
 pub struct Partitions<'a> {
     reader: Reader<'a>,
@@ -291,7 +276,6 @@ impl Iterator for Partitions<'_> {
 
 impl ExactSizeIterator for Partitions<'_> {}
 
-/// The topics of which partitions leave the session.
 #[derive(Clone, Debug)]
 pub struct Forgotten<'a> {
     reader: Reader<'a>,
@@ -311,7 +295,6 @@ impl<'a> Forgotten<'a> {
             reader: self.reader.clone(),
             left: count,
         };
-        // The count was checked against the bytes that remain.
         self.reader.bytes(count * size_of::<i32>())?;
         self.reader.skip_tagged_fields(self.layout.flexible)?;
         Ok(Some(ForgottenView { topic, partitions }))
@@ -326,15 +309,12 @@ impl<'a> Iterator for Forgotten<'a> {
     }
 }
 
-/// One topic of which partitions leave the session.
 #[derive(Clone, Debug)]
 pub struct ForgottenView<'a> {
     pub topic: TopicRef<'a>,
-    /// The partitions that leave.
     pub partitions: Numbers<'a>,
 }
 
-/// Partition numbers, as the wire has them.
 #[derive(Clone, Debug)]
 pub struct Numbers<'a> {
     reader: Reader<'a>,

@@ -9,13 +9,11 @@ use crate::primitive::Writer;
 use crate::schema::Structure;
 
 impl RequestView {
-    /// Writes the body of the answer.
+    /// Encodes the response body into a single buffer, identifying topics the same way as the
+    /// request.
     ///
-    /// *Layout*: `outcomes` holds one entry for each partition of the request, in its order across
-    /// all topics.
-    /// *Errors*: [`Unencodable::TooLong`] for a message above 32,767 bytes.
-    /// *Panics*: if `outcomes` are not the request's partitions.
-    /// *Cost*: the one buffer that is returned.
+    /// `outcomes` must have one entry for each partition of the request, in request order across
+    /// all topics. Panics otherwise. Fails if an error message is longer than 32,767 bytes.
     pub fn answer(
         &self,
         outcomes: &[PartitionResponse],

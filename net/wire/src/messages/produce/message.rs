@@ -1,4 +1,4 @@
-//! Request and response of Produce in the notation.
+//! The schema of the Produce request and response.
 
 use bytes::Bytes;
 use types::ids::TopicId;
@@ -8,97 +8,79 @@ use crate::schema::{call, message};
 
 call!(Produce);
 
-/// The first version that names topics by id.
+/// The first version that identifies topics by ID.
 pub(super) const TOPIC_ID_VERSION: i16 = 13;
 
-/// The first version that tells clients where the leader went.
+/// The first version whose response includes the current leader (KIP-951).
 pub const LEADER_VERSION: i16 = 10;
 
 message! {
-    /// Orders records to be appended.
     pub struct Request {
-        /// The transactional id; null outside of transactions.
+        /// Null unless the producer is transactional.
         pub transactional_id: Option<String> [3+] null [3+],
-        /// When to answer. 0: never. 1: when the leader has it. -1: when all in sync have it.
+        /// 0 for no response, 1 to wait for the leader, or -1 to wait for all in-sync replicas.
         pub acks: i16 [0+],
-        /// How long the broker may wait for the others, in milliseconds.
+        /// The time that the broker may wait for replication.
         pub timeout_ms: i32 [0+],
         pub topic_data: Vec<TopicData> [0+],
     }
 }
 
 message! {
-    /// Records for one topic.
     pub struct TopicData {
-        /// The topic's name.
         pub name: String [0-12 ignorable],
-        /// The topic's id.
         pub topic_id: TopicId [13+ ignorable] default (TopicId::ZERO),
         pub partition_data: Vec<PartitionData> [0+],
     }
 }
 
 message! {
-    /// Records for one partition.
     pub struct PartitionData {
-        /// The partition's number.
         pub index: i32 [0+],
-        /// One record batch.
+        /// A single record batch.
         pub records: Option<Bytes> [0+] null [0+],
     }
 }
 
 message! {
-    /// Tells what was appended.
     pub struct Response {
-        /// The topics, in the order of the request.
+        /// The results, in request order.
         pub responses: Vec<TopicResponse> [0+],
-        /// How long the client is asked to keep still, in milliseconds.
         pub throttle_time_ms: i32 [1+ ignorable] default (0),
-        /// Where the leaders named in this answer are reached.
+        /// The endpoints of the leaders that `current_leader` fields refer to.
         pub node_endpoints: Vec<NodeEndpoint> [10+ tag 0],
     }
 }
 
 message! {
-    /// What became of one topic's records.
     pub struct TopicResponse {
-        /// The topic's name.
         pub name: String [0-12 ignorable],
-        /// The topic's id.
         pub topic_id: TopicId [13+ ignorable] default (TopicId::ZERO),
         pub partition_responses: Vec<PartitionResponse> [0+],
     }
 }
 
 message! {
-    /// What became of one partition's records.
     pub struct PartitionResponse {
-        /// The partition's number.
         pub index: i32 [0+],
-        /// Why nothing was appended, or 0.
         pub error_code: i16 [0+],
-        /// The offset of the first record; -1 with an error.
+        /// The offset of the first record, or -1 on error.
         pub base_offset: i64 [0+],
-        /// The time that the broker gave to the batch; -1 if the topic keeps the client's.
+        /// The timestamp assigned by the broker, or -1 if the topic uses `CreateTime`.
         pub log_append_time_ms: i64 [2+ ignorable] default (-1),
-        /// The first offset of the log.
         pub log_start_offset: i64 [5+ ignorable] default (-1),
-        /// The records that made the batch fail.
+        /// The records that caused the batch to be rejected.
         pub record_errors: Vec<RecordError> [8+ ignorable],
-        /// The reason in words.
         pub error_message: Option<String> [8+ ignorable] null [8+],
-        /// Who leads the partition, beside "not the leader".
+        /// The current leader, sent with `NOT_LEADER_OR_FOLLOWER`.
         pub current_leader: LeaderIdAndEpoch [10+ tag 0],
     }
 }
 
 message! {
-    /// A record that made its batch fail.
     pub struct RecordError {
-        /// The record's index in the batch.
+        /// The index of the record within its batch.
         pub batch_index: i32 [8+],
-        /// What is wrong with it.
         pub batch_index_error_message: Option<String> [8+] null [8+],
     }
 }

@@ -1,10 +1,10 @@
-//! Produce (0): record batches to be appended.
+//! Produce (0) appends record batches.
 //!
-//! The broker reads a request as a [`RequestView`], which allocates nothing and copies no record,
-//! and answers it with [`RequestView::answer`], which names the topics as the request did. The
-//! owned [`Request`] and [`Response`] are what a client writes and reads.
+//! The broker parses a request as a [`RequestView`], which neither allocates nor copies records,
+//! and responds with [`RequestView::encode_response`]. Clients use the owned [`Request`] and
+//! [`Response`].
 //!
-//! A request with `acks` 0 gets no answer at all.
+//! A request with `acks=0` gets no response.
 
 mod answer;
 mod message;

@@ -1,4 +1,4 @@
-//! A request as a view over its frame: checked once as a whole, then walked without failing.
+//! A zero-copy view of a Produce request, and the encoder for its response.
 
 use bytes::Bytes;
 use types::size::ByteCount;
@@ -11,11 +11,8 @@ use crate::schema::{Message, Structure, layout};
 
 const CHECKED: &str = "the whole structure was walked when the view was made";
 
-/// A request that lies in its frame.
-///
-/// Invariants:
-/// 1. All fields of `body` were walked over when the view was made, so walking over them again
-///    cannot fail.
+/// A Produce request that is read in place from its frame. [`Self::parse`] validates the whole
+/// body, so iterating over it cannot fail.
 #[derive(Clone, Debug)]
 pub struct RequestView {
     body: Bytes,
@@ -28,10 +25,8 @@ pub struct RequestView {
 }
 
 impl RequestView {
-    /// Checks the structure of a body; what stands behind its last field is left alone.
-    ///
-    /// *Errors*: [`Malformed`], also for a version that is not served.
-    /// *Cost*: one walk over the structure; no allocation, no copy, records are not looked into.
+    /// Validates a request body in one pass, without allocating, copying or inspecting the records.
+    /// Trailing bytes are ignored. Fails if the body is malformed or the version is not supported.
     pub fn parse(body: Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(&body, ByteCount::ZERO);
         let layout = layout(Request::KEY.api(), version)
@@ -57,45 +52,40 @@ impl RequestView {
         })
     }
 
-    /// Returns the version and form of the request, which the answer shares.
     pub(super) fn layout(&self) -> Layout {
         self.layout
     }
 
-    /// Returns the request's version.
     pub fn version(&self) -> i16 {
         self.layout.version
     }
 
-    /// Returns the transactional id, if there is one.
     pub fn transactional_id(&self) -> Option<&str> {
         self.transactional_id.as_deref()
     }
 
-    /// Returns when to answer, as the wire has it: any number is possible.
+    /// Returns the raw `acks` value, which is not validated.
     pub fn acks(&self) -> i16 {
         self.acks
     }
 
-    /// Returns how long the broker may wait, in milliseconds: any number is possible.
+    /// Returns the time that the broker may wait for replication. The value is not validated.
     pub fn timeout_ms(&self) -> i32 {
         self.timeout_ms
     }
 
-    /// Walks over the topics, in their order.
+    /// Iterates over the topics in request order.
     pub fn topics(&self) -> Topics<'_> {
         let reader = Reader::resume(&self.body, self.topics_start).expect(CHECKED);
         Topics::new(reader, self.layout, self.topic_count)
     }
 }
 
-/// The topics of a request; a topic that occurs twice is met twice.
 #[derive(Clone, Debug)]
 pub struct Topics<'a> {
     reader: Reader<'a>,
     layout: Layout,
     left: usize,
-    /// The partitions of the topic met last, which stand before the next one.
     unread: Option<usize>,
 }
 
@@ -109,7 +99,6 @@ impl<'a> Topics<'a> {
         }
     }
 
-    /// Reads one topic; at the end, goes to the place behind the last one.
     fn read(&mut self) -> Result<Option<Topic<'a>>, Malformed> {
         if let Some(unread) = self.unread.take() {
             self.skip_partitions(unread)?;
@@ -157,15 +146,12 @@ impl<'a> Iterator for Topics<'a> {
 
 impl ExactSizeIterator for Topics<'_> {}
 
-/// One topic of a request.
 #[derive(Clone, Debug)]
 pub struct Topic<'a> {
     pub topic: TopicRef<'a>,
-    /// Its partitions, in their order.
     pub partitions: Partitions<'a>,
 }
 
-/// The partitions of one topic; a partition that occurs twice is met twice.
 #[derive(Clone, Debug)]
 pub struct Partitions<'a> {
     reader: Reader<'a>,
@@ -173,12 +159,12 @@ pub struct Partitions<'a> {
     left: usize,
 }
 
-/// One partition of a request.
+/// One partition of a Produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// The partition's number, as the wire has it: any number is possible.
+    /// The raw partition index, which is not validated.
     pub index: i32,
-    /// What the client wants appended, unchecked, sharing the memory of the frame.
+    /// The unvalidated records, which share the memory of the frame.
     pub records: Option<Bytes>,
 }
 
