@@ -6,12 +6,12 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use types::size::BLOCK_SIZE;
 
-arms! { pub(crate) AlignedBufferArm of AlignedBuffer }
+backend_enum! { pub(crate) AlignedBufferBackend of AlignedBuffer }
 
 /// A block-aligned, fully initialized buffer for one direct write.
 ///
 /// Its length is a non-zero multiple of [`BLOCK_SIZE`].
-pub struct AlignedBuffer(pub(crate) AlignedBufferArm);
+pub struct AlignedBuffer(pub(crate) AlignedBufferBackend);
 
 impl AlignedBuffer {
     /// Allocates a buffer of `len` zero bytes.
@@ -28,16 +28,16 @@ impl AlignedBuffer {
     ///
     /// Panics like [`AlignedBuffer::zeroed`], or if `fill` returns more than `len`.
     pub fn filled(len: usize, fill: impl FnOnce(&mut [u8]) -> usize) -> Self {
-        let block = usize::try_from(BLOCK_SIZE).expect("a block is small");
-        assert!(len > 0, "an aligned buffer is not empty");
+        let block = usize::try_from(BLOCK_SIZE).expect("the block size fits in usize");
+        assert!(len > 0, "an aligned buffer must not be empty");
         assert!(
             len.is_multiple_of(block),
-            "{len} bytes are not whole blocks"
+            "{len} is not a multiple of the block size"
         );
-        let mut buffer = Self(ambient!(AlignedBufferArm => take_buffer(len)));
+        let mut buffer = Self(dispatch!(AlignedBufferBackend => take_buffer(len)));
         let used = fill(&mut buffer);
         let rest = buffer.get_mut(used..);
-        rest.expect("a buffer is filled up to its end at most")
+        rest.expect("`fill` must not report more than the buffer's length")
             .fill(0);
         buffer
     }
@@ -47,13 +47,13 @@ impl Deref for AlignedBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        on_arm!(&self.0, AlignedBufferArm, buffer => buffer.as_slice())
+        on_backend!(&self.0, AlignedBufferBackend, buffer => buffer.as_slice())
     }
 }
 
 impl DerefMut for AlignedBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        on_arm!(&mut self.0, AlignedBufferArm, buffer => buffer.as_mut_slice())
+        on_backend!(&mut self.0, AlignedBufferBackend, buffer => buffer.as_mut_slice())
     }
 }
 
@@ -63,13 +63,13 @@ impl fmt::Debug for AlignedBuffer {
     }
 }
 
-arms! { #[derive(Clone)] pub(crate) ReadBufferArm of ReadBuffer }
+backend_enum! { #[derive(Clone)] pub(crate) ReadBufferBackend of ReadBuffer }
 
 /// The result of a direct read, which is shorter than requested at the end of the file.
 ///
 /// Clones share the memory.
 #[derive(Clone)]
-pub struct ReadBuffer(pub(crate) ReadBufferArm);
+pub struct ReadBuffer(pub(crate) ReadBufferBackend);
 
 impl ReadBuffer {
     /// Copies the content into a [`Bytes`], which can be sent to other shards.
@@ -82,7 +82,7 @@ impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        on_arm!(&self.0, ReadBufferArm, buffer => buffer.as_slice())
+        on_backend!(&self.0, ReadBufferBackend, buffer => buffer.as_slice())
     }
 }
 

@@ -59,8 +59,8 @@ impl Chunk {
 }
 
 const _: () = {
-    const fn sendable<T: Send>() {}
-    sendable::<Chunk>();
+    const fn assert_send<T: Send>() {}
+    assert_send::<Chunk>();
 };
 
 /// A connection's unsent chunks, in order. None of them is empty.
@@ -113,7 +113,10 @@ impl SendQueue {
         assert!(count <= self.size, "more was sent than was queued");
         self.size -= count;
         while count > 0 {
-            let front = self.chunks.front_mut().expect("the queue has its size");
+            let front = self
+                .chunks
+                .front_mut()
+                .expect("`size` matches the queued chunks");
             let step = count.min(front.size().0);
             match front {
                 Chunk::Memory(bytes) => bytes.advance(ByteCount(step).as_usize()),
@@ -137,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advancing_cuts_chunks_anywhere_and_keeps_the_size() {
+    fn advance_splits_chunks_and_tracks_the_size() {
         let mut queue = SendQueue::default();
         queue.push(Chunk::Memory(Bytes::from_static(b"abc")));
         queue.push(Chunk::Memory(Bytes::new()));
@@ -154,7 +157,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "more was sent than was queued")]
-    fn advancing_past_the_end_is_refused() {
+    fn advancing_past_the_end_panics() {
         SendQueue::default().advance(1);
     }
 }

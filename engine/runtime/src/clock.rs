@@ -4,18 +4,28 @@ use types::{Monotonic, TimestampMs};
 
 /// Reads the monotonic clock. All shards of a process share its origin.
 pub fn now() -> Monotonic {
-    ambient!(now())
+    dispatch!(now())
 }
 
 /// Returns the monotonic time at which the shard's current turn began, without reading the clock.
 ///
 /// The result lags only slightly unless the shard is stalled, so it suits timeouts measured in
 /// seconds.
-pub fn recently() -> Monotonic {
-    ambient!(recently())
+pub fn coarse_now() -> Monotonic {
+    dispatch!(coarse_now())
 }
 
 /// Reads the wall clock, which may jump forward or backward.
 pub fn wall_clock() -> TimestampMs {
-    ambient!(wall_clock())
+    dispatch!(wall_clock())
+}
+
+pub fn random_u64() -> u64 {
+    u64::from_le_bytes(random_bytes())
+}
+
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    dispatch!(fill_random(&mut bytes));
+    bytes
 }

@@ -9,6 +9,9 @@
 use std::io;
 use std::time::Duration;
 
+use crate::log_rate_limiter::LogRateLimiter;
+use crate::watch::Watch;
+
 /// The descriptors used by one open [`crate::File`]: a direct one, and a buffered one for its
 /// readers.
 ///
@@ -21,8 +24,8 @@ pub const SHARD_DESCRIPTORS: u64 = 64;
 
 /// The initial backoff before an open is retried. It doubles up to the maximum. Files that are
 /// dropped in response to a shortage are closed in the shard's next turn.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 /// Linux error numbers that indicate a shortage. See errno(3) and open(2).
 const ENOMEM: i32 = 12;
@@ -41,31 +44,47 @@ pub fn raise_limits() -> u64 {
 }
 
 /// Waits until the next time that an open on this shard runs out of descriptors.
-pub async fn descriptors_ran_out() {
-    ambient!(shortages()).counted.changed().await;
+pub async fn descriptor_shortage() {
+    dispatch!(shortages()).count.changed().await;
 }
 
 /// Calls `open`, retrying with backoff while descriptors are exhausted. Any other error is returned
 /// immediately.
-pub(crate) async fn opening<T>(open: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
-    let mut pause = PAUSE_MIN;
+pub(crate) async fn retry_on_shortage<T>(open: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
+    let mut backoff = BACKOFF_MIN;
     loop {
         match open().await {
             Err(error) if is_shortage(&error) => {
-                let shortages = ambient!(shortages());
-                if shortages.warning.is_due(crate::now()) {
+                let shortages = dispatch!(shortages());
+                if shortages.warning.is_due() {
                     tracing::warn!(%error, "the limit on open files is reached: closing files that are not in use");
                 }
-                shortages.counted.update(|count| *count += 1);
+                shortages.count.update(|count| *count += 1);
             }
             result => return result,
         }
-        crate::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        crate::sleep(backoff).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
 /// Returns whether an error means that descriptors, or kernel memory for them, are exhausted.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE))
+}
+
+/// Counts a shard's descriptor shortages, and limits the warnings about them.
+#[derive(Debug)]
+pub(crate) struct Shortages {
+    count: Watch<u64>,
+    warning: LogRateLimiter,
+}
+
+impl Shortages {
+    pub(crate) fn new() -> Self {
+        Self {
+            count: Watch::new(0),
+            warning: LogRateLimiter::default(),
+        }
+    }
 }

@@ -10,55 +10,55 @@ use std::path::Path;
 
 use types::ByteCount;
 
-use crate::contract::{DirEntry, DiskSpace, LockError};
+use crate::contract::{Denied, DirEntry, DiskSpace, LockError};
 
 /// Creates a directory and its missing parents, and syncs every directory that changed.
 pub async fn create_dir_all(path: &Path) -> io::Result<()> {
-    ambient!(create_dir_all(path).await)
+    dispatch!(create_dir_all(path).await)
 }
 
 /// Makes a directory's entries durable.
 pub async fn sync_dir(path: &Path) -> io::Result<()> {
-    ambient!(sync_dir(path).await)
+    dispatch!(sync_dir(path).await)
 }
 
 /// Lists a directory, sorted by name.
 ///
 /// Fails with `InvalidData` if a name is not UTF-8.
 pub async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
-    ambient!(list_dir(path).await)
+    dispatch!(list_dir(path).await)
 }
 
 /// Returns whether a file or directory exists.
 pub async fn exists(path: &Path) -> io::Result<bool> {
-    ambient!(exists(path).await)
+    dispatch!(exists(path).await)
 }
 
 /// Unlinks a file.
 pub async fn remove_file(path: &Path) -> io::Result<()> {
-    ambient!(remove_file(path).await)
+    dispatch!(remove_file(path).await)
 }
 
 /// Removes a directory recursively.
 pub async fn remove_dir_all(path: &Path) -> io::Result<()> {
-    ambient!(remove_dir_all(path).await)
+    dispatch!(remove_dir_all(path).await)
 }
 
 /// Renames a file or directory, atomically replacing any file at `to`.
 pub async fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    ambient!(rename(from, to).await)
+    dispatch!(rename(from, to).await)
 }
 
 /// Returns the size and free space of the file system that contains `path`.
 pub async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
-    ambient!(disk_space(path).await)
+    dispatch!(disk_space(path).await)
 }
 
 /// Reads a whole file of at most `size_max` bytes.
 ///
 /// Fails with `InvalidData` if the file is larger, before reading its content.
 pub async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
-    ambient!(read_file(path, size_max).await)
+    dispatch!(read_file(path, size_max).await)
 }
 
 /// Replaces a file atomically and durably. After a crash, it has either the old content or the new.
@@ -66,18 +66,18 @@ pub async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> 
 /// The content is written to the path with `.new` appended, synced and renamed. Then the directory
 /// is synced.
 pub async fn write_file_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    ambient!(write_file_durably(path, content).await)
+    dispatch!(write_file_durably(path, content).await)
 }
 
-arms! { DirLockArm of DirLock }
+backend_enum! { DirLockBackend of DirLock }
 
 /// An exclusive inter-process lock, released on drop.
 #[must_use = "dropping the lock releases it"]
-pub struct DirLock(DirLockArm);
+pub struct DirLock(DirLockBackend);
 
 impl fmt::Debug for DirLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        on_arm!(&self.0, DirLockArm, lock => write!(f, "DirLock({:?})", lock.path()))
+        on_backend!(&self.0, DirLockBackend, lock => write!(f, "DirLock({:?})", lock.path()))
     }
 }
 
@@ -86,5 +86,32 @@ impl fmt::Debug for DirLock {
 ///
 /// The lock is released however the process exits. The file is not removed.
 pub async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
-    Ok(DirLock(ambient!(DirLockArm => lock_file(path).await?)))
+    Ok(DirLock(dispatch!(DirLockBackend => lock_file(path).await?)))
+}
+
+/// Checks whether this process lacks read or write access to a file or directory.
+///
+/// Fails like [`find_denied`].
+pub async fn denied(path: &Path) -> io::Result<Option<Denied>> {
+    dispatch!(denied(path).await)
+}
+
+/// Returns the directory itself if it is inaccessible, or else its first inaccessible entry. Does
+/// not recurse.
+///
+/// Fails if the directory is missing or cannot be read for a reason other than permissions. Makes
+/// two system calls per entry, on a helper thread.
+pub async fn find_denied(directory: &Path) -> io::Result<Option<Denied>> {
+    dispatch!(find_denied(directory).await)
+}
+
+/// Recursively lists the inaccessible paths in a data directory, without descending into
+/// inaccessible directories. Can be called outside a shard.
+///
+/// Fails if a directory is missing or cannot be read for a reason other than permissions.
+pub fn denied_below(directory: &Path) -> io::Result<Vec<Denied>> {
+    #[cfg(feature = "uring")]
+    return crate::uring::denied_below(directory);
+    #[cfg(not(feature = "uring"))]
+    directory.read_dir().map(|_| Vec::new())
 }

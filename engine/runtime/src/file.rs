@@ -8,10 +8,10 @@ use bytes::Bytes;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-use crate::buffer::{AlignedBuffer, AlignedBufferArm, ReadBuffer, ReadBufferArm};
+use crate::buffer::{AlignedBuffer, AlignedBufferBackend, ReadBuffer, ReadBufferBackend};
 use crate::contract::{OpenMode, Synced, is_disk_full};
 
-arms! { FileArm of File }
+backend_enum! { FileBackend of File }
 
 /// A file that is read and written with direct I/O, bypassing the page cache.
 ///
@@ -25,7 +25,7 @@ arms! { FileArm of File }
 /// 5. Two writes to the same block must never be in flight together, because either may win.
 ///
 /// Any number of operations may be in flight. Dropping a file closes it in the background.
-pub struct File(FileArm);
+pub struct File(FileBackend);
 
 impl File {
     /// Opens a file, along with the buffered descriptor behind [`File::reader`].
@@ -33,7 +33,9 @@ impl File {
     /// Like every open in this crate, this waits while the process is out of descriptors. A new
     /// file is only durable after [`crate::sync_dir`] on its directory.
     pub async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
-        Ok(Self(ambient!(FileArm => File::open(path, mode).await?)))
+        Ok(Self(
+            dispatch!(FileBackend => File::open(path, mode).await?),
+        ))
     }
 
     /// Writes the whole buffer at byte `position`, which must be a multiple of [`BLOCK_SIZE`]. See
@@ -99,25 +101,25 @@ impl File {
     ) -> (AlignedBuffer, io::Result<usize>) {
         match (&self.0, buffer.0) {
             #[cfg(feature = "uring")]
-            (FileArm::Uring(file), AlignedBufferArm::Uring(buffer)) => {
+            (FileBackend::Uring(file), AlignedBufferBackend::Uring(buffer)) => {
                 let (buffer, count) = file.write(buffer, from, position, synced).await;
-                (AlignedBuffer(AlignedBufferArm::Uring(buffer)), count)
+                (AlignedBuffer(AlignedBufferBackend::Uring(buffer)), count)
             }
             #[cfg(feature = "sim")]
-            (FileArm::Sim(file), AlignedBufferArm::Sim(buffer)) => {
+            (FileBackend::Sim(file), AlignedBufferBackend::Sim(buffer)) => {
                 let (buffer, count) = file.write(buffer, from, position, synced).await;
-                (AlignedBuffer(AlignedBufferArm::Sim(buffer)), count)
+                (AlignedBuffer(AlignedBufferBackend::Sim(buffer)), count)
             }
             #[cfg(all(feature = "uring", feature = "sim"))]
-            _ => unreachable!("a buffer stays on the arm that made it"),
+            _ => unreachable!("the buffer belongs to another backend"),
         }
     }
 
     /// Reads `len` bytes at any position, aligned or not. The result is only shorter at the end of
     /// the file.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<ReadBuffer> {
-        Ok(ReadBuffer(on_arm!(
-            &self.0, FileArm as ReadBufferArm, file => file.read_at(position, len).await?
+        Ok(ReadBuffer(on_backend!(
+            &self.0, FileBackend as ReadBufferBackend, file => file.read_at(position, len).await?
         )))
     }
 
@@ -125,7 +127,7 @@ impl File {
     ///
     /// A failed sync must never be retried (rule 4 on [`File`]).
     pub async fn sync_data(&self) -> io::Result<()> {
-        on_arm!(&self.0, FileArm, file => file.sync_data().await)
+        on_backend!(&self.0, FileBackend, file => file.sync_data().await)
     }
 
     /// Allocates space for a range and extends the file to cover it. The range reads as zeros until
@@ -135,7 +137,8 @@ impl File {
     /// usage.
     pub async fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
         let size = self.size().await?;
-        let allocated = on_arm!(&self.0, FileArm, file => file.allocate(position, len).await);
+        let allocated =
+            on_backend!(&self.0, FileBackend, file => file.allocate(position, len).await);
         if allocated.as_ref().is_err_and(is_disk_full) {
             // The kernel keeps a partial allocation, so release it.
             match self.set_len(size).await {
@@ -148,32 +151,32 @@ impl File {
 
     /// Truncates the file, or extends it with a sparse range of zeros.
     pub async fn set_len(&self, len: u64) -> io::Result<()> {
-        on_arm!(&self.0, FileArm, file => file.set_len(len).await)
+        on_backend!(&self.0, FileBackend, file => file.set_len(len).await)
     }
 
     pub async fn size(&self) -> io::Result<u64> {
-        on_arm!(&self.0, FileArm, file => file.size().await)
+        on_backend!(&self.0, FileBackend, file => file.size().await)
     }
 
     /// Returns the size in bytes, or `None` if the file has been unlinked since it was opened.
     pub fn linked_size(&self) -> io::Result<Option<u64>> {
-        on_arm!(&self.0, FileArm, file => file.linked_size())
+        on_backend!(&self.0, FileBackend, file => file.linked_size())
     }
 
     /// Returns whether a [`FileReader`] still exists, which would keep a descriptor open after this
     /// file is closed.
     pub fn has_readers(&self) -> bool {
-        on_arm!(&self.0, FileArm, file => file.has_readers())
+        on_backend!(&self.0, FileBackend, file => file.has_readers())
     }
 
     /// Returns a reader that can outlive this file and be sent to other shards.
     pub fn reader(&self) -> FileReader {
-        FileReader(on_arm!(&self.0, FileArm as FileReaderArm, file => file.reader()))
+        FileReader(on_backend!(&self.0, FileBackend as FileReaderBackend, file => file.reader()))
     }
 
     /// Closes the file and, unlike a drop, reports any error.
     pub async fn close(self) -> io::Result<()> {
-        on_arm!(self.0, FileArm, file => file.close().await)
+        on_backend!(self.0, FileBackend, file => file.close().await)
     }
 }
 
@@ -186,11 +189,11 @@ impl fmt::Debug for File {
 fn assert_aligned(position: u64) {
     assert!(
         position.is_multiple_of(BLOCK_SIZE),
-        "position {position} is not the start of a block"
+        "position {position} is not block-aligned"
     );
 }
 
-arms! { #[derive(Clone)] pub(crate) FileReaderArm of FileReader }
+backend_enum! { #[derive(Clone)] pub(crate) FileReaderBackend of FileReader }
 
 /// A buffered, read-only handle for sending ranges of a file. It is `Send`, `Sync` and cheap to
 /// clone.
@@ -198,13 +201,13 @@ arms! { #[derive(Clone)] pub(crate) FileReaderArm of FileReader }
 /// It stays valid after [`File::close`] and after the file is unlinked. A range can be read or sent
 /// as soon as the write that filled it has completed.
 #[derive(Clone)]
-pub struct FileReader(pub(crate) FileReaderArm);
+pub struct FileReader(pub(crate) FileReaderBackend);
 
 impl FileReader {
     /// Reads `len` bytes through the page cache without blocking the shard. The result is only
     /// shorter at the end of the file.
     pub async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
-        on_arm!(&self.0, FileReaderArm, reader => reader.read_at(position, len).await)
+        on_backend!(&self.0, FileReaderBackend, reader => reader.read_at(position, len).await)
     }
 }
 
@@ -215,6 +218,6 @@ impl fmt::Debug for FileReader {
 }
 
 const _: () = {
-    const fn sendable<T: Send + Sync>() {}
-    sendable::<FileReader>();
+    const fn assert_send_sync<T: Send + Sync>() {}
+    assert_send_sync::<FileReader>();
 };

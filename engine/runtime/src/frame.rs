@@ -31,13 +31,16 @@ const LENGTH_SIZE: usize = 4;
 /// The minimum buffer size for a read.
 const READ_SIZE_MIN: usize = 4 * 1024;
 
+/// The maximum read-ahead. It fits a frame with one 64 KiB batch.
+const READ_SIZE_MAX: usize = 128 * 1024;
+
 /// The most that is allocated up front for a frame based on the size of earlier frames. Once this
 /// much of a frame has arrived, the rest is allocated at once.
-const EARNED_SIZE_MAX: usize = 1024 * 1024;
+const PREALLOC_SIZE_MAX: usize = 1024 * 1024;
 
 /// A frame that is alone in its block is copied out if the block is more than this many times its
 /// size.
-const BLOCK_SHARE_MAX: usize = 16;
+const BLOCK_RATIO_MAX: usize = 16;
 
 /// The largest block that is kept for reuse by the shard's next reader.
 const SPARE_SIZE_MAX: usize = 256 * 1024;
@@ -62,41 +65,23 @@ pub struct InvalidLength {
     pub size_max: ByteCount,
 }
 
-/// What one connection may take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConnectionLimits {
-    /// The most bytes read ahead of the frame that is asked for; at least 4 KiB.
-    pub read_ahead_max: ByteCount,
-}
-
-impl Default for ConnectionLimits {
-    fn default() -> Self {
-        Self {
-            // A frame of one 64 KiB batch fits.
-            read_ahead_max: ByteCount::kib(128),
-        }
-    }
-}
-
-arms! { pub(crate) ReadArm of ReadHalf }
+backend_enum! { pub(crate) ReadBackend of ReadHalf }
 
 /// The read half of a connection.
 pub struct FrameReader {
-    half: ReadArm,
+    half: ReadBackend,
     buffer: BytesMut,
     read_size: usize,
-    read_size_max: usize,
     frame_size: usize,
     is_memory_short: Option<Rc<Cell<bool>>>,
 }
 
 impl FrameReader {
-    pub(crate) fn new(half: ReadArm, unread: BytesMut, limits: ConnectionLimits) -> Self {
+    pub(crate) fn new(half: ReadBackend, unread: BytesMut) -> Self {
         Self {
             half,
             buffer: unread,
             read_size: READ_SIZE_MIN,
-            read_size_max: limits.read_ahead_max.as_usize().max(READ_SIZE_MIN),
             frame_size: 0,
             is_memory_short: None,
         }
@@ -104,7 +89,7 @@ impl FrameReader {
 
     /// Minimizes read-ahead while the flag is set, because bytes that are read ahead stay in memory
     /// while their frame waits.
-    pub fn read_little_while(&mut self, is_memory_short: Rc<Cell<bool>>) {
+    pub fn limit_read_ahead_while(&mut self, is_memory_short: Rc<Cell<bool>>) {
         self.is_memory_short = Some(is_memory_short);
     }
 
@@ -115,7 +100,7 @@ impl FrameReader {
 
     /// Returns the socket half and a copy of the unconsumed bytes. The copy shares no block with
     /// earlier frames.
-    pub(crate) fn into_parts(self) -> (ReadArm, BytesMut) {
+    pub(crate) fn into_parts(self) -> (ReadBackend, BytesMut) {
         (self.half, BytesMut::from(&self.buffer[..]))
     }
 
@@ -204,7 +189,7 @@ impl FrameReader {
         // Track a decaying maximum, so that blocks fit the larger frames when sizes vary.
         self.frame_size = size.max(self.frame_size - self.frame_size / 8);
         let alone = self.buffer.len() == size;
-        if alone && size * BLOCK_SHARE_MAX < self.buffer.capacity() {
+        if alone && size * BLOCK_RATIO_MAX < self.buffer.capacity() {
             let frame = Bytes::copy_from_slice(&self.buffer);
             self.buffer.clear();
             return Some(frame);
@@ -223,14 +208,14 @@ impl FrameReader {
         context: &mut Context<'_>,
         whole: Option<usize>,
     ) -> Poll<io::Result<usize>> {
-        self.make_room(whole);
-        let room = self.buffer.capacity() - self.buffer.len();
+        self.reserve_for_read(whole);
+        let spare = self.buffer.capacity() - self.buffer.len();
         let buffer = &mut self.buffer;
-        let polled = on_arm!(
-            &mut self.half, ReadArm, half => half.poll_read(context, buffer)
+        let polled = on_backend!(
+            &mut self.half, ReadBackend, half => half.poll_read(context, buffer)
         );
         match &polled {
-            Poll::Ready(Ok(count)) if whole.is_none() => self.adapt(*count, room),
+            Poll::Ready(Ok(count)) if whole.is_none() => self.adapt(*count, spare),
             Poll::Ready(_) => {}
             Poll::Pending => self.release(),
         }
@@ -238,36 +223,36 @@ impl FrameReader {
     }
 
     /// Reserves capacity for the next read, following the rules in the module documentation.
-    fn make_room(&mut self, whole: Option<usize>) {
+    fn reserve_for_read(&mut self, whole: Option<usize>) {
         let buffered = self.buffer.len();
         let missing = whole.map_or(0, |whole| whole - buffered);
         let is_short = self.is_memory_short.as_deref().is_some_and(Cell::get);
-        let (wanted, least) = if is_short && missing <= READ_SIZE_MIN {
+        let (wanted, minimum) = if is_short && missing <= READ_SIZE_MIN {
             if buffered == 0 && self.buffer.capacity() != READ_SIZE_MIN {
                 self.buffer = BytesMut::new();
             }
             (READ_SIZE_MIN, missing.max(1))
         } else if !is_short && missing <= self.read_size {
             // Between frames or near the end of one, read ahead into the next frames.
-            let like_the_last = (LENGTH_SIZE + self.frame_size).min(self.read_size_max);
-            let wanted = self.read_size.max(like_the_last);
+            let last_frame = (LENGTH_SIZE + self.frame_size).min(READ_SIZE_MAX);
+            let wanted = self.read_size.max(last_frame);
             (wanted, missing.max(wanted / 4))
         } else {
-            let earned = if buffered < EARNED_SIZE_MAX {
-                self.frame_size.min(EARNED_SIZE_MAX).max(self.read_size)
+            let allowed = if buffered < PREALLOC_SIZE_MAX {
+                self.frame_size.min(PREALLOC_SIZE_MAX).max(self.read_size)
             } else {
                 missing
             };
-            let wanted = missing.min(earned.max(buffered));
+            let wanted = missing.min(allowed.max(buffered));
             // If the rest exceeds the allowed size, grow the block only when it is nearly full.
-            let least = if missing <= earned {
+            let minimum = if missing <= allowed {
                 missing
             } else {
                 READ_SIZE_MIN
             };
-            (wanted, least)
+            (wanted, minimum)
         };
-        if self.buffer.capacity() - buffered >= least {
+        if self.buffer.capacity() - buffered >= minimum {
             return;
         }
         if buffered == 0
@@ -285,9 +270,9 @@ impl FrameReader {
 
     /// Adjusts the read size after a read between frames returned `count` bytes into `spare` bytes
     /// of capacity.
-    fn adapt(&mut self, count: usize, room: usize) {
-        if count == room {
-            self.read_size = (self.read_size * 2).min(self.read_size_max);
+    fn adapt(&mut self, count: usize, spare: usize) {
+        if count == spare {
+            self.read_size = (self.read_size * 2).min(READ_SIZE_MAX);
         } else if count < self.read_size / 4 {
             self.read_size = (self.read_size / 2).max(READ_SIZE_MIN);
         }
@@ -324,7 +309,7 @@ mod tests {
     use crate::{Chunk, ChunkWriter, Listener, connect, timeout};
 
     const SIZE_MAX: ByteCount = ByteCount::mib(100);
-    const MOMENT: Duration = Duration::from_millis(50);
+    const SHORT: Duration = Duration::from_millis(50);
 
     /// Returns a connected reader and writer, and a guard that keeps the other two halves alive.
     async fn pair() -> (FrameReader, ChunkWriter, impl Drop) {
@@ -338,11 +323,10 @@ mod tests {
             }
         }
         let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let limits = ConnectionLimits::default();
-        let dialled = connect(listener.local_addr(), limits).await.unwrap();
+        let client = connect(listener.local_addr()).await.unwrap();
         let accepted = listener.accept().await.unwrap();
-        let (reader, back) = accepted.into_connection(limits).unwrap().split();
-        let (rest, writer) = dialled.split();
+        let (reader, back) = accepted.into_connection().unwrap().split();
+        let (rest, writer) = client.split();
         (reader, writer, Rest(rest, back))
     }
 
@@ -351,34 +335,34 @@ mod tests {
         writer.flush().await.unwrap();
     }
 
-    async fn read_nothing(reader: &mut FrameReader) {
-        let waited = timeout(MOMENT, reader.frame(SIZE_MAX)).await;
-        assert!(waited.is_err(), "no frame is whole");
+    async fn assert_no_frame(reader: &mut FrameReader) {
+        let waited = timeout(SHORT, reader.frame(SIZE_MAX)).await;
+        assert!(waited.is_err(), "no frame is complete");
     }
 
     #[test]
-    fn a_simulation_does_not_read_into_a_block_of_the_one_before() {
+    fn a_simulation_does_not_inherit_the_spare_block() {
         SPARE.set(Some(BytesMut::with_capacity(2 * READ_SIZE_MIN)));
         Simulation::new(1).block_on(async {
             let (mut reader, mut writer, _rest) = pair().await;
             send(&mut writer, &100_i32.to_be_bytes()).await;
-            read_nothing(&mut reader).await;
+            assert_no_frame(&mut reader).await;
             assert_eq!(reader.buffer.capacity(), READ_SIZE_MIN);
         });
     }
 
     #[test]
-    fn a_length_that_is_announced_and_not_sent_takes_no_memory() {
+    fn an_announced_length_alone_allocates_little_memory() {
         Simulation::new(1).block_on(async {
             let (mut reader, mut writer, _rest) = pair().await;
             let announced: i32 = 50 * 1024 * 1024;
             send(&mut writer, &announced.to_be_bytes()).await;
-            read_nothing(&mut reader).await;
+            assert_no_frame(&mut reader).await;
             assert!(reader.buffer.capacity() <= 2 * READ_SIZE_MIN);
             for sent in [10_000, 50_000, 100_000, 200_000] {
                 let before = reader.buffer.len();
                 send(&mut writer, &vec![7; sent - before]).await;
-                read_nothing(&mut reader).await;
+                assert_no_frame(&mut reader).await;
                 assert_eq!(reader.buffer.len(), sent + if before == 0 { 4 } else { 0 });
                 let capacity = reader.buffer.capacity();
                 let bound = 2 * reader.buffer.len() + 2 * READ_SIZE_MIN;
@@ -388,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_which_a_mebibyte_has_come_is_read_on_in_one_block() {
+    fn a_frame_is_not_reallocated_after_its_first_mebibyte() {
         Simulation::new(1).block_on(async {
             let (mut reader, mut writer, _rest) = pair().await;
             let size = 40 << 20;
@@ -421,14 +405,14 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_waits_between_frames_holds_no_block() {
+    fn an_idle_reader_holds_no_block() {
         Simulation::new(1).block_on(async {
             let (mut reader, mut writer, _rest) = pair().await;
-            read_nothing(&mut reader).await;
+            assert_no_frame(&mut reader).await;
             assert_eq!(reader.buffer.capacity(), 0);
             send(&mut writer, b"\0\0\0\x03abc").await;
             let frame = reader.frame(SIZE_MAX).await.unwrap().unwrap();
-            read_nothing(&mut reader).await;
+            assert_no_frame(&mut reader).await;
             assert_eq!(reader.buffer.capacity(), 0);
             assert_eq!(frame, &b"abc"[..]);
         });
@@ -449,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_of_large_frames_has_the_next_one_in_one_block() {
+    fn a_large_frame_preallocates_the_block_for_the_next() {
         Simulation::new(1).block_on(async {
             let (mut reader, mut writer, _rest) = pair().await;
             let size = 300_000;
@@ -458,7 +442,7 @@ mod tests {
             let mut grown = Vec::new();
             for _ in 0..2 {
                 send(&mut writer, &frame[..100_000]).await;
-                read_nothing(&mut reader).await;
+                assert_no_frame(&mut reader).await;
                 grown.push(reader.buffer.capacity());
                 let rest = crate::race(reader.frame(SIZE_MAX), async {
                     send(&mut writer, &frame[100_000..]).await;
@@ -466,8 +450,14 @@ mod tests {
                 });
                 assert!(matches!(rest.await, crate::Either::Left(Ok(Some(_)))));
             }
-            assert!(grown[0] < size, "the first had earned nothing: {grown:?}");
-            assert!(grown[1] >= size, "the second had: {grown:?}");
+            assert!(
+                grown[0] < size,
+                "the first frame is not preallocated: {grown:?}"
+            );
+            assert!(
+                grown[1] >= size,
+                "the second frame is preallocated: {grown:?}"
+            );
         });
     }
 }

@@ -34,80 +34,69 @@
 //! ([`FrameReader`]) and the send queue are shared by both backends.
 
 #[cfg(not(any(feature = "uring", feature = "sim")))]
-compile_error!("the runtime needs at least one arm: feature `uring` or `sim`");
+compile_error!("the runtime needs at least one backend: feature `uring` or `sim`");
 
 #[macro_use]
-mod arm;
+mod backend;
 
-mod access;
+mod blocking_work;
 mod buffer;
 mod chunk;
 mod clock;
+mod combinators;
 mod contract;
 mod descriptors;
 mod dir;
 mod file;
 mod frame;
 mod group;
-mod join;
-mod long_work;
+mod log_rate_limiter;
 mod mesh;
 mod oneshot;
-mod preflight;
 mod process;
 mod queue;
-mod race;
 mod resolver;
-mod rng;
-mod seldom;
 mod semaphore;
 mod shard;
-mod signal;
 mod task;
 mod tcp;
 pub mod testing;
-mod throttle;
 mod waiters;
 mod watch;
-mod watchdog;
 
 #[cfg(feature = "sim")]
 pub mod sim;
 #[cfg(feature = "uring")]
 mod uring;
 
-pub use access::{denied, denied_below, find_denied};
+pub use blocking_work::BlockingWork;
 pub use buffer::{AlignedBuffer, ReadBuffer};
 pub use chunk::Chunk;
-pub use clock::{now, recently, wall_clock};
+pub use clock::{coarse_now, now, random_bytes, random_u64, wall_clock};
+pub use combinators::{Either, Elapsed, join_all, race, timeout};
 pub use contract::{
     Check, Denied, DirEntry, DiskSpace, EntryKind, LaunchError, LaunchOptions, LockError, OpenMode,
-    Outcome, PeerGone, Pinning, Queue, Signal, Stalls, Synced, TRIAL_PREFIX, Transferred,
+    Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls, Synced, Transferred,
     is_disk_full,
 };
-pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptors_ran_out, raise_limits};
+pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage, raise_limits};
 pub use dir::{
-    DirLock, create_dir_all, disk_space, exists, list_dir, lock_file, read_file, remove_dir_all,
-    remove_file, rename, sync_dir, write_file_durably,
+    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied, list_dir,
+    lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub use file::{File, FileReader};
-pub use frame::{ConnectionLimits, FrameReader, InvalidLength};
+pub use frame::{FrameReader, InvalidLength};
 pub use group::TaskGroup;
-pub use join::join_all;
-pub use long_work::LongWork;
+pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
-pub use preflight::{check_data_dir, preflight};
-pub use process::{ProcessUsage, boot_id, memory_limit, process_usage, resident_memory};
+pub use process::{
+    ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, resident_memory,
+};
 pub use queue::{Closed, LocalQueue, TryPushError};
-pub use race::{Either, Elapsed, race, timeout};
 pub use resolver::Resolver;
-pub use rng::{random_bytes, random_u64};
-pub use seldom::Seldom;
 pub use semaphore::{Permit, Semaphore};
-pub use shard::{allowed_cpus, launch, register_memory_barrier};
-pub use signal::{hold_signals, next_signal};
+pub use shard::{allowed_cpus, check_data_dir, launch, preflight, register_memory_barrier, stalls};
 pub use task::{Task, offload, sleep, sleep_until, spawn, yield_if_due};
 pub use tcp::{Accepted, ChunkWriter, Connection, Listener, Traffic, bind_retrying, connect};
 pub use watch::Watch;
-pub use watchdog::stalls;

@@ -9,41 +9,41 @@ use types::ShardId;
 
 use crate::contract::PeerGone;
 
-arms! { pub(crate) MeshArm<Q, R> of Mesh }
+backend_enum! { pub(crate) MeshBackend<Q, R> of Mesh }
 
 /// One shard's endpoint of the mesh, which sends and receives requests. Clones share the endpoint.
 ///
 /// 1. Requests from one shard to another arrive in the order in which they were enqueued.
 /// 2. A shard that stops receiving requests blocks only its own callers.
 /// 3. A shard can call itself like any other shard.
-pub struct Mesh<Q: Send + 'static, R: Send + 'static>(pub(crate) MeshArm<Q, R>);
+pub struct Mesh<Q: Send + 'static, R: Send + 'static>(pub(crate) MeshBackend<Q, R>);
 
 impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
     /// Returns the ID of the local shard.
     pub fn id(&self) -> ShardId {
-        on_arm!(&self.0, MeshArm, mesh => mesh.id())
+        on_backend!(&self.0, MeshBackend, mesh => mesh.id())
     }
 
     /// Returns the number of shards in the node.
     pub fn shards(&self) -> u16 {
-        on_arm!(&self.0, MeshArm, mesh => mesh.shards())
+        on_backend!(&self.0, MeshBackend, mesh => mesh.shards())
     }
 
     /// Returns whether a shard's load is low enough to take more work.
     ///
     /// Panics if there is no such shard.
-    pub fn has_time(&self, to: ShardId) -> bool {
+    pub fn has_capacity(&self, to: ShardId) -> bool {
         assert!(to.0 < self.shards(), "there is no shard {to}");
-        on_arm!(&self.0, MeshArm, mesh => mesh.has_time(to))
+        on_backend!(&self.0, MeshBackend, mesh => mesh.has_capacity(to))
     }
 
     /// Returns whether a shard can take one more connection, and counts that connection toward its
     /// load.
     ///
     /// Panics if there is no such shard.
-    pub fn admits(&self, to: ShardId) -> bool {
+    pub fn try_admit(&self, to: ShardId) -> bool {
         assert!(to.0 < self.shards(), "there is no shard {to}");
-        on_arm!(&self.0, MeshArm, mesh => mesh.admits(to))
+        on_backend!(&self.0, MeshBackend, mesh => mesh.try_admit(to))
     }
 
     /// Enqueues a request for a shard, waiting while the queue is full, and returns a future for
@@ -52,14 +52,16 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
     /// Panics if there is no such shard.
     pub async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
         assert!(to.0 < self.shards(), "there is no shard {to}");
-        Reply(on_arm!(&self.0, MeshArm as ReplyArm, mesh => mesh.call(to, request).await))
+        Reply(
+            on_backend!(&self.0, MeshBackend as ReplyBackend, mesh => mesh.call(to, request).await),
+        )
     }
 
     /// Waits for the next request. Returns `None` once this endpoint is closed and drained.
     ///
     /// Only one task per shard may call this.
     pub async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
-        on_arm!(&self.0, MeshArm, mesh => {
+        on_backend!(&self.0, MeshBackend, mesh => {
             let (from, request, responder) = mesh.incoming().await?;
             Some((from, request, Responder(responder.into())))
         })
@@ -67,13 +69,13 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
 
     /// Stops accepting requests. Later calls to this shard fail with [`PeerGone`].
     pub fn close(&self) {
-        on_arm!(&self.0, MeshArm, mesh => mesh.close());
+        on_backend!(&self.0, MeshBackend, mesh => mesh.close());
     }
 }
 
 impl<Q: Send + 'static, R: Send + 'static> Clone for Mesh<Q, R> {
     fn clone(&self) -> Self {
-        Self(on_arm!(&self.0, MeshArm as MeshArm, mesh => mesh.clone()))
+        Self(on_backend!(&self.0, MeshBackend as MeshBackend, mesh => mesh.clone()))
     }
 }
 
@@ -83,46 +85,46 @@ impl<Q: Send + 'static, R: Send + 'static> fmt::Debug for Mesh<Q, R> {
     }
 }
 
-arms! { ReplyArm<R> of Reply }
+backend_enum! { ReplyBackend<R> of Reply }
 
 /// A future for the response to a call.
 ///
 /// Dropping it does not cancel the request.
 #[must_use = "a reply resolves only when it is awaited"]
-pub struct Reply<R: Send + 'static>(ReplyArm<R>);
+pub struct Reply<R: Send + 'static>(ReplyBackend<R>);
 
 impl<R: Send + 'static> Future for Reply<R> {
     type Output = Result<R, PeerGone>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        on_arm!(&mut self.0, ReplyArm, reply => Pin::new(reply).poll(context))
+        on_backend!(&mut self.0, ReplyBackend, reply => Pin::new(reply).poll(context))
     }
 }
 
-arms! { ResponderArm<R> of Responder }
+backend_enum! { ResponderBackend<R> of Responder }
 
 /// Sends the response to one request. Any task on the receiving shard may do so, at any later time.
 ///
 /// Dropping it without responding fails the call with [`PeerGone`].
-#[must_use = "dropping a responder answers that the peer is gone"]
-pub struct Responder<R: Send + 'static>(ResponderArm<R>);
+#[must_use = "dropping a responder fails the call with `PeerGone`"]
+pub struct Responder<R: Send + 'static>(ResponderBackend<R>);
 
 impl<R: Send + 'static> Responder<R> {
     /// Sends the response. It is discarded if the caller has stopped waiting.
     pub fn respond(self, response: R) {
-        on_arm!(self.0, ResponderArm, responder => responder.respond(response));
+        on_backend!(self.0, ResponderBackend, responder => responder.respond(response));
     }
 }
 
 #[cfg(feature = "uring")]
-impl<R> From<crate::uring::Responder<R>> for ResponderArm<R> {
+impl<R> From<crate::uring::Responder<R>> for ResponderBackend<R> {
     fn from(responder: crate::uring::Responder<R>) -> Self {
         Self::Uring(responder)
     }
 }
 
 #[cfg(feature = "sim")]
-impl<R> From<crate::sim::Responder<R>> for ResponderArm<R> {
+impl<R> From<crate::sim::Responder<R>> for ResponderBackend<R> {
     fn from(responder: crate::sim::Responder<R>) -> Self {
         Self::Sim(responder)
     }

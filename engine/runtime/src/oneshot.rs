@@ -43,11 +43,6 @@ impl<T> Sender<T> {
         }
         Ok(())
     }
-
-    /// Returns whether the receiver has gone: nobody needs the value any more.
-    pub fn is_unwanted(&self) -> bool {
-        matches!(*self.0.borrow(), State::ReceiverGone)
-    }
 }
 
 impl<T> Drop for Sender<T> {
@@ -91,7 +86,7 @@ impl<T> Future for Receiver<T> {
             State::SenderGone => Poll::Ready(Err(Dropped)),
             State::Sent(_) => match std::mem::replace(&mut *state, State::SenderGone) {
                 State::Sent(value) => Poll::Ready(Ok(value)),
-                _ => unreachable!("the state was just seen to be sent"),
+                _ => unreachable!("the state was just matched as `Sent`"),
             },
             State::ReceiverGone => unreachable!("the receiver is being polled"),
         }

@@ -1,16 +1,19 @@
 //! Process-wide state: the boot ID, resource usage and signals.
 
+use std::io;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use types::{BLOCK_SIZE, ByteCount};
+
+use crate::contract::Signal;
 
 /// Returns an ID that changes whenever the machine reboots, or `None` if the kernel does not
 /// provide one.
 ///
 /// If the ID is the same after a process crash, unsynced writes have survived.
 pub fn boot_id() -> Option<NonZeroU64> {
-    ambient!(boot_id())
+    dispatch!(boot_id())
 }
 
 /// Returns the process's resident memory, or `None` if it is unavailable.
@@ -73,12 +76,32 @@ pub fn process_usage() -> Option<ProcessUsage> {
     })
 }
 
+/// Waits for the next signal. Signals are only delivered to shard 0, and each only once.
+pub async fn next_signal() -> Signal {
+    dispatch!(next_signal().await)
+}
+
+/// Blocks signals on this thread and on threads that it starts later. This covers the signals that
+/// [`next_signal`] returns, and those raised by writing to a terminal or beyond the file size
+/// limit.
+///
+/// [`crate::launch`] also does this. Threads that start earlier need this call, because a signal
+/// that is delivered to one of them would terminate the process.
+///
+/// Never fails on Linux.
+pub fn block_signals() -> io::Result<()> {
+    #[cfg(feature = "uring")]
+    return crate::uring::block_signals();
+    #[cfg(not(feature = "uring"))]
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_process_started_before_now_and_has_files() {
+    fn usage_reports_the_start_time_and_open_files() {
         let usage = process_usage().unwrap();
         let now = std::time::SystemTime::now();
         let now = now.duration_since(std::time::UNIX_EPOCH).unwrap();
@@ -91,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_takes_some_memory() {
+    fn resident_memory_is_reported() {
         assert!(resident_memory().unwrap() > ByteCount::kib(100));
     }
 }

@@ -36,7 +36,7 @@ impl<T> LocalQueue<T> {
     ///
     /// Panics if `capacity` is zero.
     pub fn new(capacity: usize) -> Self {
-        assert!(capacity > 0, "a queue holds at least one item");
+        assert!(capacity > 0, "the capacity must not be zero");
         Self {
             items: RefCell::default(),
             capacity,
@@ -49,18 +49,18 @@ impl<T> LocalQueue<T> {
     /// Appends an item, waiting while the queue is full.
     pub async fn push(&self, item: T) -> Result<(), Closed<T>> {
         let mut item = Some(item);
-        let mut place = Place::new(&self.pushers);
+        let mut waiter = Waiter::new(&self.pushers);
         poll_fn(move |context| {
-            let candidate = item.take().expect("polled until ready");
+            let candidate = item.take().expect("polled after completion");
             match self.try_push(candidate) {
                 Ok(()) => {
-                    place.leave();
+                    waiter.leave();
                     Poll::Ready(Ok(()))
                 }
-                Err(TryPushError::Closed(back)) => Poll::Ready(Err(Closed(back))),
-                Err(TryPushError::Full(back)) => {
-                    item = Some(back);
-                    place.wait(context);
+                Err(TryPushError::Closed(rejected)) => Poll::Ready(Err(Closed(rejected))),
+                Err(TryPushError::Full(rejected)) => {
+                    item = Some(rejected);
+                    waiter.wait(context);
                     Poll::Pending
                 }
             }
@@ -87,16 +87,16 @@ impl<T> LocalQueue<T> {
     /// Removes the first item, waiting while the queue is empty. Returns `None` once the queue is
     /// closed and drained.
     pub async fn pop(&self) -> Option<T> {
-        let mut place = Place::new(&self.poppers);
+        let mut waiter = Waiter::new(&self.poppers);
         poll_fn(move |context| {
             if let Some(item) = self.try_pop() {
-                place.leave();
+                waiter.leave();
                 return Poll::Ready(Some(item));
             }
             if self.closed.get() {
                 return Poll::Ready(None);
             }
-            place.wait(context);
+            waiter.wait(context);
             Poll::Pending
         })
         .await
@@ -148,12 +148,12 @@ fn wake_first(waiters: &RefCell<Waiters>) {
 
 /// A future's entry in a wait list. Dropping it removes the entry, and passes any unused wake-up on
 /// to the next waiter.
-struct Place<'a> {
+struct Waiter<'a> {
     waiters: &'a RefCell<Waiters>,
     key: Option<u64>,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Waiter<'a> {
     fn new(waiters: &'a RefCell<Waiters>) -> Self {
         Self { waiters, key: None }
     }
@@ -170,7 +170,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let Some(key) = self.key else { return };
         let was_woken = !self.waiters.borrow_mut().remove(key);

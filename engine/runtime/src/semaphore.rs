@@ -17,11 +17,11 @@ pub struct Semaphore(Rc<RefCell<State>>);
 struct State {
     capacity: u64,
     available: u64,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<Waiter>,
     next_key: u64,
 }
 
-struct Waiting {
+struct Waiter {
     key: u64,
     permits: u64,
     waker: Waker,
@@ -44,7 +44,7 @@ impl Semaphore {
         let capacity = self.0.borrow().capacity;
         assert!(
             permits <= capacity,
-            "{permits} permits are never available of {capacity}"
+            "{permits} permits exceed the capacity of {capacity}"
         );
         Acquire {
             state: Rc::clone(&self.0),
@@ -83,7 +83,7 @@ impl fmt::Debug for Semaphore {
 }
 
 /// Permits acquired from a [`Semaphore`]. They are released on drop.
-#[must_use = "dropping a permit gives it back"]
+#[must_use = "dropping a permit releases it"]
 pub struct Permit {
     state: Rc<RefCell<State>>,
     permits: u64,
@@ -99,16 +99,16 @@ impl Permit {
     ///
     /// Panics if fewer are held.
     pub fn shrink_to(&mut self, permits: u64) {
-        assert!(permits <= self.permits, "a permit does not grow");
+        assert!(permits <= self.permits, "a permit cannot grow");
         let surplus = self.permits - permits;
         self.permits = permits;
-        give_back(&self.state, surplus);
+        release(&self.state, surplus);
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        give_back(&self.state, self.permits);
+        release(&self.state, self.permits);
     }
 }
 
@@ -119,7 +119,7 @@ impl fmt::Debug for Permit {
 }
 
 /// Releases permits and grants them to the first waiters.
-fn give_back(state: &RefCell<State>, permits: u64) {
+fn release(state: &RefCell<State>, permits: u64) {
     state.borrow_mut().available += permits;
     grant(state);
 }
@@ -137,7 +137,7 @@ fn grant(state: &RefCell<State>) {
                 return;
             }
             state.available -= front.permits;
-            let front = state.waiting.pop_front().expect("the front was just seen");
+            let front = state.waiting.pop_front().expect("the queue is not empty");
             front.waker
         };
         waker.wake();
@@ -181,7 +181,7 @@ impl Future for Acquire {
             Stage::New => {
                 let key = state.next_key;
                 state.next_key += 1;
-                state.waiting.push_back(Waiting {
+                state.waiting.push_back(Waiter {
                     key,
                     permits: self.permits,
                     waker: context.waker().clone(),
@@ -190,16 +190,16 @@ impl Future for Acquire {
                 Poll::Pending
             }
             Stage::Waiting(key) => {
-                if let Some(place) = state.waiting.iter_mut().find(|place| place.key == key) {
-                    if !place.waker.will_wake(context.waker()) {
-                        place.waker.clone_from(context.waker());
+                if let Some(waiter) = state.waiting.iter_mut().find(|waiter| waiter.key == key) {
+                    if !waiter.waker.will_wake(context.waker()) {
+                        waiter.waker.clone_from(context.waker());
                     }
                     return Poll::Pending;
                 }
                 drop(state);
                 self.permit()
             }
-            Stage::Done => unreachable!("polled after it was ready"),
+            Stage::Done => unreachable!("polled after completion"),
         }
     }
 }
@@ -210,15 +210,15 @@ impl Drop for Acquire {
             return;
         };
         let mut state = self.state.borrow_mut();
-        let place = state.waiting.iter().position(|place| place.key == key);
-        if let Some(place) = place {
-            state.waiting.remove(place);
+        let index = state.waiting.iter().position(|waiter| waiter.key == key);
+        if let Some(index) = index {
+            state.waiting.remove(index);
             drop(state);
             // Removing a large request from the front may unblock smaller ones.
             grant(&self.state);
         } else {
             drop(state);
-            give_back(&self.state, self.permits);
+            release(&self.state, self.permits);
         }
     }
 }

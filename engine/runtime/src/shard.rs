@@ -2,8 +2,11 @@
 
 use std::future::Future;
 use std::io;
+use std::path::Path;
 
-use crate::contract::{LaunchError, LaunchOptions};
+#[cfg(not(feature = "uring"))]
+use crate::contract::Outcome;
+use crate::contract::{Check, LaunchError, LaunchOptions, Stalls};
 use crate::mesh::Mesh;
 
 /// Returns the cores that this process may use: its affinity mask, limited to the cgroup CPU quota
@@ -48,4 +51,42 @@ where
         drop(main);
         Err(LaunchError::NotBuilt)
     }
+}
+
+/// Raises the process's resource limits, then checks the kernel version, io_uring, locked memory
+/// and CPUs. Never panics, and can be called outside a shard.
+pub fn preflight() -> Vec<Check> {
+    #[cfg(feature = "uring")]
+    return crate::uring::preflight();
+    #[cfg(not(feature = "uring"))]
+    vec![Check {
+        name: "io_uring",
+        outcome: without_uring("start a shard"),
+    }]
+}
+
+/// Checks that direct I/O and fdatasync work in an existing data directory. Never panics, and can
+/// be called outside a shard.
+pub fn check_data_dir(path: &Path) -> Check {
+    #[cfg(feature = "uring")]
+    let outcome = crate::uring::direct_io(path);
+    #[cfg(not(feature = "uring"))]
+    let outcome = without_uring(&format!("serve {}", path.display()));
+    Check {
+        name: "direct I/O",
+        outcome,
+    }
+}
+
+#[cfg(not(feature = "uring"))]
+fn without_uring(action: &str) -> Outcome {
+    Outcome::Failed {
+        what: format!("this build cannot {action}"),
+        fix: String::from("build with the feature `uring`"),
+    }
+}
+
+/// Returns the current shard's stall statistics, which are always zero in the simulator.
+pub fn stalls() -> Stalls {
+    dispatch!(stalls())
 }

@@ -9,19 +9,19 @@ use types::Monotonic;
 
 use crate::contract::Queue;
 
-arms! { TaskArm<T> of Task }
+backend_enum! { TaskBackend<T> of Task }
 
 /// A handle to a spawned task, and a future for its output.
 ///
 /// Dropping it cancels the task, unless [`Task::detach`] was called. Cancelling a task costs more
 /// than dropping a future, so prefer to [`race`](crate::race()) futures within one task.
 #[must_use = "dropping a task cancels it"]
-pub struct Task<T>(TaskArm<T>);
+pub struct Task<T>(TaskBackend<T>);
 
 impl<T> Task<T> {
     /// Lets the task run to completion without an owner.
     pub fn detach(self) {
-        on_arm!(self.0, TaskArm, task => task.detach());
+        on_backend!(self.0, TaskBackend, task => task.detach());
     }
 }
 
@@ -29,7 +29,7 @@ impl<T> Future for Task<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        on_arm!(&mut self.0, TaskArm, task => Pin::new(task).poll(context))
+        on_backend!(&mut self.0, TaskBackend, task => Pin::new(task).poll(context))
     }
 }
 
@@ -41,7 +41,7 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    Task(ambient!(TaskArm => spawn(queue, future)))
+    Task(dispatch!(TaskBackend => spawn(queue, future)))
 }
 
 /// Yields so that I/O can be polled, if the shard's current turn has exceeded about 200
@@ -49,7 +49,7 @@ where
 ///
 /// Otherwise it only costs one clock read.
 pub async fn yield_if_due() {
-    ambient!(yield_if_due().await);
+    dispatch!(yield_if_due().await);
 }
 
 pub async fn sleep(duration: Duration) {
@@ -58,7 +58,7 @@ pub async fn sleep(duration: Duration) {
 
 /// Waits until `deadline`, returning immediately if it has passed.
 pub async fn sleep_until(deadline: Monotonic) {
-    ambient!(sleep_until(deadline).await);
+    dispatch!(sleep_until(deadline).await);
 }
 
 /// Runs blocking work on one of the shard's helper threads and returns its result.
@@ -66,5 +66,5 @@ pub async fn sleep_until(deadline: Monotonic) {
 /// The work does not run on a shard, so it must not use this crate. The simulator runs it on its
 /// own thread after a short virtual delay.
 pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    ambient!(offload(work).await)
+    dispatch!(offload(work).await)
 }

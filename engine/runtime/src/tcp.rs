@@ -14,12 +14,12 @@ use types::ByteCount;
 
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
-use crate::frame::{ConnectionLimits, FrameReader, ReadArm};
+use crate::frame::{FrameReader, ReadBackend};
 
-arms! { ListenerArm of Listener }
+backend_enum! { ListenerBackend of Listener }
 
 /// A shard-local listening socket.
-pub struct Listener(ListenerArm);
+pub struct Listener(ListenerBackend);
 
 impl Listener {
     /// Listens on an address. With port 0, the system chooses a port.
@@ -27,22 +27,22 @@ impl Listener {
     /// Ports are never shared, so this fails with `AddrInUse` if another socket is listening there.
     /// See [`bind_retrying`].
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        Ok(Self(ambient!(ListenerArm => Listener::bind(address)?)))
+        Ok(Self(dispatch!(ListenerBackend => Listener::bind(address)?)))
     }
 
     /// Returns the bound address, including the port that the system chose.
     pub fn local_addr(&self) -> SocketAddr {
-        on_arm!(&self.0, ListenerArm, listener => listener.local_addr())
+        on_backend!(&self.0, ListenerBackend, listener => listener.local_addr())
     }
 
     /// Waits for the next connection. If the process is out of descriptors or memory, this retries
     /// instead of failing.
     pub async fn accept(&self) -> io::Result<Accepted> {
-        let arm = on_arm!(
-            &self.0, ListenerArm as AcceptedArm, listener => listener.accept().await?
+        let backend = on_backend!(
+            &self.0, ListenerBackend as AcceptedBackend, listener => listener.accept().await?
         );
         Ok(Accepted {
-            arm,
+            backend,
             unread: BytesMut::new(),
         })
     }
@@ -57,65 +57,63 @@ impl fmt::Debug for Listener {
 /// Like [`Listener::bind`], but retries for one second while the address is in use. The kernel
 /// takes a moment to release the port of a killed process.
 pub async fn bind_retrying(address: SocketAddr) -> io::Result<Listener> {
-    const PATIENCE: Duration = Duration::from_secs(1);
-    const PAUSE: Duration = Duration::from_millis(20);
-    let give_up = crate::now().after(PATIENCE);
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+    let deadline = crate::now().after(TIMEOUT);
     loop {
         match Listener::bind(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && crate::now() < give_up => {
-                crate::sleep(PAUSE).await;
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && crate::now() < deadline => {
+                crate::sleep(RETRY_INTERVAL).await;
             }
             result => return result,
         }
     }
 }
 
-arms! { AcceptedArm of Accepted }
+backend_enum! { AcceptedBackend of Accepted }
 
 /// An accepted connection that no shard currently owns. It is `Send`, and dropping it closes the
 /// connection.
 pub struct Accepted {
-    arm: AcceptedArm,
+    backend: AcceptedBackend,
     /// Bytes that the previous owner read but did not consume.
     unread: BytesMut,
 }
 
 impl Accepted {
     pub fn peer_addr(&self) -> SocketAddr {
-        on_arm!(&self.arm, AcceptedArm, accepted => accepted.peer_addr())
+        on_backend!(&self.backend, AcceptedBackend, accepted => accepted.peer_addr())
     }
 
     pub fn local_addr(&self) -> SocketAddr {
-        on_arm!(&self.arm, AcceptedArm, accepted => accepted.local_addr())
+        on_backend!(&self.backend, AcceptedBackend, accepted => accepted.local_addr())
     }
 
     /// Registers the connection with the current shard.
-    pub fn into_connection(self, limits: ConnectionLimits) -> io::Result<Connection> {
+    pub fn into_connection(self) -> io::Result<Connection> {
         let (peer, local) = (self.peer_addr(), self.local_addr());
         let unread = self.unread;
-        match self.arm {
+        match self.backend {
             #[cfg(feature = "uring")]
-            AcceptedArm::Uring(accepted) => {
+            AcceptedBackend::Uring(accepted) => {
                 let (read, write) = accepted.into_halves()?;
                 Ok(Connection {
                     peer,
                     local,
-                    limits,
                     unread,
-                    read: ReadArm::Uring(read),
-                    write: WriteArm::Uring(write),
+                    read: ReadBackend::Uring(read),
+                    write: WriteBackend::Uring(write),
                 })
             }
             #[cfg(feature = "sim")]
-            AcceptedArm::Sim(accepted) => {
+            AcceptedBackend::Sim(accepted) => {
                 let (read, write) = accepted.into_halves()?;
                 Ok(Connection {
                     peer,
                     local,
-                    limits,
                     unread,
-                    read: ReadArm::Sim(read),
-                    write: WriteArm::Sim(write),
+                    read: ReadBackend::Sim(read),
+                    write: WriteBackend::Sim(write),
                 })
             }
         }
@@ -124,11 +122,11 @@ impl Accepted {
     /// Converts the connection to a blocking stream for use outside the shards, discarding any
     /// buffered bytes. Returns `None` in the simulator.
     pub fn into_stream(self) -> io::Result<Option<std::net::TcpStream>> {
-        match self.arm {
+        match self.backend {
             #[cfg(feature = "uring")]
-            AcceptedArm::Uring(accepted) => accepted.into_stream().map(Some),
+            AcceptedBackend::Uring(accepted) => accepted.into_stream().map(Some),
             #[cfg(feature = "sim")]
-            AcceptedArm::Sim(_) => Ok(None),
+            AcceptedBackend::Sim(_) => Ok(None),
         }
     }
 
@@ -138,21 +136,21 @@ impl Accepted {
     /// Fails if the connection is broken. Panics if the writer has unsent chunks, or if the halves
     /// belong to different connections.
     pub async fn reunite(reader: FrameReader, writer: ChunkWriter) -> io::Result<Self> {
-        assert!(writer.queue.is_empty(), "what is queued has been flushed");
+        assert!(writer.queue.is_empty(), "the writer must be flushed");
         let (read, unread) = reader.into_parts();
-        let arm = match (read, writer.half) {
+        let backend = match (read, writer.half) {
             #[cfg(feature = "uring")]
-            (ReadArm::Uring(read), WriteArm::Uring(write)) => {
-                AcceptedArm::Uring(crate::uring::Accepted::reunite(read, write).await?)
+            (ReadBackend::Uring(read), WriteBackend::Uring(write)) => {
+                AcceptedBackend::Uring(crate::uring::Accepted::reunite(read, write).await?)
             }
             #[cfg(feature = "sim")]
-            (ReadArm::Sim(read), WriteArm::Sim(write)) => {
-                AcceptedArm::Sim(crate::sim::Accepted::reunite(read, write).await)
+            (ReadBackend::Sim(read), WriteBackend::Sim(write)) => {
+                AcceptedBackend::Sim(crate::sim::Accepted::reunite(read, write).await)
             }
             #[cfg(all(feature = "uring", feature = "sim"))]
-            _ => unreachable!("a connection is of one arm"),
+            _ => unreachable!("the halves belong to different backends"),
         };
-        Ok(Self { arm, unread })
+        Ok(Self { backend, unread })
     }
 }
 
@@ -168,49 +166,46 @@ impl fmt::Debug for Accepted {
 }
 
 const _: () = {
-    const fn sendable<T: Send>() {}
-    sendable::<Accepted>();
+    const fn assert_send<T: Send>() {}
+    assert_send::<Accepted>();
 };
 
-arms! { WriteArm of WriteHalf }
+backend_enum! { WriteBackend of WriteHalf }
 
 /// A connection owned by the current shard.
 pub struct Connection {
     peer: SocketAddr,
     local: SocketAddr,
-    limits: ConnectionLimits,
     unread: BytesMut,
-    read: ReadArm,
-    write: WriteArm,
+    read: ReadBackend,
+    write: WriteBackend,
 }
 
 /// Opens a connection.
 ///
 /// Fails with `ConnectionRefused` if nothing is listening on the address.
-pub async fn connect(address: SocketAddr, limits: ConnectionLimits) -> io::Result<Connection> {
-    match crate::arm::current() {
+pub async fn connect(address: SocketAddr) -> io::Result<Connection> {
+    match crate::backend::current() {
         #[cfg(feature = "uring")]
-        crate::arm::Kind::Uring => {
+        crate::backend::Kind::Uring => {
             let connected = crate::uring::connect(address).await?;
             Ok(Connection {
                 peer: connected.peer,
                 local: connected.local,
-                limits,
                 unread: BytesMut::new(),
-                read: ReadArm::Uring(connected.read),
-                write: WriteArm::Uring(connected.write),
+                read: ReadBackend::Uring(connected.read),
+                write: WriteBackend::Uring(connected.write),
             })
         }
         #[cfg(feature = "sim")]
-        crate::arm::Kind::Sim => {
+        crate::backend::Kind::Sim => {
             let connected = crate::sim::connect(address).await?;
             Ok(Connection {
                 peer: connected.peer,
                 local: connected.local,
-                limits,
                 unread: BytesMut::new(),
-                read: ReadArm::Sim(connected.read),
-                write: WriteArm::Sim(connected.write),
+                read: ReadBackend::Sim(connected.read),
+                write: WriteBackend::Sim(connected.write),
             })
         }
     }
@@ -228,19 +223,19 @@ impl Connection {
     /// Returns a handle to the connection's byte counters, which can be read while both halves are
     /// blocked.
     pub fn traffic(&self) -> Traffic {
-        Traffic(on_arm!(&self.write, WriteArm as TrafficArm, half => half.traffic()))
+        Traffic(on_backend!(&self.write, WriteBackend as TrafficBackend, half => half.traffic()))
     }
 
     /// Makes the connection fail if the peer acknowledges nothing for `limit`. Keepalive probes
     /// extend this to idle connections.
-    pub fn limit_silence(&self, limit: Duration) -> io::Result<()> {
+    pub fn set_dead_peer_timeout(&self, limit: Duration) -> io::Result<()> {
         match &self.write {
             #[cfg(feature = "uring")]
-            WriteArm::Uring(half) => half.limit_silence(limit),
+            WriteBackend::Uring(half) => half.set_dead_peer_timeout(limit),
             // The simulated network has no retransmission backoff. It delivers as soon as the link
             // is restored.
             #[cfg(feature = "sim")]
-            WriteArm::Sim(_) => {
+            WriteBackend::Sim(_) => {
                 let _ = limit;
                 Ok(())
             }
@@ -251,7 +246,7 @@ impl Connection {
     ///
     /// Dropping both without calling [`ChunkWriter::close`] resets the connection.
     pub fn split(self) -> (FrameReader, ChunkWriter) {
-        let reader = FrameReader::new(self.read, self.unread, self.limits);
+        let reader = FrameReader::new(self.read, self.unread);
         let writer = ChunkWriter {
             half: self.write,
             queue: SendQueue::default(),
@@ -266,15 +261,15 @@ impl fmt::Debug for Connection {
     }
 }
 
-arms! { TrafficArm of Traffic }
+backend_enum! { TrafficBackend of Traffic }
 
 /// A handle to a connection's byte counters. It does not keep the connection open.
-pub struct Traffic(TrafficArm);
+pub struct Traffic(TrafficBackend);
 
 impl Traffic {
     /// Returns the current counters, or zeros once the connection is closed.
     pub fn now(&self) -> Transferred {
-        on_arm!(&self.0, TrafficArm, traffic => traffic.now()).unwrap_or_default()
+        on_backend!(&self.0, TrafficBackend, traffic => traffic.now()).unwrap_or_default()
     }
 }
 
@@ -289,7 +284,7 @@ impl fmt::Debug for Traffic {
 /// Chunks are queued and then flushed together. Adjacent memory chunks are sent in one system call,
 /// and file ranges are sent zero-copy.
 pub struct ChunkWriter {
-    half: WriteArm,
+    half: WriteBackend,
     queue: SendQueue,
 }
 
@@ -314,13 +309,13 @@ impl ChunkWriter {
             return Ok(());
         }
         let queue = &mut self.queue;
-        on_arm!(&mut self.half, WriteArm, half => half.send(queue).await)
+        on_backend!(&mut self.half, WriteBackend, half => half.send(queue).await)
     }
 
     /// Flushes, then shuts down writing. The peer sees EOF after the data.
     pub async fn close(mut self) -> io::Result<()> {
         self.flush().await?;
-        on_arm!(self.half, WriteArm, half => half.finish().await)
+        on_backend!(self.half, WriteBackend, half => half.finish().await)
     }
 }
 

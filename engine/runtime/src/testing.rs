@@ -18,7 +18,7 @@ use std::path::PathBuf;
 /// });
 /// ```
 #[macro_export]
-macro_rules! both_arms {
+macro_rules! both_backends {
     ($(#[$meta:meta])* $name:ident, $body:expr) => {
         mod $name {
             use super::*;
@@ -84,36 +84,12 @@ where
     M: Fn(PathBuf) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let dir = TestDir::new(name);
-    let path = dir.0.clone();
+    let base = std::env::var_os("RIVERRUN_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
+    let dir = std::fs::create_dir_all(&base)
+        .and_then(|()| tempfile::TempDir::with_prefix_in(format!("riverrun-{name}-"), &base))
+        .expect("a temporary directory can be created");
+    let path = dir.path().to_owned();
     let main = move |_mesh: crate::Mesh<(), ()>| body(path.clone());
     let ended = crate::launch(&crate::LaunchOptions::default(), main);
-    ended.expect("the shard runs the test to its end");
-}
-
-/// A directory of one test, removed at its end.
-#[cfg(feature = "uring")]
-struct TestDir(PathBuf);
-
-#[cfg(feature = "uring")]
-impl TestDir {
-    fn new(name: &str) -> Self {
-        use std::sync::atomic::{AtomicU64, Ordering};
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let base =
-            std::env::var_os("RIVERRUN_TEST_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-        let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let path = base.join(format!("riverrun-{}-{count}-{name}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a temporary directory can be made");
-        Self(path)
-    }
-}
-
-#[cfg(feature = "uring")]
-impl Drop for TestDir {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(path = %self.0.display(), %error, "test directory stays");
-        }
-    }
+    ended.expect("the shard runs the test to completion");
 }

@@ -20,15 +20,15 @@ pub(crate) fn now() -> Monotonic {
 }
 
 /// Virtual time is free to read, so the coarse clock is exact.
-pub(crate) fn recently() -> Monotonic {
+pub(crate) fn coarse_now() -> Monotonic {
     now()
 }
 
 pub(crate) fn wall_clock() -> TimestampMs {
     Context::with(|context| {
-        let passed = context.world.executor.now().as_millis();
-        let passed = i64::try_from(passed).expect("a simulation ends within 500 years");
-        TimestampMs(WALL_CLOCK_START_MS + passed + context.host.clock_offset_ms.get())
+        let elapsed = context.world.executor.now().as_millis();
+        let elapsed = i64::try_from(elapsed).expect("a simulation ends within 500 years");
+        TimestampMs(WALL_CLOCK_START_MS + elapsed + context.host.clock_offset_ms.get())
     })
 }
 

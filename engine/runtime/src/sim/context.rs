@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::executor::{Event, Owner};
 use super::world::{Host, World};
-use crate::arm;
+use crate::backend;
 use crate::oneshot::oneshot;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl Context {
     /// dropped.
     pub(crate) fn enter(self) -> Entered {
         Entered {
-            arm: arm::replace(Some(arm::Kind::Sim)),
+            backend: backend::replace(Some(backend::Kind::Sim)),
             context: CURRENT.replace(Some(self)),
         }
     }
@@ -45,10 +45,10 @@ impl Context {
     }
 
     /// Calls a function with the current context.
-    pub(crate) fn with<R>(use_it: impl FnOnce(&Self) -> R) -> R {
+    pub(crate) fn with<R>(f: impl FnOnce(&Self) -> R) -> R {
         CURRENT.with_borrow(|current| {
             let context = current.as_ref();
-            use_it(context.expect("the simulator sets the context around every poll"))
+            f(context.expect("the simulator sets the context around every poll"))
         })
     }
 }
@@ -62,13 +62,13 @@ impl fmt::Debug for Context {
 /// Restores the previous context and backend on drop.
 #[must_use]
 pub(crate) struct Entered {
-    arm: Option<arm::Kind>,
+    backend: Option<backend::Kind>,
     context: Option<Context>,
 }
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        arm::replace(self.arm);
+        backend::replace(self.backend);
         // Drop the old context only after the `RefCell` borrow has ended.
         let _ended = CURRENT.replace(self.context.take());
     }
@@ -80,10 +80,10 @@ pub(crate) async fn after<T: 'static>(delay: Duration, work: impl FnOnce() -> T 
     let (sender, receiver) = oneshot();
     let event = Event::Run(Box::new(move || {
         // If the caller has stopped waiting, the work still takes effect.
-        let _unwanted = sender.send(work()).err();
+        let _result = sender.send(work()).err();
     }));
     Context::with(|context| context.world.executor.schedule(delay, event));
     receiver
         .await
-        .expect("an event happens while tasks are polled")
+        .expect("events fire as long as tasks are polled")
 }

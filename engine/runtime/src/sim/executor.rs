@@ -65,7 +65,7 @@ pub(crate) struct EventKey {
 /// The next step of the simulation.
 pub(crate) enum Turn {
     Poll(TaskId),
-    Happen(Event),
+    Fire(Event),
 }
 
 struct Entry {
@@ -79,9 +79,9 @@ struct Entry {
 pub(crate) struct Executor {
     ready: Arc<Mutex<Vec<Arc<TaskWaker>>>>,
     tasks: RefCell<BTreeMap<TaskId, Entry>>,
-    tasks_made: Cell<u64>,
+    tasks_created: Cell<u64>,
     events: RefCell<BTreeMap<EventKey, Event>>,
-    events_made: Cell<u64>,
+    events_scheduled: Cell<u64>,
     now: Cell<Duration>,
     rng: RefCell<Rng>,
     trace: Cell<u64>,
@@ -92,9 +92,9 @@ impl Executor {
         Self {
             ready: Arc::default(),
             tasks: RefCell::default(),
-            tasks_made: Cell::new(0),
+            tasks_created: Cell::new(0),
             events: RefCell::default(),
-            events_made: Cell::new(0),
+            events_scheduled: Cell::new(0),
             now: Cell::new(Duration::ZERO),
             rng: RefCell::new(Rng::new(seed)),
             trace: Cell::new(mix(seed)),
@@ -112,8 +112,8 @@ impl Executor {
     }
 
     /// Mixes a value into the trace hash, which is used to compare runs.
-    pub(crate) fn record(&self, fact: u64) {
-        self.trace.set(mix(self.trace.get() ^ mix(fact)));
+    pub(crate) fn record(&self, value: u64) {
+        self.trace.set(mix(self.trace.get() ^ mix(value)));
     }
 
     pub(crate) fn trace_hash(&self) -> u64 {
@@ -122,8 +122,8 @@ impl Executor {
 
     /// Adds a task and marks it ready.
     pub(crate) fn add(&self, owner: Owner, future: TaskFuture) -> TaskId {
-        self.tasks_made.set(self.tasks_made.get() + 1);
-        let id = TaskId(self.tasks_made.get());
+        self.tasks_created.set(self.tasks_created.get() + 1);
+        let id = TaskId(self.tasks_created.get());
         let waker = self.waker(id);
         waker.wake_by_ref();
         let entry = Entry {
@@ -180,9 +180,9 @@ impl Executor {
     /// Removes the tasks of all matching owners, and returns their futures in order of creation for
     /// the caller to drop.
     #[must_use]
-    pub(crate) fn remove_all(&self, of: impl Fn(Owner) -> bool) -> Vec<(Owner, TaskFuture)> {
+    pub(crate) fn remove_all(&self, matches: impl Fn(Owner) -> bool) -> Vec<(Owner, TaskFuture)> {
         let mut tasks = self.tasks.borrow_mut();
-        let removed = tasks.extract_if(.., |_, entry| of(entry.owner));
+        let removed = tasks.extract_if(.., |_, entry| matches(entry.owner));
         removed
             .filter_map(|(_, entry)| Some((entry.owner, entry.future?)))
             .collect()
@@ -193,8 +193,8 @@ impl Executor {
     }
 
     pub(crate) fn schedule_at(&self, at: Duration, event: Event) -> EventKey {
-        self.events_made.set(self.events_made.get() + 1);
-        let number = self.events_made.get();
+        self.events_scheduled.set(self.events_scheduled.get() + 1);
+        let number = self.events_scheduled.get();
         let key = EventKey { at, number };
         self.events.borrow_mut().insert(key, event);
         key
@@ -216,7 +216,7 @@ impl Executor {
         if let Some(key) = due
             && key.at <= self.now()
         {
-            return Some(self.happen(key));
+            return Some(self.fire(key));
         }
         if self.now() > limit {
             return None;
@@ -229,23 +229,23 @@ impl Executor {
             return None;
         }
         self.now.set(key.at);
-        Some(self.happen(key))
+        Some(self.fire(key))
     }
 
     /// Advances the clock. No event may be scheduled before `time`.
-    pub(crate) fn pass_to(&self, time: Duration) {
+    pub(crate) fn advance_to(&self, time: Duration) {
         self.now.set(self.now().max(time));
     }
 
     /// Returns whether no task is ready and no event is scheduled.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.lock_ready().is_empty() && self.events.borrow().is_empty()
     }
 
-    fn happen(&self, key: EventKey) -> Turn {
+    fn fire(&self, key: EventKey) -> Turn {
         let event = self.events.borrow_mut().remove(&key);
         self.record(key.number ^ nanoseconds(self.now()).rotate_left(20));
-        Turn::Happen(event.expect("the key was just seen"))
+        Turn::Fire(event.expect("the event is scheduled"))
     }
 
     fn draw_ready(&self) -> Option<TaskId> {
@@ -258,8 +258,8 @@ impl Executor {
             ready.swap_remove(index)
         };
         task.queued.store(false, Ordering::Relaxed);
-        let (least, most) = POLL_TIME;
-        let taken = self.draw(|rng| rng.duration(least, most));
+        let (min, max) = POLL_TIME;
+        let taken = self.draw(|rng| rng.duration(min, max));
         self.now.set(self.now() + taken);
         self.record(task.id.0.rotate_left(40) ^ nanoseconds(self.now()));
         Some(task.id)

@@ -69,7 +69,7 @@ impl DiskFault {
 
 /// The kind of limit that a disk's capacity represents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Bound {
+pub enum SpaceLimit {
     /// The size of the device. Exceeding it fails with `ENOSPC`.
     #[default]
     Disk,
@@ -84,7 +84,7 @@ pub struct DiskPlan {
     pub faults: Vec<DiskFault>,
     /// The space available for file content.
     pub capacity: ByteCount,
-    pub bound: Bound,
+    pub space_limit: SpaceLimit,
     /// The minimum and maximum latency of operations other than syncs.
     pub latency: (Duration, Duration),
     /// The minimum and maximum latency of a sync.
@@ -99,7 +99,7 @@ impl Default for DiskPlan {
         Self {
             faults: Vec::new(),
             capacity: ByteCount::mib(64 * 1024),
-            bound: Bound::Disk,
+            space_limit: SpaceLimit::Disk,
             latency: (Duration::from_micros(20), Duration::from_micros(300)),
             sync_latency: (Duration::from_micros(100), Duration::from_micros(1500)),
             slow_permille: 10,
@@ -109,8 +109,8 @@ impl Default for DiskPlan {
 
 impl DiskPlan {
     /// Counts an operation and returns its fault, if one is planned for it.
-    pub(crate) fn strike(&mut self, operation: Operation, path: &Path) -> Option<DiskError> {
-        let mut struck = None;
+    pub(crate) fn next_fault(&mut self, operation: Operation, path: &Path) -> Option<DiskError> {
+        let mut injected = None;
         for fault in &mut self.faults {
             let matches = fault.operation == operation
                 && path.to_string_lossy().contains(&fault.path_contains);
@@ -121,19 +121,19 @@ impl DiskPlan {
                 fault.after -= 1;
             } else if fault.times > 0 {
                 fault.times -= 1;
-                struck = struck.or(Some(fault.error));
+                injected = injected.or(Some(fault.error));
             }
         }
-        struck
+        injected
     }
 
     /// Picks a random latency for an operation.
     pub(crate) fn delay(&self, operation: Operation, rng: &mut Rng) -> Duration {
-        let (least, most) = match operation {
+        let (min, max) = match operation {
             Operation::Sync | Operation::SyncDir => self.sync_latency,
             _ => self.latency,
         };
-        let delay = rng.duration(least, most);
+        let delay = rng.duration(min, max);
         if rng.chance(self.slow_permille) {
             delay * 10
         } else {
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_strikes_the_operation_it_counts_to() {
+    fn a_fault_hits_the_planned_operations() {
         let fault = DiskFault {
             path_contains: String::from(".log"),
             times: 2,
@@ -179,11 +179,11 @@ mod tests {
             faults: vec![fault],
             ..DiskPlan::default()
         };
-        let struck: Vec<bool> = ["a.log", "b.index", "c.log", "d.log", "e.log"]
+        let injected: Vec<bool> = ["a.log", "b.index", "c.log", "d.log", "e.log"]
             .iter()
-            .map(|path| plan.strike(Operation::Write, Path::new(path)).is_some())
+            .map(|path| plan.next_fault(Operation::Write, Path::new(path)).is_some())
             .collect();
-        assert_eq!(struck, [false, false, true, true, false]);
-        assert_eq!(plan.strike(Operation::Sync, Path::new("c.log")), None);
+        assert_eq!(injected, [false, false, true, true, false]);
+        assert_eq!(plan.next_fault(Operation::Sync, Path::new("c.log")), None);
     }
 }

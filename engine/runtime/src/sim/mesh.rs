@@ -20,7 +20,7 @@ const QUEUE_MAX: usize = 16;
 
 struct Call<Q, R> {
     request: Q,
-    answer: Sender<R>,
+    response: Sender<R>,
 }
 
 /// The pending requests for one shard.
@@ -29,7 +29,7 @@ struct Inbox<Q, R> {
     queues: RefCell<Vec<VecDeque<Call<Q, R>>>>,
     closed: Cell<bool>,
     senders: RefCell<Waiters>,
-    taker: RefCell<Waiters>,
+    receiver: RefCell<Waiters>,
 }
 
 impl<Q, R> Inbox<Q, R> {
@@ -38,7 +38,7 @@ impl<Q, R> Inbox<Q, R> {
             queues: RefCell::new((0..shards).map(|_| VecDeque::new()).collect()),
             closed: Cell::new(false),
             senders: RefCell::default(),
-            taker: RefCell::default(),
+            receiver: RefCell::default(),
         }
     }
 
@@ -46,7 +46,7 @@ impl<Q, R> Inbox<Q, R> {
         self.closed.set(true);
         let woken = (
             self.senders.borrow_mut().take(),
-            self.taker.borrow_mut().take(),
+            self.receiver.borrow_mut().take(),
         );
         woken.0.wake();
         woken.1.wake();
@@ -70,7 +70,7 @@ impl<Q, R> Inbox<Q, R> {
         drop(queues);
         let woken = self.senders.borrow_mut().take();
         woken.wake();
-        let sender = u16::try_from(sender).expect("shards are counted in 16 bits");
+        let sender = u16::try_from(sender).expect("the shard count fits in u16");
         Some((ShardId(sender), call))
     }
 }
@@ -80,15 +80,15 @@ pub(crate) struct Mesh<Q, R> {
     own: ShardId,
     inboxes: Rc<Vec<Inbox<Q, R>>>,
     /// Closes this shard's inbox when the last clone of the endpoint is dropped.
-    presence: Rc<Presence<Q, R>>,
+    close_guard: Rc<CloseGuard<Q, R>>,
 }
 
-struct Presence<Q, R> {
+struct CloseGuard<Q, R> {
     own: ShardId,
     inboxes: Rc<Vec<Inbox<Q, R>>>,
 }
 
-impl<Q, R> Drop for Presence<Q, R> {
+impl<Q, R> Drop for CloseGuard<Q, R> {
     fn drop(&mut self) {
         let inbox = &self.inboxes[self.own.index()];
         inbox.close();
@@ -108,14 +108,14 @@ impl<Q, R> Mesh<Q, R> {
         let end = |shard| {
             let own = ShardId(shard);
             let inboxes = Rc::clone(&inboxes);
-            let presence = Presence {
+            let close_guard = CloseGuard {
                 own,
                 inboxes: Rc::clone(&inboxes),
             };
             Self {
                 own,
                 inboxes,
-                presence: Rc::new(presence),
+                close_guard: Rc::new(close_guard),
             }
         };
         (0..shards).map(end).collect()
@@ -126,25 +126,25 @@ impl<Q, R> Mesh<Q, R> {
     }
 
     pub(crate) fn shards(&self) -> u16 {
-        u16::try_from(self.inboxes.len()).expect("shards are counted in 16 bits")
+        u16::try_from(self.inboxes.len()).expect("the shard count fits in u16")
     }
 
     #[expect(
         clippy::unused_self,
-        reason = "the arm contract: simulated shards always have time"
+        reason = "matches the uring backend; simulated shards are never overloaded"
     )]
-    pub(crate) fn has_time(&self, _to: ShardId) -> bool {
+    pub(crate) fn has_capacity(&self, _to: ShardId) -> bool {
         true
     }
 
-    pub(crate) fn admits(&self, to: ShardId) -> bool {
-        self.has_time(to)
+    pub(crate) fn try_admit(&self, to: ShardId) -> bool {
+        self.has_capacity(to)
     }
 
     pub(crate) async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
         let inbox = &self.inboxes[to.index()];
-        let (answer, reply) = oneshot();
-        let mut call = Some(Call { request, answer });
+        let (response, reply) = oneshot();
+        let mut call = Some(Call { request, response });
         let mut key = None;
         poll_fn(|context| {
             if inbox.closed.get() {
@@ -162,7 +162,7 @@ impl<Q, R> Mesh<Q, R> {
             Poll::Pending
         })
         .await;
-        let woken = inbox.taker.borrow_mut().take();
+        let woken = inbox.receiver.borrow_mut().take();
         woken.wake();
         Reply(reply)
     }
@@ -172,13 +172,13 @@ impl<Q, R> Mesh<Q, R> {
         let mut key = None;
         poll_fn(|context| {
             if let Some((from, call)) = inbox.take() {
-                let responder = Responder(call.answer);
+                let responder = Responder(call.response);
                 return Poll::Ready(Some((from, call.request, responder)));
             }
             if inbox.closed.get() {
                 return Poll::Ready(None);
             }
-            inbox.taker.borrow_mut().register(&mut key, context);
+            inbox.receiver.borrow_mut().register(&mut key, context);
             Poll::Pending
         })
         .await
@@ -194,7 +194,7 @@ impl<Q, R> Clone for Mesh<Q, R> {
         Self {
             own: self.own,
             inboxes: Rc::clone(&self.inboxes),
-            presence: Rc::clone(&self.presence),
+            close_guard: Rc::clone(&self.close_guard),
         }
     }
 }
@@ -222,6 +222,6 @@ pub(crate) struct Responder<R>(Sender<R>);
 impl<R> Responder<R> {
     pub(crate) fn respond(self, response: R) {
         // The caller may have stopped waiting.
-        let _unwanted = self.0.send(response).err();
+        let _result = self.0.send(response).err();
     }
 }

@@ -31,12 +31,12 @@ mod task;
 mod world;
 
 pub use disk::DiskImage;
-pub use faults::{Bound, DiskError, DiskFault, DiskPlan, NetworkPlan, Operation};
+pub use faults::{DiskError, DiskFault, DiskPlan, NetworkPlan, Operation, SpaceLimit};
 pub use node::{Crash, NodeHandle, this_node};
 pub use simulation::{NotReached, Simulation};
 
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer, take_buffer};
-pub(crate) use clock::{now, recently, sleep_until, wall_clock};
+pub(crate) use clock::{coarse_now, now, sleep_until, wall_clock};
 pub(crate) use disk::directory::{
     DirLock, create_dir_all, denied, disk_space, exists, find_denied, list_dir, lock_file,
     read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,

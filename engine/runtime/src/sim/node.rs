@@ -11,7 +11,8 @@ use super::disk::DiskImage;
 use super::executor::HostId;
 use super::faults::DiskPlan;
 use super::world::Host;
-use crate::contract::{Shortages, Signal, Stalls};
+use crate::contract::{Signal, Stalls};
+use crate::descriptors::Shortages;
 
 /// A kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +53,8 @@ impl NodeHandle {
 
     /// Allows the node to open `count` more files than it has open now. `None`, the default,
     /// removes the limit.
-    pub fn leave_descriptors(&self, count: Option<u64>) {
-        self.host.disk.leave_descriptors(count);
+    pub fn limit_descriptors(&self, count: Option<u64>) {
+        self.host.disk.limit_descriptors(count);
     }
 
     /// Returns the number of disk operations submitted so far. Tests use it to choose a crash
@@ -83,15 +84,15 @@ impl NodeHandle {
     /// Durably inverts one byte of a file. The node may be running.
     ///
     /// Panics if the file has no such byte.
-    pub fn damage(&self, path: &Path, position: u64) {
-        self.host.disk.damage(path, position);
+    pub fn corrupt(&self, path: &Path, position: u64) {
+        self.host.disk.corrupt(path, position);
     }
 
     /// Sends the node a signal, which [`crate::next_signal`] returns.
     pub fn signal(&self, signal: Signal) {
         let signals = Rc::clone(&self.host.signals.borrow());
         // Excess signals are dropped, much as the kernel coalesces pending ones.
-        let _forgotten = signals.try_push(signal).err();
+        let _dropped = signals.try_push(signal).err();
     }
 
     /// Sets the number of shards for the node's next start.

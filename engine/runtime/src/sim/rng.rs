@@ -35,14 +35,14 @@ impl Rng {
 
     /// Returns a random number in `[0, bound)`. The bias is less than `bound` / 2^64.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is a number to draw");
+        assert!(bound > 0, "the range must not be empty");
         let wide = u128::from(self.next_u64()) * u128::from(bound);
         u64::try_from(wide >> 64).expect("the upper half fits")
     }
 
     /// Returns a random index into a list of `count` items.
     pub(crate) fn index(&mut self, count: usize) -> usize {
-        let bound = u64::try_from(count).expect("memory is addressed with 64 bits");
+        let bound = u64::try_from(count).expect("usize fits in u64");
         usize::try_from(self.below(bound)).expect("an index is below the count")
     }
 
@@ -52,10 +52,10 @@ impl Rng {
     }
 
     /// Returns a random duration in `[min, max]`, with nanosecond resolution.
-    pub(crate) fn duration(&mut self, least: Duration, most: Duration) -> Duration {
-        let span = most.saturating_sub(least).as_nanos();
+    pub(crate) fn duration(&mut self, min: Duration, max: Duration) -> Duration {
+        let span = max.saturating_sub(min).as_nanos();
         let span = u64::try_from(span).unwrap_or(u64::MAX - 1);
-        least + Duration::from_nanos(self.below(span + 1))
+        min + Duration::from_nanos(self.below(span + 1))
     }
 
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_kept_and_reached() {
+    fn values_cover_their_range_and_stay_within_it() {
         let mut rng = Rng::new(7);
         let mut seen = [0_u32; 5];
         for _ in 0..1000 {

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
@@ -16,23 +15,23 @@ use super::faults::NetworkPlan;
 use super::mesh::Mesh;
 use super::node::{Crash, NodeHandle};
 use super::world::{Host, World};
-use crate::mesh::MeshArm;
+use crate::mesh::MeshBackend;
 
 /// The maximum number of turns per call, which catches livelocks.
 const TURNS_MAX: u64 = 50_000_000;
 
 /// The timeout of [`Simulation::join`] and [`Simulation::block_on`], in virtual time.
-const PATIENCE: Duration = Duration::from_hours(30 * 24);
+const TIMEOUT: Duration = Duration::from_hours(30 * 24);
 
 /// The reason that a simulation stopped before its condition became true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReached {
     /// The virtual time limit was reached.
-    #[error("the virtual time is up")]
-    TimeUp,
+    #[error("the virtual time limit was reached")]
+    TimedOut,
     /// No task is ready and no event is scheduled, so no progress is possible.
-    #[error("every task waits for another")]
-    Quiet,
+    #[error("every task is blocked")]
+    Idle,
 }
 
 /// A seeded simulation of hosts, disks, a network and a clock, driven by the thread that owns it.
@@ -127,15 +126,15 @@ impl Simulation {
 
     /// Blocks traffic from one node to another, leaving the reverse direction unaffected. As with
     /// TCP retransmission, data sent in the meantime arrives once the link is restored.
-    pub fn cut(&self, from: &NodeHandle, to: &NodeHandle) {
+    pub fn cut_link(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();
         self.world.network.cut(from.id(), to.id(), now);
     }
 
     /// Undoes [`Simulation::cut_link`].
-    pub fn join_network(&self, from: &NodeHandle, to: &NodeHandle) {
+    pub fn restore_link(&self, from: &NodeHandle, to: &NodeHandle) {
         let now = self.world.executor.now();
-        self.world.network.join(from.id(), to.id(), now);
+        self.world.network.restore(from.id(), to.id(), now);
     }
 
     /// Stops polling a node's tasks. Its disk, the network and all clocks keep running.
@@ -146,14 +145,9 @@ impl Simulation {
     /// Undoes [`Simulation::pause`].
     pub fn resume(&self, node: &NodeHandle) {
         node.host.is_paused.set(false);
-        for task in node.host.held_back.take() {
+        for task in node.host.deferred.take() {
             self.world.executor.wake(task);
         }
-    }
-
-    /// Returns the address from which code of the test dials.
-    pub fn client_address(&self) -> IpAddr {
-        self.client.address.into()
     }
 
     /// Returns the virtual time.
@@ -172,7 +166,7 @@ impl Simulation {
         let end = self.world.executor.now() + duration;
         // Both reaching the limit and going idle are expected here.
         let _ended = self.drive(end, || false).err();
-        self.world.executor.pass_to(end);
+        self.world.executor.advance_to(end);
     }
 
     /// Runs until `condition` is true, checking it after every turn.
@@ -188,9 +182,9 @@ impl Simulation {
     ///
     /// Panics on a deadlock, or after 30 days of virtual time.
     pub fn join(&self, node: &NodeHandle) {
-        let ended = self.run_until(PATIENCE, || !node.is_running());
+        let ended = self.run_until(TIMEOUT, || !node.is_running());
         let name = node.name();
-        assert!(ended.is_ok(), "{name} does not end: {ended:?}");
+        assert!(ended.is_ok(), "{name} did not stop: {ended:?}");
     }
 
     /// Runs a future to completion on a separate client host.
@@ -204,7 +198,7 @@ impl Simulation {
         let mut future = pin!(future);
         let waker = self.world.executor.waker(MAIN);
         waker.wake_by_ref();
-        let limit = self.world.executor.now() + PATIENCE;
+        let limit = self.world.executor.now() + TIMEOUT;
         for _ in 0..TURNS_MAX {
             match self.world.executor.next_turn(limit) {
                 Some(Turn::Poll(MAIN)) => {
@@ -214,12 +208,12 @@ impl Simulation {
                         return output;
                     }
                 }
-                Some(turn) => self.take(turn),
+                Some(turn) => self.execute(turn),
                 None => break,
             }
         }
-        let reason = self.stopped();
-        unreachable!("seed {}: the future does not end: {reason}", self.seed)
+        let reason = self.stop_reason();
+        unreachable!("seed {}: the future did not complete: {reason}", self.seed)
     }
 
     fn start<Q, R, M, F>(&self, node: &NodeHandle, main: M)
@@ -234,11 +228,11 @@ impl Simulation {
         // signals.
         stop(&self.world, |owner| owner.host == host.id);
         host.is_paused.set(false);
-        host.held_back.take();
-        host.signals.replace(Host::no_signals());
+        host.deferred.take();
+        host.signals.replace(Host::new_signal_queue());
         let shards = host.shards.get();
-        let life = host.lives.get() + 1;
-        host.lives.set(life);
+        let generation = host.starts.get() + 1;
+        host.starts.set(generation);
         host.running.set(shards);
         for end in Mesh::<Q, R>::ends(shards) {
             let owner = Owner {
@@ -246,22 +240,22 @@ impl Simulation {
                 shard: end.id(),
             };
             let _entered = Context::new(&self.world, owner).enter();
-            let body = main(crate::Mesh(MeshArm::Sim(end)));
+            let body = main(crate::Mesh(MeshBackend::Sim(end)));
             let (ending, world) = (Rc::clone(host), Rc::clone(&self.world));
-            let whole = async move {
+            let task = async move {
                 body.await;
                 ending.running.set(ending.running.get() - 1);
                 // When `main` returns, the shard's remaining tasks are cancelled.
                 let stopping = Rc::clone(&world);
                 let end = move || {
-                    if ending.lives.get() == life {
+                    if ending.starts.get() == generation {
                         stop(&stopping, |other| other == owner);
                     }
                 };
                 let end = Event::Run(Box::new(end));
                 world.executor.schedule(Duration::ZERO, end);
             };
-            self.world.executor.add(owner, Box::pin(whole));
+            self.world.executor.add(owner, Box::pin(task));
         }
     }
 
@@ -275,26 +269,26 @@ impl Simulation {
                 return Ok(());
             }
             match self.world.executor.next_turn(limit) {
-                Some(turn) => self.take(turn),
-                None => return Err(self.stopped()),
+                Some(turn) => self.execute(turn),
+                None => return Err(self.stop_reason()),
             }
         }
-        unreachable!("seed {}: {TURNS_MAX} turns without an end", self.seed)
+        unreachable!("seed {}: still running after {TURNS_MAX} turns", self.seed)
     }
 
-    fn stopped(&self) -> NotReached {
-        if self.world.executor.is_quiet() {
-            NotReached::Quiet
+    fn stop_reason(&self) -> NotReached {
+        if self.world.executor.is_idle() {
+            NotReached::Idle
         } else {
-            NotReached::TimeUp
+            NotReached::TimedOut
         }
     }
 
     /// Executes one turn.
-    fn take(&self, turn: Turn) {
+    fn execute(&self, turn: Turn) {
         match turn {
-            Turn::Happen(Event::Wake(waker)) => waker.wake(),
-            Turn::Happen(Event::Run(work)) => work(),
+            Turn::Fire(Event::Wake(waker)) => waker.wake(),
+            Turn::Fire(Event::Run(work)) => work(),
             Turn::Poll(task) => self.poll(task),
         }
     }
@@ -306,7 +300,7 @@ impl Simulation {
         };
         let host = self.world.host(owner.host);
         if host.is_paused.get() {
-            host.held_back.borrow_mut().push(task);
+            host.deferred.borrow_mut().push(task);
             drop(executor.put_back(task, future));
             return;
         }
@@ -347,9 +341,9 @@ impl Drop for Simulation {
 
 /// Drops the tasks of all matching owners, each in its own context. It repeats because a drop can
 /// spawn new tasks.
-fn stop(world: &Rc<World>, of: impl Fn(Owner) -> bool) {
+fn stop(world: &Rc<World>, matches: impl Fn(Owner) -> bool) {
     loop {
-        let removed = world.executor.remove_all(&of);
+        let removed = world.executor.remove_all(&matches);
         if removed.is_empty() {
             return;
         }
@@ -368,7 +362,7 @@ mod tests {
     use crate::{AlignedBuffer, File, OpenMode, Queue, sleep, spawn};
 
     #[test]
-    fn a_simulation_that_ends_in_the_middle_leaves_nothing_behind() {
+    fn dropping_a_running_simulation_frees_everything() {
         let simulation = Simulation::new(9);
         let main = |_mesh: crate::Mesh<(), ()>| async {
             let file = File::open(Path::new("/f"), OpenMode::Create).await;
@@ -385,7 +379,7 @@ mod tests {
         let world = Rc::downgrade(&simulation.world);
         for _ in 0..100 {
             let reached = simulation.run_until(Duration::from_micros(777), || false);
-            assert_eq!(reached, Err(NotReached::TimeUp));
+            assert_eq!(reached, Err(NotReached::TimedOut));
         }
         assert!(node.is_running());
         drop(simulation);

@@ -52,9 +52,9 @@ impl<T> Future for Task<T> {
             }
             Progress::Done(_) => match std::mem::replace(&mut *progress, Progress::Taken) {
                 Progress::Done(output) => Poll::Ready(output),
-                _ => unreachable!("it was just seen to be done"),
+                _ => unreachable!("the state was just matched as `Done`"),
             },
-            Progress::Taken => unreachable!("polled after it was ready"),
+            Progress::Taken => unreachable!("polled after completion"),
         }
     }
 }

@@ -8,7 +8,8 @@ use std::rc::Rc;
 use super::disk::Disk;
 use super::executor::{Executor, HostId, TaskId};
 use super::network::Network;
-use crate::contract::{Shortages, Signal};
+use crate::contract::Signal;
+use crate::descriptors::Shortages;
 use crate::queue::LocalQueue;
 
 /// The maximum number of pending signals per node.
@@ -29,13 +30,13 @@ pub(crate) struct Host {
     pub(crate) shards: Cell<u16>,
     pub(crate) power_failures: Cell<u64>,
     /// The number of processes that have been started on this host.
-    pub(crate) lives: Cell<u64>,
+    pub(crate) starts: Cell<u64>,
     /// The number of shards whose `main` is still running.
     pub(crate) running: Cell<u16>,
     pub(crate) shortages: Rc<Shortages>,
     pub(crate) is_paused: Cell<bool>,
     /// Tasks that became ready while the host was paused.
-    pub(crate) held_back: RefCell<Vec<TaskId>>,
+    pub(crate) deferred: RefCell<Vec<TaskId>>,
     port_next: Cell<u16>,
 }
 
@@ -48,20 +49,20 @@ impl Host {
             address: Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + number),
             disk: Rc::new(Disk::new()),
             clock_offset_ms: Cell::new(0),
-            signals: RefCell::new(Self::no_signals()),
+            signals: RefCell::new(Self::new_signal_queue()),
             shards: Cell::new(0),
             power_failures: Cell::new(0),
-            lives: Cell::new(0),
+            starts: Cell::new(0),
             running: Cell::new(0),
             shortages: Rc::new(Shortages::new()),
             is_paused: Cell::new(false),
-            held_back: RefCell::default(),
+            deferred: RefCell::default(),
             port_next: Cell::new(EPHEMERAL_PORT_FIRST),
         }
     }
 
     /// Creates an empty signal queue for a new process.
-    pub(crate) fn no_signals() -> Rc<LocalQueue<Signal>> {
+    pub(crate) fn new_signal_queue() -> Rc<LocalQueue<Signal>> {
         Rc::new(LocalQueue::new(SIGNALS_MAX))
     }
 

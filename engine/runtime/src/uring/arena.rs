@@ -3,10 +3,7 @@
 //! For a direct write, the kernel looks up and pins every page of the buffer and passes the device
 //! one segment per page. A buffer within a huge page needs only one segment.
 
-#![expect(
-    unsafe_code,
-    reason = "blocks of one mapping, each lent to one owner at a time"
-)]
+#![expect(unsafe_code, reason = "hands out disjoint slices of one mapping")]
 
 use std::cell::RefCell;
 use std::io;
@@ -32,7 +29,7 @@ pub(super) struct Arena {
 impl Arena {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
-            memory: sys::Mapping::of_huge_pages(SIZE)?,
+            memory: sys::Mapping::with_huge_pages(SIZE)?,
             free: RefCell::new(std::iter::once(0..SIZE).collect()),
         })
     }
@@ -53,7 +50,7 @@ impl Arena {
         })
     }
 
-    fn give(&self, mut range: Range<usize>) {
+    fn release(&self, mut range: Range<usize>) {
         let mut free = self.free.borrow_mut();
         let index = free.partition_point(|other| other.start < range.start);
         if let Some(next) = free.get(index)
@@ -94,7 +91,7 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        self.arena.give(self.range.clone());
+        self.arena.release(self.range.clone());
     }
 }
 
@@ -107,7 +104,7 @@ mod tests {
     const KIB: usize = 1024;
 
     #[test]
-    fn blocks_are_whole_and_the_rest_is_kept() {
+    fn blocks_are_disjoint_and_coalesce_when_freed() {
         let arena = Rc::new(Arena::new().unwrap());
         let (mut a, mut b) = (arena.take(64 * KIB).unwrap(), arena.take(4 * KIB).unwrap());
         a.as_mut_slice().fill(1);

@@ -18,11 +18,11 @@ impl AlignedBuffer {
     /// Allocates a buffer with stale content, from the arena if possible.
     pub(super) fn take(arena: &Rc<Arena>, len: usize) -> Self {
         let block = arena.take(len);
-        block.map_or_else(|| Self::of_heap(len), Self::Arena)
+        block.map_or_else(|| Self::from_heap(len), Self::Arena)
     }
 
     /// Allocates a buffer outside the arena.
-    pub(super) fn of_heap(len: usize) -> Self {
+    pub(super) fn from_heap(len: usize) -> Self {
         Self::Heap(glommio::allocate_dma_buffer(len))
     }
 
@@ -50,7 +50,7 @@ pub(crate) struct ReadBuffer {
 
 impl ReadBuffer {
     /// Selects `len` bytes starting at `skip`, clamped to the `filled` bytes that were read.
-    pub(super) fn cut(blocks: AlignedBuffer, filled: usize, skip: usize, len: usize) -> Self {
+    pub(super) fn trimmed(blocks: AlignedBuffer, filled: usize, skip: usize, len: usize) -> Self {
         let end = skip.saturating_add(len).min(filled);
         Self {
             blocks: Rc::new(blocks),
@@ -60,6 +60,6 @@ impl ReadBuffer {
 
     pub(crate) fn as_slice(&self) -> &[u8] {
         let content = self.blocks.as_slice().get(self.range.clone());
-        content.expect("cut to what is there")
+        content.expect("the range was clamped to the buffer")
     }
 }

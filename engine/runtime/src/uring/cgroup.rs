@@ -11,8 +11,8 @@ pub(super) const ROOT: &str = "/sys/fs/cgroup";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
-    First,
-    Second,
+    V1,
+    V2,
 }
 
 pub(super) fn own_groups() -> String {
@@ -31,22 +31,19 @@ pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(V
             continue;
         };
         let (version, mount) = if controllers.is_empty() {
-            (Version::Second, root.to_owned())
+            (Version::V2, root.to_owned())
         } else if controllers.split(',').any(|name| name == controller) {
             // Controllers in one hierarchy share a mount point, which is named after all of them or
             // one of them.
             let joint = Some(root.join(controllers)).filter(|joint| joint.is_dir());
-            (
-                Version::First,
-                joint.unwrap_or_else(|| root.join(controller)),
-            )
+            (Version::V1, joint.unwrap_or_else(|| root.join(controller)))
         } else {
             continue;
         };
         // In a container, the path may not exist under the mount point. The mount's root is then
         // the process's own cgroup, and it is included as the last ancestor.
-        let above = Path::new(path.trim_start_matches('/')).ancestors();
-        found.extend(above.map(|group| (version, mount.join(group))));
+        let ancestors = Path::new(path.trim_start_matches('/')).ancestors();
+        found.extend(ancestors.map(|group| (version, mount.join(group))));
     }
     found
 }
@@ -55,8 +52,8 @@ pub(super) fn directories(root: &Path, groups: &str, controller: &str) -> Vec<(V
 pub(crate) fn memory_limit() -> Option<ByteCount> {
     let machine = fs::read_to_string("/proc/meminfo").ok();
     let machine = machine.as_deref().and_then(machine_memory);
-    let of_groups = lowest_memory_limit(Path::new(ROOT), &own_groups());
-    machine.into_iter().chain(of_groups).min()
+    let cgroups = lowest_memory_limit(Path::new(ROOT), &own_groups());
+    machine.into_iter().chain(cgroups).min()
 }
 
 fn machine_memory(meminfo: &str) -> Option<ByteCount> {
@@ -74,9 +71,9 @@ fn lowest_memory_limit(root: &Path, groups: &str) -> Option<ByteCount> {
         .into_iter()
         .flat_map(|(version, directory)| {
             let names: &[&str] = match version {
-                Version::First => &["memory.limit_in_bytes"],
+                Version::V1 => &["memory.limit_in_bytes"],
                 // Above `memory.high` the kernel throttles the process.
-                Version::Second => &["memory.max", "memory.high"],
+                Version::V2 => &["memory.max", "memory.high"],
             };
             names.iter().map(move |name| directory.join(name))
         });
@@ -89,9 +86,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_memory_limit_of_either_version_counts() {
-        let root =
-            std::env::temp_dir().join(format!("riverrun-memory-limit-{}", std::process::id()));
+    fn the_lowest_memory_limit_applies_in_v1_and_v2() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
         for (path, content) in [
             ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
             ("memory/a/memory.limit_in_bytes", "536870912\n"),
@@ -105,7 +102,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, content).unwrap();
         }
-        let limit = |groups| lowest_memory_limit(&root, groups);
+        let limit = |groups| lowest_memory_limit(root, groups);
         assert_eq!(
             limit("4:memory:/a/b\n1:cpu:/\n0::/"),
             Some(ByteCount::mib(512))
@@ -113,7 +110,6 @@ mod tests {
         assert_eq!(limit("0::/pod/node"), Some(ByteCount::mib(256)));
         assert_eq!(limit("0::/throttled"), Some(ByteCount::mib(128)));
         assert_eq!(limit("0::/free"), None);
-        fs::remove_dir_all(&root).unwrap();
         assert_eq!(
             machine_memory("MemTotal:    2048 kB\n"),
             Some(ByteCount::mib(2))

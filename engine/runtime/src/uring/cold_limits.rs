@@ -5,7 +5,7 @@ use types::ByteCount;
 use crate::semaphore::Semaphore;
 
 /// The maximum number of reads in flight.
-const UNDER_WAY_MAX: u64 = 4;
+const IN_FLIGHT_MAX: u64 = 4;
 
 /// The maximum number of files open for direct reads. Beyond it, connections read through the page
 /// cache.
@@ -16,22 +16,22 @@ pub(super) const FILES_MAX: u64 = 32;
 const MEMORY_MAX: ByteCount = ByteCount::mib(16);
 
 /// The maximum number of fallback reads through the page cache that are held in memory.
-const BY_HELPER_MAX: u64 = 16;
+const BUFFERED_READS_MAX: u64 = 16;
 
 pub(super) struct ColdLimits {
     pub(super) memory: Semaphore,
-    pub(super) under_way: Semaphore,
+    pub(super) in_flight: Semaphore,
     pub(super) files: Semaphore,
-    pub(super) by_helper: Semaphore,
+    pub(super) buffered_reads: Semaphore,
 }
 
 impl ColdLimits {
     pub(super) fn new() -> Self {
         Self {
             memory: Semaphore::new(MEMORY_MAX.0),
-            under_way: Semaphore::new(UNDER_WAY_MAX),
+            in_flight: Semaphore::new(IN_FLIGHT_MAX),
             files: Semaphore::new(FILES_MAX),
-            by_helper: Semaphore::new(BY_HELPER_MAX),
+            buffered_reads: Semaphore::new(BUFFERED_READS_MAX),
         }
     }
 }

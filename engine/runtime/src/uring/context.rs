@@ -4,6 +4,9 @@
 
 use std::cell::{Cell, OnceCell};
 use std::future;
+use std::future::poll_fn;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,15 +17,16 @@ use super::arena::Arena;
 use super::buffer::AlignedBuffer;
 use super::cold_limits::ColdLimits;
 use super::disk::DiskRing;
-use super::heartbeat::Heartbeat;
 use super::io_polls::IoPolls;
-use super::poller::Poller;
+use super::poller::{Poller, Registration};
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
-use super::signal::Signals;
+use super::sys;
 use super::timers::Timers;
 use super::turn::Turn;
-use crate::contract::{Queue, Shortages, Signal, Stalls};
+use super::watchdog::Heartbeat;
+use crate::contract::{Queue, Signal, Stalls};
+use crate::descriptors::Shortages;
 
 /// The components of one shard, which live as long as its thread.
 pub(super) struct ShardContext {
@@ -54,7 +58,7 @@ impl ShardContext {
     /// Installs this as the current thread's context. Panics if it already has one.
     pub(super) fn install(self) {
         let fresh = CONTEXT.with(|context| context.set(self).is_ok());
-        assert!(fresh, "a thread is one shard, once");
+        assert!(fresh, "the thread already has a shard context");
     }
 
     pub(super) fn queue(&self, queue: Queue) -> TaskQueueHandle {
@@ -70,22 +74,22 @@ impl ShardContext {
 /// Calls a function with the current shard's context.
 ///
 /// Panics outside a shard, or before the shard's executor is running.
-pub(super) fn with<T>(use_it: impl FnOnce(&ShardContext) -> T) -> T {
-    CONTEXT.with(|context| use_it(context.get().expect("a shard's thread has its context")))
+pub(super) fn with<T>(f: impl FnOnce(&ShardContext) -> T) -> T {
+    CONTEXT.with(|context| f(context.get().expect("must be called on a shard's thread")))
 }
 
 /// Records that a task is being polled on this shard.
-pub(super) fn note_poll() {
+pub(super) fn record_poll() {
     CONTEXT.with(|context| {
         // The context is missing during the first poll of the task that installs it.
         if let Some(context) = context.get() {
-            context.turn.note_poll();
+            context.turn.record_poll();
         }
     });
 }
 
 /// Records that this thread's executor has stopped.
-pub(super) fn note_end() {
+pub(super) fn record_end() {
     ENDED.set(true);
 }
 
@@ -95,7 +99,7 @@ pub(super) fn has_ended() -> bool {
 }
 
 /// Returns the time at which the shard's current turn began.
-pub(crate) fn recently() -> Monotonic {
+pub(crate) fn coarse_now() -> Monotonic {
     with(|context| context.turn.began())
 }
 
@@ -123,5 +127,53 @@ pub(crate) async fn next_signal() -> Signal {
             tracing::warn!(%error, "cannot handle signals; use SIGKILL to stop the process");
             future::pending().await
         }
+    }
+}
+
+/// The size of `struct signalfd_siginfo`, whose first four bytes are the signal number.
+const SIGINFO_SIZE: usize = 128;
+
+/// The signalfd through which shard 0 receives signals.
+pub(super) struct Signals {
+    descriptor: OwnedFd,
+    registration: Registration,
+}
+
+impl Signals {
+    /// Opens the signalfd. The launcher has already blocked the signals.
+    pub(super) fn open(poller: &Rc<Poller>) -> io::Result<Self> {
+        let descriptor = sys::signal_fd()?;
+        Ok(Self {
+            registration: Registration::new(poller, &descriptor)?,
+            descriptor,
+        })
+    }
+
+    async fn next(&self) -> io::Result<Signal> {
+        let mut record = [0; SIGINFO_SIZE];
+        loop {
+            match sys::read(self.descriptor.as_fd(), &mut record) {
+                Ok(_) => {
+                    if let Some(signal) = parse_signal(&record) {
+                        return Ok(signal);
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.registration.read_blocked();
+                    poll_fn(|context| self.registration.poll_readable(context)).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn parse_signal(record: &[u8]) -> Option<Signal> {
+    let number = record.first_chunk().copied().map(i32::from_ne_bytes)?;
+    match number {
+        libc::SIGTERM => Some(Signal::Terminate),
+        libc::SIGINT => Some(Signal::Interrupt),
+        libc::SIGHUP => Some(Signal::HangUp),
+        _ => None,
     }
 }

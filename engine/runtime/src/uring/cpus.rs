@@ -25,21 +25,21 @@ pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
 fn quota(root: &Path, groups: &str) -> Option<usize> {
     let directories = cgroup::directories(root, groups, "cpu").into_iter();
     let quotas = directories.filter_map(|(version, directory)| match version {
-        Version::First => first_version(&directory),
-        Version::Second => second_version(&directory),
+        Version::V1 => v1_quota(&directory),
+        Version::V2 => v2_quota(&directory),
     });
     usize::try_from(quotas.min()?).ok()
 }
 
 /// Parses `cpu.max`, which has the quota (or `max`) and the period, in microseconds.
-fn second_version(directory: &Path) -> Option<u64> {
+fn v2_quota(directory: &Path) -> Option<u64> {
     let text = fs::read_to_string(directory.join("cpu.max")).ok()?;
     let mut fields = text.split_whitespace();
     cores(fields.next()?, fields.next()?)
 }
 
 /// Parses `cpu.cfs_quota_us` (-1 if unlimited) and `cpu.cfs_period_us`.
-fn first_version(directory: &Path) -> Option<u64> {
+fn v1_quota(directory: &Path) -> Option<u64> {
     let quota = fs::read_to_string(directory.join("cpu.cfs_quota_us")).ok()?;
     let period = fs::read_to_string(directory.join("cpu.cfs_period_us")).ok()?;
     cores(quota.trim(), period.trim())
@@ -63,15 +63,7 @@ mod tests {
     }
 
     fn in_fresh_root(test: impl FnOnce(&Path)) {
-        let name = format!(
-            "cgroups-{}-{:?}",
-            std::process::id(),
-            std::thread::current().id()
-        );
-        let root = std::env::temp_dir().join(name);
-        fs::create_dir_all(&root).unwrap();
-        test(&root);
-        fs::remove_dir_all(&root).unwrap();
+        test(tempfile::tempdir().unwrap().path());
     }
 
     #[test]
@@ -85,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_quota_above_a_second_version_group_counts() {
+    fn the_lowest_quota_of_a_v2_cgroup_and_its_ancestors_applies() {
         in_fresh_root(|root| {
             write(root, "service/cpu.max", "150000 100000\n");
             write(root, "service/broker/cpu.max", "max 100000\n");
@@ -104,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_version_group_is_found_under_its_controllers() {
+    fn a_v1_cgroup_is_found_under_its_controllers() {
         in_fresh_root(|root| {
             write(root, "cpu,cpuacct/job/cpu.cfs_quota_us", "300000\n");
             write(root, "cpu,cpuacct/job/cpu.cfs_period_us", "100000\n");

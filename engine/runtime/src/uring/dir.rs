@@ -4,13 +4,14 @@
 use std::ffi::OsString;
 use std::fs::{self, TryLockError};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use types::ByteCount;
 
 use super::{sys, task};
-use crate::contract::{DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
+use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, is_disk_full};
 use crate::descriptors;
 
 /// Creates a directory and its missing parents, and syncs the parent of each new directory.
@@ -115,7 +116,7 @@ pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Resul
         if let Err(error) = replaced {
             // Remove the temporary file, because it would waste space on a full disk. The next
             // attempt recreates it.
-            let _left_behind = fs::remove_file(&temporary);
+            let _ignored = fs::remove_file(&temporary);
             return Err(error);
         }
         sync(parent_of(path))
@@ -125,8 +126,8 @@ pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Resul
 
 fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = fs::File::create(path)?;
-    file.write_all(content).map_err(never_again)?;
-    file.sync_data().map_err(never_again)
+    file.write_all(content).map_err(non_retryable)?;
+    file.sync_data().map_err(non_retryable)
 }
 
 /// An advisory flock(2) lock, which the kernel releases when the descriptor is closed.
@@ -171,9 +172,9 @@ fn lock(mut file: fs::File, path: PathBuf) -> Result<DirLock, LockError> {
     }
     // Overwrite the previous ID in place, which needs no new space. If even that fails on a full
     // disk, the lock is held without an ID.
-    let number = format!("{}\n", std::process::id());
-    let written = file.write_all(number.as_bytes());
-    let written = written.and_then(|()| file.set_len(ByteCount::of(number.as_bytes()).0));
+    let pid_line = format!("{}\n", std::process::id());
+    let written = file.write_all(pid_line.as_bytes());
+    let written = written.and_then(|()| file.set_len(ByteCount::of(pid_line.as_bytes()).0));
     match written {
         Err(error) if !is_disk_full(&error) => return Err(error.into()),
         Ok(()) | Err(_) => {}
@@ -187,7 +188,7 @@ async fn on_path<T: Send + 'static>(
     work: impl Fn(&Path) -> io::Result<T> + Send + Sync + 'static,
 ) -> io::Result<T> {
     let work = Arc::new(work);
-    descriptors::opening(async || {
+    descriptors::retry_on_shortage(async || {
         let (path, work) = (path.to_owned(), Arc::clone(&work));
         task::offload(move || work(&path)).await
     })
@@ -196,12 +197,12 @@ async fn on_path<T: Send + 'static>(
 
 fn sync(directory: &Path) -> io::Result<()> {
     let directory = fs::File::open(directory)?;
-    directory.sync_all().map_err(never_again)
+    directory.sync_all().map_err(non_retryable)
 }
 
 /// Hides the raw error number, so that a step that must not be repeated, such as a sync, is never
 /// retried as a descriptor shortage.
-fn never_again(error: io::Error) -> io::Error {
+fn non_retryable(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), error)
 }
 
@@ -220,4 +221,70 @@ fn not_utf8(name: &OsString) -> io::Error {
 fn too_large(size: u64, size_max: ByteCount) -> io::Error {
     let message = format!("{size} bytes, at most {} are expected", size_max.0);
     io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
+/// The depth of a data directory: `logs/<log>/<file>`.
+const DEPTH_MAX: u32 = 3;
+
+/// A root-only directory that `mkfs` creates in every ext4 file system.
+const LOST_AND_FOUND: &str = "lost+found";
+
+pub(crate) async fn denied(path: &Path) -> io::Result<Option<Denied>> {
+    first_denied(path, 0).await
+}
+
+pub(crate) async fn find_denied(directory: &Path) -> io::Result<Option<Denied>> {
+    first_denied(directory, 1).await
+}
+
+async fn first_denied(path: &Path, depth: u32) -> io::Result<Option<Denied>> {
+    let path = path.to_owned();
+    let found = task::offload(move || scan_denied(&path, depth)).await?;
+    Ok(found.into_iter().next())
+}
+
+pub(crate) fn denied_below(directory: &Path) -> io::Result<Vec<Denied>> {
+    scan_denied(directory, DEPTH_MAX)
+}
+
+fn scan_denied(path: &Path, depth: u32) -> io::Result<Vec<Denied>> {
+    let metadata = fs::metadata(path)?;
+    let is_dir = metadata.is_dir();
+    match sys::check_access(path, is_dir) {
+        Ok(()) => {}
+        Err(source) if is_denial(&source) => {
+            return Ok(vec![Denied {
+                path: path.to_owned(),
+                owner: metadata.uid(),
+                user: sys::user(),
+                source,
+            }]);
+        }
+        Err(error) => return Err(error),
+    }
+    let mut found = Vec::new();
+    if !is_dir || depth == 0 {
+        return Ok(found);
+    }
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_name() == LOST_AND_FOUND {
+            continue;
+        }
+        match scan_denied(&entry.path(), depth - 1) {
+            Ok(more) => found.extend(more),
+            // A running node may remove files during the scan.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    found.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(found)
+}
+
+fn is_denial(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+    )
 }

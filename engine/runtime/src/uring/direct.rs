@@ -50,9 +50,9 @@ impl DirectFile {
             .map(block_ceil)
             .ok_or(io::ErrorKind::InvalidInput)?;
         let size = usize::try_from(end).map_err(io::Error::other)?;
-        let buffer = AlignedBuffer::of_heap(size);
+        let buffer = AlignedBuffer::from_heap(size);
         let (blocks, filled) = disk_ring().read(&self.0, buffer, start).await?;
-        Ok(ReadBuffer::cut(blocks, filled, skip, len))
+        Ok(ReadBuffer::trimmed(blocks, filled, skip, len))
     }
 
     /// Writes `buffer[from..]` at `position + from`. Returns the buffer and the number of bytes
@@ -77,7 +77,7 @@ impl DirectFile {
 
     pub(super) async fn set_len(&self, len: u64) -> io::Result<()> {
         let truncating = self.0.truncate(len);
-        let truncating = context::with(|context| context.reactor.through(truncating));
+        let truncating = context::with(|context| context.reactor.track(truncating));
         Ok(truncating.await?)
     }
 
@@ -87,7 +87,7 @@ impl DirectFile {
             return Ok(());
         };
         let closing = file.close();
-        let closing = context::with(|context| context.reactor.through(closing));
+        let closing = context::with(|context| context.reactor.track(closing));
         closing.await?;
         Ok(())
     }

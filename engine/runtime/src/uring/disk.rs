@@ -7,7 +7,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "the kernel reads buffers that only this ring knows to be kept"
+    reason = "io_uring accesses buffers whose lifetime this module guarantees"
 )]
 
 use std::cell::RefCell;
@@ -44,7 +44,7 @@ pub(super) struct DiskRing {
     ring: RefCell<IoUring>,
     /// An eventfd that signals completions. The ring's own descriptor only becomes readable for
     /// completions that have already been posted.
-    bell: OwnedFd,
+    eventfd: OwnedFd,
     operations: RefCell<Operations>,
 }
 
@@ -77,24 +77,24 @@ impl DiskRing {
     pub(super) fn new() -> io::Result<Self> {
         // On Linux 6.1 and later, defer completions until this thread collects them, which avoids
         // interrupts. Fall back to a plain ring on older kernels.
-        let quiet = IoUring::builder()
+        let deferred = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_taskrun_flag()
             .build(ENTRIES);
-        let ring = quiet.or_else(|_| IoUring::new(ENTRIES))?;
-        let bell = sys::event_fd(0, libc::EFD_NONBLOCK)?;
-        ring.submitter().register_eventfd(bell.as_raw_fd())?;
+        let ring = deferred.or_else(|_| IoUring::new(ENTRIES))?;
+        let eventfd = sys::event_fd(0, libc::EFD_NONBLOCK)?;
+        ring.submitter().register_eventfd(eventfd.as_raw_fd())?;
         Ok(Self {
             ring: RefCell::new(ring),
-            bell,
+            eventfd,
             operations: RefCell::default(),
         })
     }
 
     /// Returns the eventfd to register with epoll for completion notifications.
-    pub(super) fn bell(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+    pub(super) fn eventfd(&self) -> BorrowedFd<'_> {
+        self.eventfd.as_fd()
     }
 
     /// Reads into a buffer. Returns the buffer and the number of bytes read.
@@ -176,10 +176,10 @@ impl DiskRing {
         let key = {
             let operations = &mut *self.operations.borrow_mut();
             let key = operations.slots.insert(slot);
-            let number = u64::try_from(key).expect("slots are counted in memory");
+            let user_data = u64::try_from(key).expect("usize fits in u64");
             operations
                 .unsubmitted
-                .push_back(entry.clone().user_data(number));
+                .push_back(entry.clone().user_data(user_data));
             operations.in_flight += 1;
             key
         };
@@ -263,13 +263,13 @@ impl Drop for DiskRing {
 }
 
 impl Operations {
-    fn finish(&mut self, number: u64, result: i32) {
+    fn finish(&mut self, user_data: u64, result: i32) {
         self.in_flight -= 1;
-        let key = usize::try_from(number).expect("numbers come from `begin`");
+        let key = usize::try_from(user_data).expect("the user data is a key from `begin`");
         let slot = self
             .slots
             .get_mut(key)
-            .expect("an operation is answered once, and has its slot until then");
+            .expect("an operation keeps its slot until it completes");
         match std::mem::replace(&mut slot.state, State::Done(result)) {
             State::Waiting(waker) => {
                 if let Some(waker) = waker {
@@ -277,7 +277,7 @@ impl Operations {
                 }
             }
             State::Abandoned => drop(self.slots.remove(key)),
-            State::Done(_) => unreachable!("an operation is answered once"),
+            State::Done(_) => unreachable!("an operation completes only once"),
         }
     }
 }
@@ -308,7 +308,7 @@ impl Future for Operation {
                     usize::try_from(*result).map_err(|_| io::Error::from_raw_os_error(-*result));
                 Poll::Ready((result, slot.buffer.take()))
             }
-            State::Abandoned => unreachable!("nobody waits any more"),
+            State::Abandoned => unreachable!("an abandoned operation is never polled"),
         }
     }
 }

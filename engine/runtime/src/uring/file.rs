@@ -14,7 +14,7 @@ use types::ByteCount;
 
 use super::buffer::{AlignedBuffer, ReadBuffer};
 use super::direct::DirectFile;
-use super::past_reads::PastReads;
+use super::residency::ReadHistory;
 use super::{context, residency, sys, task};
 use crate::contract::{OpenMode, Queue, Synced};
 use crate::descriptors;
@@ -26,7 +26,7 @@ const CREATE_PERMISSIONS: u32 = 0o640;
 const FILL_SIZE: u64 = 128 * 1024;
 
 /// The value of `filling_at` when no fill is running. No file is this large.
-const NOWHERE: u64 = u64::MAX;
+const NOT_FILLING: u64 = u64::MAX;
 
 thread_local! {
     /// A scratch buffer for reads whose only purpose is to populate the page cache.
@@ -48,7 +48,7 @@ impl File {
     /// both refer to the same inode.
     pub(crate) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         let mode = Cell::new(mode);
-        descriptors::opening(async || {
+        descriptors::retry_on_shortage(async || {
             let reader = task::offload({
                 let (path, mode) = (path.to_owned(), mode.get());
                 move || FileReader::open(&path, mode)
@@ -130,7 +130,7 @@ impl File {
         } else {
             let path = format!("/proc/self/fd/{}", self.reader.file().as_raw_fd());
             let open = async || fs::OpenOptions::new().write(true).open(&path);
-            let opened = descriptors::opening(open).await?;
+            let opened = descriptors::retry_on_shortage(open).await?;
             self.cached.get_or_init(|| opened)
         };
         cached.write_at(bytes, position)
@@ -165,7 +165,7 @@ impl File {
     /// Returns the size using fstat(2). glommio looks it up by path, which fails after a rename.
     #[expect(
         clippy::unused_async,
-        reason = "the contract of both arms; the simulator waits here"
+        reason = "the backend interface makes this method async"
     )]
     pub(crate) async fn size(&self) -> io::Result<u64> {
         Ok(self.reader.file().metadata()?.len())
@@ -205,21 +205,21 @@ pub(crate) struct FileReader(Arc<Readable>);
 
 struct Readable {
     file: fs::File,
-    past_reads: PastReads,
+    history: ReadHistory,
     /// The position that is being read into the page cache, or [`NOT_FILLING`].
     filling_at: AtomicU64,
 }
 
 /// The exclusive right to read parts of a file into the page cache.
-pub(super) struct Filling<'a>(&'a FileReader);
+pub(super) struct FillGuard<'a>(&'a FileReader);
 
-impl Drop for Filling<'_> {
+impl Drop for FillGuard<'_> {
     fn drop(&mut self) {
-        self.0.0.filling_at.store(NOWHERE, Ordering::Release);
+        self.0.0.filling_at.store(NOT_FILLING, Ordering::Release);
     }
 }
 
-impl Filling<'_> {
+impl FillGuard<'_> {
     /// Reads a range into the page cache on a helper thread.
     pub(super) async fn fill(&self, position: u64, length: u64) -> io::Result<()> {
         let end = position + length;
@@ -228,10 +228,10 @@ impl Filling<'_> {
             let size = FILL_SIZE.min(end - next);
             self.0.0.filling_at.store(next, Ordering::Release);
             // These reads share the in-flight limit with direct reads.
-            let turn = context::with(|context| context.cold.under_way.acquire(1)).await;
+            let permit = context::with(|context| context.cold.in_flight.acquire(1)).await;
             let reader = self.0.clone();
             task::offload(move || reader.fill_now(next, size)).await?;
-            drop(turn);
+            drop(permit);
             next += size;
         }
         Ok(())
@@ -254,8 +254,8 @@ impl FileReader {
             .open(path)?;
         Ok(Self(Arc::new(Readable {
             file,
-            past_reads: PastReads::new(),
-            filling_at: AtomicU64::new(NOWHERE),
+            history: ReadHistory::new(),
+            filling_at: AtomicU64::new(NOT_FILLING),
         })))
     }
 
@@ -281,29 +281,29 @@ impl FileReader {
     }
 
     /// Records a read of a range that missed the page cache, and returns whether the range is hot.
-    pub(super) fn note_read(&self, position: u64, length: u64) -> bool {
-        self.0.past_reads.note(position, length)
+    pub(super) fn record_read(&self, position: u64, length: u64) -> bool {
+        self.0.history.record(position, length)
     }
 
     /// Returns whether a range may have pages that are in the page cache but still being read from
     /// disk.
     pub(super) fn is_filling(&self, position: u64, length: u64) -> bool {
         let at = self.0.filling_at.load(Ordering::Acquire);
-        at != NOWHERE && at < position + length && position < at + FILL_SIZE
+        at != NOT_FILLING && at < position + length && position < at + FILL_SIZE
     }
 
     /// Starts a page cache fill at `position`. Returns `None` if another fill is running.
-    pub(super) fn begin_filling(&self, position: u64) -> Option<Filling<'_>> {
+    pub(super) fn begin_filling(&self, position: u64) -> Option<FillGuard<'_>> {
         let (acquire, relaxed) = (Ordering::Acquire, Ordering::Relaxed);
-        let place = &self.0.filling_at;
-        let begun = place.compare_exchange(NOWHERE, position, acquire, relaxed);
+        let current = &self.0.filling_at;
+        let begun = current.compare_exchange(NOT_FILLING, position, acquire, relaxed);
         // `then_some` would construct and drop a guard on failure, which would end the other fill.
-        begun.is_ok().then(|| Filling(self))
+        begun.is_ok().then(|| FillGuard(self))
     }
 
     fn fill_now(&self, position: u64, length: u64) -> io::Result<()> {
         // Disable readahead, so that the kernel does not cache blocks beyond the written end.
-        sys::never_read_ahead(self.file().as_fd())?;
+        sys::disable_readahead(self.file().as_fd())?;
         FILL_BUFFER.with_borrow_mut(|buffer| {
             buffer.resize(ByteCount(FILL_SIZE).as_usize(), 0);
             let (buffer, _) = buffer.split_at_mut(ByteCount(length).as_usize());

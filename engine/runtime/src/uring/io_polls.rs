@@ -43,7 +43,7 @@ impl IoPolls {
     pub(super) fn next(self: &Rc<Self>) -> NextIoPoll {
         NextIoPoll {
             before: self.count.get(),
-            listed: None,
+            registered: None,
             polls: Rc::clone(self),
         }
     }
@@ -55,7 +55,7 @@ pub(super) struct NextIoPoll {
     /// The poll count when the wait began.
     before: u64,
     /// The registered waker, kept so that a spurious wake-up does not register the task twice.
-    listed: Option<Waker>,
+    registered: Option<Waker>,
     polls: Rc<IoPolls>,
 }
 
@@ -67,8 +67,8 @@ impl Future for NextIoPoll {
             return Poll::Ready(());
         }
         let waker = context.waker();
-        if !matches!(&self.listed, Some(listed) if listed.will_wake(waker)) {
-            self.listed = Some(waker.clone());
+        if !matches!(&self.registered, Some(registered) if registered.will_wake(waker)) {
+            self.registered = Some(waker.clone());
             self.polls.waiting.borrow_mut().push(waker.clone());
         }
         self.polls.pump.wake();

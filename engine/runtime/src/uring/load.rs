@@ -17,7 +17,7 @@ const BUSY_MAX: u8 = 75;
 
 /// The maximum number of connections admitted per window, since their load has not been measured
 /// yet.
-const TAKEN_MAX: u32 = 8;
+const ADMISSIONS_MAX: u32 = 8;
 
 /// A shard's published load.
 #[derive(Debug, Default)]
@@ -25,23 +25,23 @@ pub(in crate::uring) struct Load {
     /// The CPU usage in the last window, as a percentage.
     busy: AtomicU8,
     /// The number of admission attempts in the current window.
-    taken: AtomicU32,
+    admissions: AtomicU32,
 }
 
 impl Load {
     /// Returns whether the load is low enough to take more work.
-    pub(super) fn has_time(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.busy.load(Ordering::Relaxed) < BUSY_MAX
     }
 
     /// Returns whether the shard can take one more connection, and counts that connection.
-    pub(super) fn admits(&self) -> bool {
-        self.has_time() && self.taken.fetch_add(1, Ordering::Relaxed) < TAKEN_MAX
+    pub(super) fn try_admit(&self) -> bool {
+        self.has_capacity() && self.admissions.fetch_add(1, Ordering::Relaxed) < ADMISSIONS_MAX
     }
 
-    fn tell(&self, busy: u8) {
+    fn publish(&self, busy: u8) {
         self.busy.store(busy, Ordering::Relaxed);
-        self.taken.store(0, Ordering::Relaxed);
+        self.admissions.store(0, Ordering::Relaxed);
     }
 }
 
@@ -65,22 +65,22 @@ impl Gauge {
     /// Publishes the load if the current window has ended.
     ///
     /// This costs one comparison, plus one system call per [`WINDOW`].
-    pub(super) fn look(&self, now: Monotonic) {
-        let passed = now.since(self.began.get());
-        if passed < WINDOW {
+    pub(super) fn sample(&self, now: Monotonic) {
+        let elapsed = now.since(self.began.get());
+        if elapsed < WINDOW {
             return;
         }
         let ran = sys::thread_time();
-        let share = share(ran.saturating_sub(self.ran.replace(ran)), passed);
+        let percentage = percentage(ran.saturating_sub(self.ran.replace(ran)), elapsed);
         self.began.set(now);
-        self.load.tell(share);
+        self.load.publish(percentage);
     }
 }
 
-/// Returns `ran` as a percentage of `passed`.
-fn share(ran: Duration, passed: Duration) -> u8 {
-    let share = ran.as_nanos() * 100 / passed.as_nanos().max(1);
-    u8::try_from(share).unwrap_or(u8::MAX)
+/// Returns `ran` as a percentage of `elapsed`.
+fn percentage(ran: Duration, elapsed: Duration) -> u8 {
+    let percentage = ran.as_nanos() * 100 / elapsed.as_nanos().max(1);
+    u8::try_from(percentage).unwrap_or(u8::MAX)
 }
 
 #[cfg(test)]
@@ -88,30 +88,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_shard_and_one_that_has_just_taken_many_take_no_more() {
+    fn admission_is_limited_by_load_and_per_window() {
         let load = Load::default();
-        let admitted = (0..100).filter(|_| load.admits()).count();
+        let admitted = (0..100).filter(|_| load.try_admit()).count();
         assert_eq!(admitted, 8);
-        assert!(load.has_time());
-        load.tell(BUSY_MAX - 1);
-        assert!(load.admits());
-        load.tell(BUSY_MAX);
-        assert!(!load.has_time() && !load.admits());
+        assert!(load.has_capacity());
+        load.publish(BUSY_MAX - 1);
+        assert!(load.try_admit());
+        load.publish(BUSY_MAX);
+        assert!(!load.has_capacity() && !load.try_admit());
     }
 
     #[test]
-    fn the_thread_s_own_time_is_measured() {
+    fn load_is_measured_from_thread_cpu_time() {
         let load = Arc::new(Load::default());
         let gauge = Gauge::new(Arc::clone(&load));
         let at = |ms| Monotonic::from_start(Duration::from_millis(ms));
-        gauge.look(at(1_000));
+        gauge.sample(at(1_000));
         // The thread used almost no CPU time during this fake hour.
-        gauge.look(at(3_600_000));
+        gauge.sample(at(3_600_000));
         assert_eq!(load.busy.load(Ordering::Relaxed), 0);
         let begin = sys::thread_time();
         while sys::thread_time().saturating_sub(begin) < Duration::from_millis(20) {}
-        gauge.look(at(3_600_020 + 80));
+        gauge.sample(at(3_600_020 + 80));
         assert!(load.busy.load(Ordering::Relaxed) >= 20);
-        assert_eq!(share(Duration::from_millis(50), WINDOW), 50);
+        assert_eq!(percentage(Duration::from_millis(50), WINDOW), 50);
     }
 }

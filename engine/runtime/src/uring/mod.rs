@@ -28,13 +28,10 @@
 //! Two rules apply to callers and are documented on the public types: prefer racing futures to
 //! cancelling tasks, and assume that a dropped write may have taken effect.
 
-mod access;
 mod arena;
-mod boot;
 mod buffer;
 mod cgroup;
 mod clock;
-mod cold;
 mod cold_limits;
 mod context;
 mod cpus;
@@ -42,12 +39,9 @@ mod dir;
 mod direct;
 mod disk;
 mod file;
-mod heartbeat;
 mod io_polls;
-mod limits;
 mod load;
 mod mesh;
-mod past_reads;
 mod poller;
 mod preflight;
 mod pump;
@@ -56,7 +50,6 @@ mod reactor;
 mod residency;
 mod send_file;
 mod shard;
-mod signal;
 mod slots;
 mod stream;
 mod sys;
@@ -69,22 +62,19 @@ mod watchdog;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use access::{denied, denied_below, find_denied};
-pub(crate) use boot::boot_id;
 pub(crate) use buffer::{AlignedBuffer, ReadBuffer};
 pub(crate) use cgroup::memory_limit;
-pub(crate) use clock::{fill_random, now, wall_clock};
-pub(crate) use context::{next_signal, recently, shortages, stalls, take_buffer};
+pub(crate) use clock::{boot_id, fill_random, now, wall_clock};
+pub(crate) use context::{coarse_now, next_signal, shortages, stalls, take_buffer};
 pub(crate) use cpus::allowed_cpus;
 pub(crate) use dir::{
-    DirLock, create_dir_all, disk_space, exists, list_dir, lock_file, read_file, remove_dir_all,
-    remove_file, rename, sync_dir, write_file_durably,
+    DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied, list_dir,
+    lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
 };
 pub(crate) use file::{File, FileReader};
-pub(crate) use limits::raise_limits;
 pub(crate) use mesh::{Mesh, Reply, Responder};
-pub(crate) use preflight::{direct_io, preflight};
+pub(crate) use preflight::{direct_io, preflight, raise_limits};
 pub(crate) use shard::launch;
-pub(crate) use sys::{hold_signals, register_memory_barrier};
+pub(crate) use sys::{block_signals, register_memory_barrier};
 pub(crate) use task::{Task, offload, sleep_until, spawn, yield_if_due};
 pub(crate) use tcp::{Accepted, Listener, ReadHalf, Traffic, WriteHalf, connect};

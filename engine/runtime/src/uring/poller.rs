@@ -22,7 +22,7 @@ use super::slots::Slots;
 use super::sys::{self, Event};
 
 /// The interval at which sockets are polled when no descriptor is available for waiting on them.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum number of events per `epoll_wait`.
 const EVENTS_MAX: usize = 256;
@@ -76,18 +76,18 @@ impl Poller {
     pub(super) fn collect(&self) -> usize {
         let count = sys::epoll_collect(self.epoll.as_fd(), &mut self.events.borrow_mut())
             .expect("an open epoll instance can be read");
-        self.notice(count);
+        self.notify(count);
         count
     }
 
     /// Blocks the thread for up to `timeout`, wakes the tasks of ready descriptors, and returns the
     /// number of events. Returns `None` if a signal or one of glommio's rings interrupted the wait.
-    pub(super) fn sleep(&self, longest: Duration) -> Option<usize> {
+    pub(super) fn sleep(&self, timeout: Duration) -> Option<usize> {
         let mut events = self.events.borrow_mut();
-        match sys::epoll_sleep(self.epoll.as_fd(), &mut events, longest) {
+        match sys::epoll_sleep(self.epoll.as_fd(), &mut events, timeout) {
             Ok(count) => {
                 drop(events);
-                self.notice(count);
+                self.notify(count);
                 Some(count)
             }
             Err(error) => {
@@ -98,7 +98,7 @@ impl Poller {
         }
     }
 
-    fn notice(&self, count: usize) {
+    fn notify(&self, count: usize) {
         let events = self.events.borrow();
         let sources = self.sources.borrow();
         for event in events.iter().take(count) {
@@ -106,7 +106,7 @@ impl Poller {
             // Closing a socket removes it from epoll, so the key should be current. A stale one
             // only causes a spurious wake-up.
             if let Some(source) = source {
-                source.notice(*event);
+                source.notify(*event);
             }
         }
     }
@@ -129,7 +129,7 @@ impl Registration {
     }
 
     /// Removes the socket from epoll without closing it.
-    pub(super) fn withdraw(&self, socket: &impl AsFd) -> io::Result<()> {
+    pub(super) fn deregister(&self, socket: &impl AsFd) -> io::Result<()> {
         sys::epoll_remove(self.poller.epoll.as_fd(), socket.as_fd())
     }
 
@@ -168,15 +168,15 @@ impl Drop for Registration {
 }
 
 impl Source {
-    fn notice(&self, event: Event) {
+    fn notify(&self, event: Event) {
         if event.has_ended() {
             self.ended.set(true);
         }
         if event.is_readable() {
-            self.readable.notice();
+            self.readable.notify();
         }
         if event.is_writable() {
-            self.writable.notice();
+            self.writable.notify();
         }
     }
 }
@@ -194,7 +194,7 @@ impl Direction {
         Poll::Pending
     }
 
-    fn notice(&self) {
+    fn notify(&self) {
         self.ready.set(true);
         if let Some(waker) = self.waiting.borrow_mut().take() {
             waker.wake();
@@ -204,12 +204,14 @@ impl Direction {
 
 /// A wait on the epoll descriptor through glommio's ring. It is reused until it completes.
 #[derive(Default)]
-pub(super) struct Firing(Option<Pin<Box<dyn Future<Output = ()>>>>);
+pub(super) struct EpollWait(Option<Pin<Box<dyn Future<Output = ()>>>>);
 
-impl Firing {
+impl EpollWait {
     /// Waits until the epoll instance has events.
     pub(super) fn poll(&mut self, poller: &Poller, context: &mut Context<'_>) -> Poll<()> {
-        let wait = self.0.get_or_insert_with(|| Box::pin(fired(&poller.epoll)));
+        let wait = self
+            .0
+            .get_or_insert_with(|| Box::pin(wait_readable(&poller.epoll)));
         let polled = wait.as_mut().poll(context);
         if polled.is_ready() {
             self.0 = None;
@@ -222,7 +224,7 @@ impl Firing {
 ///
 /// Once its poll completes, glommio calls `recv`, which fails on an epoll descriptor, so any result
 /// means readiness. Each wait needs a new stream, because only a new one polls before it receives.
-fn fired(epoll: &OwnedFd) -> impl Future<Output = ()> + 'static {
+fn wait_readable(epoll: &OwnedFd) -> impl Future<Output = ()> + 'static {
     let copy = sys::duplicate(epoll);
     async move {
         match copy {
@@ -236,7 +238,7 @@ fn fired(epoll: &OwnedFd) -> impl Future<Output = ()> + 'static {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot open a descriptor to wait on: polling sockets at intervals");
-                glommio::timer::sleep(LOOK_INTERVAL).await;
+                glommio::timer::sleep(FALLBACK_POLL_INTERVAL).await;
             }
         }
     }

@@ -9,9 +9,8 @@ use std::path::Path;
 use types::ByteCount;
 use types::size::BLOCK_SIZE;
 
-use super::limits;
-use super::sys::{self, RingTrial};
-use crate::contract::{Check, Outcome, TRIAL_PREFIX, is_disk_full};
+use super::sys::{self, RingProbe};
+use crate::contract::{Check, Outcome, PROBE_FILE_PREFIX, is_disk_full};
 
 /// The oldest supported kernel, which introduced `IORING_REGISTER_IOWQ_MAX_WORKERS`.
 const KERNEL_MIN: (u32, u32) = (5, 15);
@@ -21,11 +20,11 @@ const LOCKED_MEMORY_MIN: ByteCount = ByteCount::kib(512);
 
 /// Runs every check that does not need a data directory.
 pub(crate) fn preflight() -> Vec<Check> {
-    limits::raise_limits();
+    raise_limits();
     let check = |name, outcome| Check { name, outcome };
     vec![
         check("kernel version", kernel()),
-        check("io_uring", ring(sys::try_ring())),
+        check("io_uring", ring(sys::probe_ring())),
         check("locked memory", locked_memory()),
         check("processors", processors()),
     ]
@@ -35,7 +34,7 @@ pub(crate) fn preflight() -> Vec<Check> {
 ///
 /// Fails with `Unsupported` and a message that describes the problem and its fix.
 pub(super) fn executor_can_start() -> io::Result<()> {
-    for outcome in [ring(sys::try_ring()), locked_memory()] {
+    for outcome in [ring(sys::probe_ring()), locked_memory()] {
         if let Outcome::Failed { what, fix } = outcome {
             let message = format!("{what}; {fix}");
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
@@ -81,35 +80,35 @@ fn version(release: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-fn ring(trial: RingTrial) -> Outcome {
-    match trial {
-        RingTrial::Works => ok("permitted"),
-        RingTrial::SetupDenied(libc::ENOSYS) => failed(
+fn ring(probe: RingProbe) -> Outcome {
+    match probe {
+        RingProbe::Works => ok("permitted"),
+        RingProbe::SetupDenied(libc::ENOSYS) => failed(
             "there is no io_uring here",
             "in a container: use a seccomp profile that allows io_uring_*; on the host: run Linux 5.15 or later, \
              built with CONFIG_IO_URING",
         ),
-        RingTrial::SetupDenied(libc::EPERM | libc::EACCES) => failed(
+        RingProbe::SetupDenied(libc::EPERM | libc::EACCES) => failed(
             "io_uring_setup is not permitted",
             "in a container: docker run --security-opt seccomp=unconfined (or a profile that allows \
              io_uring_*); on the host: sysctl kernel.io_uring_disabled=0",
         ),
-        RingTrial::SetupDenied(libc::ENOMEM) => failed(
+        RingProbe::SetupDenied(libc::ENOMEM) => failed(
             "the limit on locked memory is too low for io_uring",
             "raise the hard limit: ulimit -Hl 8192 as root (systemd: LimitMEMLOCK=8M)",
         ),
-        RingTrial::SetupDenied(libc::EMFILE | libc::ENFILE) => failed(
+        RingProbe::SetupDenied(libc::EMFILE | libc::ENFILE) => failed(
             "the limit on open files is too low for io_uring",
             "raise the hard limit: ulimit -Hn 65536 as root (systemd: LimitNOFILE=65536)",
         ),
-        RingTrial::SetupDenied(error) => failed(
+        RingProbe::SetupDenied(error) => failed(
             format!(
                 "io_uring_setup failed: {}",
                 io::Error::from_raw_os_error(error)
             ),
             "run on a host or in a container that permits io_uring",
         ),
-        RingTrial::RegisterDenied(error) => failed(
+        RingProbe::RegisterDenied(error) => failed(
             format!(
                 "io_uring_register failed: {}",
                 io::Error::from_raw_os_error(error)
@@ -147,7 +146,7 @@ fn processors() -> Outcome {
 
 /// Writes a block with direct I/O, syncs it and reads it back.
 pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
-    let path = data_dir.join(format!("{TRIAL_PREFIX}{}", std::process::id()));
+    let path = data_dir.join(format!("{PROBE_FILE_PREFIX}{}", std::process::id()));
     match try_direct_io(&path) {
         Ok(()) => ok(format!("and fdatasync work in {}", data_dir.display())),
         Err((step, error)) if is_disk_full(&error) => Outcome::Full {
@@ -165,8 +164,8 @@ pub(crate) fn direct_io(data_dir: &Path) -> Outcome {
                 Some(libc::ENOENT | libc::ENOTDIR) => "create the data directory",
                 _ => "check dmesg for errors of that disk, or choose another data directory",
             };
-            let place = data_dir.display();
-            failed(format!("{step} in {place} failed: {error}"), fix)
+            let dir = data_dir.display();
+            failed(format!("{step} in {dir} failed: {error}"), fix)
         }
     }
 }
@@ -203,12 +202,32 @@ fn try_direct_io(path: &Path) -> Result<(), (&'static str, io::Error)> {
     Ok(())
 }
 
+/// Raises the soft limits to the hard limits, and returns the limit on open files.
+///
+/// The soft limit on open files is 1,024 almost everywhere, for the sake of programs that use
+/// select(2). Programs that need more are expected to raise it. See the release notes of
+/// systemd 240.
+pub(crate) fn raise_limits() -> u64 {
+    raise(libc::RLIMIT_MEMLOCK);
+    raise(libc::RLIMIT_NOFILE)
+}
+
+fn raise(resource: libc::__rlimit_resource_t) -> u64 {
+    match sys::raise_limit(resource) {
+        Ok(limit) => limit,
+        Err(error) => {
+            tracing::debug!(%error, resource, "a resource limit could not be raised");
+            sys::limit(resource).unwrap_or(u64::MAX)
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_off_all_kinds_of_releases() {
+    fn kernel_versions_are_parsed_from_release_strings() {
         assert_eq!(version("6.18.44-fc-v669"), Some((6, 18)));
         assert_eq!(version("5.15"), Some((5, 15)));
         assert_eq!(version("5.4.0-1103-aws"), Some((5, 4)));
@@ -216,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn every_denial_of_the_ring_names_a_remedy() {
+    fn every_io_uring_failure_suggests_a_fix() {
         for error in [
             libc::ENOSYS,
             libc::EPERM,
@@ -224,25 +243,25 @@ mod tests {
             libc::EMFILE,
             libc::EIO,
         ] {
-            for trial in [
-                RingTrial::SetupDenied(error),
-                RingTrial::RegisterDenied(error),
+            for probe in [
+                RingProbe::SetupDenied(error),
+                RingProbe::RegisterDenied(error),
             ] {
-                let Outcome::Failed { what, fix } = ring(trial) else {
-                    panic!("{trial:?} is a failure");
+                let Outcome::Failed { what, fix } = ring(probe) else {
+                    panic!("{probe:?} is a failure");
                 };
                 assert!(!what.contains('\n') && !fix.contains('\n'));
                 assert!(!fix.is_empty());
             }
         }
-        let Outcome::Failed { fix, .. } = ring(RingTrial::SetupDenied(libc::EPERM)) else {
-            panic!("forbidden is a failure");
+        let Outcome::Failed { fix, .. } = ring(RingProbe::SetupDenied(libc::EPERM)) else {
+            panic!("EPERM is a failure");
         };
         assert!(fix.contains("seccomp"));
     }
 
     #[test]
-    fn a_missing_data_directory_is_a_failure_with_a_remedy() {
+    fn a_missing_data_directory_fails_with_a_fix() {
         let Outcome::Failed { what, fix } = direct_io(Path::new("/nonexistent/data")) else {
             panic!("there is no such directory");
         };
@@ -252,12 +271,10 @@ mod tests {
 
     #[test]
     fn this_machine_passes_and_nothing_is_left_behind() {
-        let dir = std::env::temp_dir().join(format!("preflight-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let checks = preflight();
         assert!(checks.iter().all(Check::is_ok), "{checks:#?}");
-        assert!(matches!(direct_io(&dir), Outcome::Ok { .. }));
+        assert!(matches!(direct_io(dir.path()), Outcome::Ok { .. }));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
-        fs::remove_dir(&dir).unwrap();
     }
 }

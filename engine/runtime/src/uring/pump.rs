@@ -30,7 +30,7 @@ use super::context::ShardContext;
 use super::disk::DiskRing;
 use super::io_polls::IoPolls;
 use super::load::{Gauge, Load};
-use super::poller::{Firing, Poller};
+use super::poller::{EpollWait, Poller};
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
 use super::timers::Timers;
@@ -38,7 +38,7 @@ use super::turn::{TURN_MAX, Turn};
 
 /// Sockets are not polled again within this interval. If the shard goes idle, the sleep picks up
 /// new events anyway, which saves a system call.
-const LOOK_AGE: Duration = Duration::from_micros(50);
+const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
 
 /// The maximum duration of a sleep outside the reactor.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
@@ -89,51 +89,51 @@ struct Pump {
 impl Pump {
     /// Polls I/O for all tasks until the shard stops.
     async fn run(self) {
-        let mut firing = Firing::default();
-        let mut slept = Slept::default();
+        let mut epoll_wait = EpollWait::default();
+        let mut slept = SleepOutcome::default();
         // The time for which only the pump's queue has been running.
-        let mut line = Duration::ZERO;
+        let mut queue_time = Duration::ZERO;
         // The time at which the sockets were last polled.
-        let mut looked = Monotonic::ZERO;
+        let mut polled_at = Monotonic::ZERO;
         loop {
-            self.turn.look();
-            line += self.turn.next();
+            self.turn.refresh();
+            queue_time += self.turn.next();
             let now = self.turn.began();
-            self.gauge.look(now);
+            self.gauge.sample(now);
             let is_awaited = self.io_polls.is_awaited();
             // Events that ended a sleep have already been collected.
             let mut sockets = slept.found.take();
-            if sockets.is_none() && (is_awaited || now.since(looked) >= LOOK_AGE) {
+            if sockets.is_none() && (is_awaited || now.since(polled_at) >= POLL_INTERVAL_MIN) {
                 sockets = Some(self.poller.collect());
             }
             if sockets.is_some() {
-                looked = now;
+                polled_at = now;
             }
             let found = sockets.unwrap_or(0) + self.disk.collect() + self.timers.fire(now);
             if is_awaited && self.is_reactor_due(now) {
                 self.pass_reactor().await;
             }
             self.io_polls.complete();
-            if (found > 0 || is_awaited) && line <= TURN_MAX {
-                end_of_line().await;
+            if (found > 0 || is_awaited) && queue_time <= TURN_MAX {
+                yield_in_queue().await;
                 continue;
             }
-            line = Duration::ZERO;
-            if self.is_reactor_due(now) && !slept.for_nothing {
+            queue_time = Duration::ZERO;
+            if self.is_reactor_due(now) && !slept.timed_out {
                 self.pass_reactor().await;
             } else if self.is_idle().await {
-                slept = self.sleep(&mut firing, slept.for_nothing).await;
+                slept = self.sleep(&mut epoll_wait, slept.timed_out).await;
             }
         }
     }
 
     fn is_reactor_due(&self, now: Monotonic) -> bool {
-        self.reactor.is_due(self.turn.away_from_reactor(now))
+        self.reactor.is_due(self.turn.since_reactor_run(now))
     }
 
     async fn pass_reactor(&self) {
         self.reactor.pass().await;
-        self.turn.note_reactor();
+        self.turn.record_reactor_run();
     }
 
     /// Lets every queue drain, and returns whether no task ran.
@@ -144,15 +144,15 @@ impl Pump {
     }
 
     /// Sleeps until an event arrives, a timer is due, or the pump is woken.
-    async fn sleep(&self, firing: &mut Firing, in_reactor: bool) -> Slept {
+    async fn sleep(&self, epoll_wait: &mut EpollWait, in_reactor: bool) -> SleepOutcome {
         let wait = self.timers.earliest().map(|at| at.since(clock::now()));
         if !self.reactor.is_needed() && !in_reactor {
-            let longest = wait.map_or(SLEEP_MAX, |wait| wait.min(SLEEP_MAX));
-            let woken = self.poller.sleep(longest);
+            let timeout = wait.map_or(SLEEP_MAX, |wait| wait.min(SLEEP_MAX));
+            let woken = self.poller.sleep(timeout);
             self.turn.restart();
-            return Slept {
+            return SleepOutcome {
                 found: woken,
-                for_nothing: woken == Some(0) && longest == SLEEP_MAX,
+                timed_out: woken == Some(0) && timeout == SLEEP_MAX,
             };
         }
         let mut timer = pin!(async {
@@ -162,34 +162,38 @@ impl Pump {
             }
         });
         poll_fn(|context| {
-            let came = firing.poll(&self.poller, context).is_ready()
+            let is_ready = epoll_wait.poll(&self.poller, context).is_ready()
                 || timer.as_mut().poll(context).is_ready()
                 || self.waker.poll(context).is_ready();
-            if came { Poll::Ready(()) } else { Poll::Pending }
+            if is_ready {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         })
         .await;
-        Slept::default()
+        SleepOutcome::default()
     }
 }
 
 /// The outcome of a sleep.
 #[derive(Debug, Default)]
-struct Slept {
+struct SleepOutcome {
     /// The number of ready descriptors, whose tasks have been woken. `None` if the sleep did not
     /// collect events.
     found: Option<usize>,
     /// The sleep lasted [`SLEEP_MAX`] without an event, so the next one happens in the reactor.
-    for_nothing: bool,
+    timed_out: bool,
 }
 
 /// Yields until every runnable task in the current queue has been polled.
-async fn end_of_line() {
-    let mut is_in_line = false;
+async fn yield_in_queue() {
+    let mut has_yielded = false;
     poll_fn(|context| {
-        if is_in_line {
+        if has_yielded {
             return Poll::Ready(());
         }
-        is_in_line = true;
+        has_yielded = true;
         context.waker().wake_by_ref();
         Poll::Pending
     })
@@ -207,7 +211,7 @@ struct QueueBarrier {
 
 #[derive(Debug, Default)]
 struct Member {
-    is_called: Cell<bool>,
+    is_signalled: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -226,7 +230,7 @@ impl QueueBarrier {
             return;
         };
         *member.waker.borrow_mut() = Some(context.waker().clone());
-        if member.is_called.take() {
+        if member.is_signalled.take() {
             self.missing.set(self.missing.get() - 1);
             if self.missing.get() == 0
                 && let Some(waiting) = self.waiting.borrow_mut().take()
@@ -240,7 +244,7 @@ impl QueueBarrier {
     async fn wait(&self) {
         self.missing.set(self.members.len());
         for member in &self.members {
-            member.is_called.set(true);
+            member.is_signalled.set(true);
             // A member has no waker before its first poll, but that poll sees the flag.
             if let Some(waker) = member.waker.borrow_mut().take() {
                 waker.wake();

@@ -25,7 +25,7 @@ pub(super) struct Reactor {
     /// An eventfd that is always readable.
     ready: BufferedFile,
     /// The number of pending operations that only the reactor can complete.
-    open: Cell<usize>,
+    pending: Cell<usize>,
 }
 
 impl Reactor {
@@ -35,13 +35,13 @@ impl Reactor {
         sys::event_add(event.as_fd(), 1 << 62)?;
         Ok(Self {
             ready: sys::ring_file(event),
-            open: Cell::new(0),
+            pending: Cell::new(0),
         })
     }
 
     /// Returns whether an operation is pending, in which case the shard must sleep in the reactor.
     pub(super) fn is_needed(&self) -> bool {
-        self.open.get() > 0
+        self.pending.get() > 0
     }
 
     /// Returns whether the reactor must run, given that it last ran `away` ago.
@@ -63,34 +63,34 @@ impl Reactor {
     /// the shard may sleep outside the reactor and miss the completion.
     ///
     /// The future is boxed, which keeps the enclosing futures small.
-    pub(super) fn through<F: Future>(
+    pub(super) fn track<F: Future>(
         self: &Rc<Self>,
         operation: F,
     ) -> impl Future<Output = F::Output> + use<F> {
         let operation = Box::pin(operation);
         let reactor = Rc::clone(self);
         async move {
-            let open = Open::new(reactor);
+            let guard = PendingGuard::new(reactor);
             let result = operation.await;
-            drop(open);
+            drop(guard);
             result
         }
     }
 }
 
 /// Counts as a pending operation until it is dropped.
-struct Open(Rc<Reactor>);
+struct PendingGuard(Rc<Reactor>);
 
-impl Open {
+impl PendingGuard {
     fn new(reactor: Rc<Reactor>) -> Self {
-        reactor.open.set(reactor.open.get() + 1);
+        reactor.pending.set(reactor.pending.get() + 1);
         Self(reactor)
     }
 }
 
-impl Drop for Open {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
-        let open = &self.0.open;
-        open.set(open.get() - 1);
+        let pending = &self.0.pending;
+        pending.set(pending.get() - 1);
     }
 }

@@ -12,19 +12,22 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsFd;
 
 use types::ByteCount;
+use types::size::block_ceil;
 
-use super::cold::{AHEAD_MAX, ColdRead, PIECE_SPARE};
+use super::buffer::ReadBuffer;
 use super::direct::DirectFile;
 use super::file::FileReader;
 use super::stream::{SEND_SIZE_MAX, Stream};
-use super::task::yield_if_due;
+use super::task::{Task, spawn, yield_if_due};
 use super::{context, residency, sys};
 use crate::chunk::{Chunk, SendQueue};
+use crate::contract::Queue;
 use crate::descriptors;
-use crate::file::FileReaderArm;
+use crate::file::FileReaderBackend;
 use crate::semaphore::Permit;
 
 /// The number of bytes checked for residency and passed to sendfile at a time.
@@ -37,21 +40,21 @@ const FILL_MAX: u64 = 1024 * 1024;
 #[derive(Default)]
 pub(super) struct FileSender {
     nonblocking: bool,
-    cold: Option<Cold>,
+    cold: Option<ColdFile>,
 }
 
 /// A file opened for direct reads on this shard. It stays open while a consumer keeps reading from
 /// it.
-struct Cold {
+struct ColdFile {
     reader: FileReader,
     direct: DirectFile,
     used: bool,
     /// Counts against the shard's limit on such files.
-    _place: Permit,
+    _permit: Permit,
 }
 
 /// The file range at the front of a send queue.
-struct Range {
+struct FileRange {
     reader: FileReader,
     position: u64,
     length: u64,
@@ -106,17 +109,17 @@ impl FileSender {
     async fn send_cold(
         &mut self,
         stream: &Stream,
-        range: Range,
+        range: FileRange,
         queue: &mut SendQueue,
     ) -> io::Result<()> {
         let Some(direct) = self.open_cold(&range.reader).await? else {
-            return send_by_helper(stream, &range, queue).await;
+            return send_buffered(stream, &range, queue).await;
         };
         let end = range.position + range.length;
         let mut ahead = VecDeque::new();
         let mut next = range.position;
         loop {
-            while next < end && ahead.len() < AHEAD_MAX {
+            while next < end && ahead.len() < READS_AHEAD_MAX {
                 let Some(read) = ColdRead::start(&direct, next..end, ahead.is_empty()) else {
                     break;
                 };
@@ -142,8 +145,8 @@ impl FileSender {
         if let Some(other) = self.cold.take() {
             other.close().await;
         }
-        let place = context::with(|context| context.cold.files.try_acquire(1));
-        let Some(place) = place else {
+        let permit = context::with(|context| context.cold.files.try_acquire(1));
+        let Some(permit) = permit else {
             return Ok(None);
         };
         let direct = match DirectFile::open(reader.file(), false, 0) {
@@ -151,17 +154,17 @@ impl FileSender {
             Err(error) if descriptors::is_shortage(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
-        self.cold = Some(Cold {
+        self.cold = Some(ColdFile {
             reader: reader.clone(),
             direct: direct.clone(),
             used: true,
-            _place: place,
+            _permit: permit,
         });
         Ok(Some(direct))
     }
 }
 
-impl Cold {
+impl ColdFile {
     async fn close(self) {
         if let Err(error) = self.direct.close().await {
             tracing::debug!(%error, "closing a file after direct reads");
@@ -169,7 +172,7 @@ impl Cold {
     }
 }
 
-fn front(queue: &SendQueue) -> Option<Range> {
+fn front(queue: &SendQueue) -> Option<FileRange> {
     match queue.front() {
         Some(Chunk::File {
             reader,
@@ -177,11 +180,11 @@ fn front(queue: &SendQueue) -> Option<Range> {
             length,
         }) => {
             let reader = match &reader.0 {
-                FileReaderArm::Uring(reader) => reader.clone(),
+                FileReaderBackend::Uring(reader) => reader.clone(),
                 #[cfg(feature = "sim")]
-                FileReaderArm::Sim(_) => unreachable!("a reader stays on the arm that made it"),
+                FileReaderBackend::Sim(_) => unreachable!("the reader belongs to another backend"),
             };
-            Some(Range {
+            Some(FileRange {
                 reader,
                 position: *position,
                 length: *length,
@@ -192,9 +195,9 @@ fn front(queue: &SendQueue) -> Option<Range> {
 }
 
 /// Reads the start of a range into the page cache if the range is hot. Returns whether it did.
-async fn fill(range: &Range) -> io::Result<bool> {
-    let is_often = range.reader.note_read(range.position, range.length);
-    if !is_often || !residency::is_known() {
+async fn fill(range: &FileRange) -> io::Result<bool> {
+    let is_hot = range.reader.record_read(range.position, range.length);
+    if !is_hot || !residency::is_known() {
         return Ok(false);
     }
     let Some(filling) = range.reader.begin_filling(range.position) else {
@@ -208,7 +211,7 @@ async fn fill(range: &Range) -> io::Result<bool> {
 /// Sends a piece that is in the page cache.
 async fn send_warm(
     stream: &Stream,
-    range: &Range,
+    range: &FileRange,
     piece: u64,
     queue: &mut SendQueue,
 ) -> io::Result<()> {
@@ -229,10 +232,14 @@ async fn send_warm(
 ///
 /// Any number of connections can take this path, so none may hold a buffer while it waits for its
 /// client. Bytes that the socket does not accept are read from the page cache again.
-async fn send_by_helper(stream: &Stream, range: &Range, queue: &mut SendQueue) -> io::Result<()> {
+async fn send_buffered(
+    stream: &Stream,
+    range: &FileRange,
+    queue: &mut SendQueue,
+) -> io::Result<()> {
     stream.writable().await;
-    let _turn = context::with(|context| context.cold.by_helper.acquire(1)).await;
-    let piece = ByteCount(range.length.min(PIECE_SPARE)).as_usize();
+    let _permit = context::with(|context| context.cold.buffered_reads.acquire(1)).await;
+    let piece = ByteCount(range.length.min(FALLBACK_READ_SIZE)).as_usize();
     let bytes = range.reader.read_at(range.position, piece).await?;
     if bytes.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -244,16 +251,101 @@ async fn send_by_helper(stream: &Stream, range: &Range, queue: &mut SendQueue) -
 /// Sends bytes that were read ahead, advancing the queue as the socket accepts them.
 async fn send_all(stream: &Stream, mut bytes: &[u8], queue: &mut SendQueue) -> io::Result<()> {
     while !bytes.is_empty() {
-        let some = bytes
+        let piece = bytes
             .get(..SEND_SIZE_MAX.min(bytes.len()))
             .unwrap_or_default();
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let sent = stream
-            .when_writable(|socket| socket.send_with_flags(some, flags))
+            .when_writable(|socket| socket.send_with_flags(piece, flags))
             .await?;
         queue.advance(ByteCount::from(sent).0);
         bytes = bytes.get(sent..).unwrap_or_default();
         yield_if_due().await;
     }
     Ok(())
+}
+
+/// The size of one direct read.
+pub(super) const COLD_READ_SIZE: u64 = 128 * 1024;
+
+/// The size of a read that is not charged to the shard's read-ahead memory.
+const FALLBACK_READ_SIZE: u64 = 64 * 1024;
+
+/// The maximum number of reads per connection that are in flight or waiting to be sent.
+pub(super) const READS_AHEAD_MAX: usize = 2;
+
+/// An in-flight direct read of a range that is not in the page cache.
+///
+/// These reads are small and few, because a commit round's write queues behind them in the disk.
+/// See docs/decisions/0016-where-a-shard-sleeps.md for measurements.
+struct ColdRead {
+    until: u64,
+    len: usize,
+    reading: Task<io::Result<ReadBuffer>>,
+    memory: Option<Permit>,
+}
+
+/// The result of a direct read, with the permit that accounts for its memory.
+struct ColdBytes {
+    buffer: ReadBuffer,
+    _memory: Option<Permit>,
+}
+
+impl ColdRead {
+    /// Starts reading the beginning of a range in the background, while earlier reads are being
+    /// sent.
+    ///
+    /// Returns `None` if the shard's read-ahead memory is exhausted and the connection already has
+    /// a read outstanding.
+    fn start(file: &DirectFile, range: Range<u64>, is_first: bool) -> Option<Self> {
+        let position = range.start;
+        let until = |piece| block_ceil(position + piece).min(range.end);
+        let size = until(COLD_READ_SIZE) - position;
+        let memory = context::with(|context| context.cold.memory.try_acquire(size));
+        let until = match &memory {
+            Some(_) => until(COLD_READ_SIZE),
+            None if is_first => until(FALLBACK_READ_SIZE),
+            None => return None,
+        };
+        let len = ByteCount(until - position).as_usize();
+        let permit = context::with(|context| context.cold.in_flight.acquire(1));
+        let file = file.clone();
+        // Use a separate task, so that the permit is released when the read completes even if the
+        // socket is blocked.
+        let reading = spawn(Queue::Throughput, async move {
+            let _permit = permit.await;
+            file.read_at(position, len).await
+        });
+        Some(Self {
+            until,
+            len,
+            reading,
+            memory,
+        })
+    }
+
+    /// Returns the end position of the read.
+    fn until(&self) -> u64 {
+        self.until
+    }
+
+    /// Waits for the read to complete.
+    ///
+    /// Fails with `UnexpectedEof` if the file is too short.
+    async fn finish(self) -> io::Result<ColdBytes> {
+        let buffer = self.reading.await?;
+        if buffer.as_slice().len() < self.len {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(ColdBytes {
+            buffer,
+            _memory: self.memory,
+        })
+    }
+}
+
+impl ColdBytes {
+    fn as_slice(&self) -> &[u8] {
+        self.buffer.as_slice()
+    }
 }

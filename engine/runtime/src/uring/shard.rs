@@ -30,23 +30,22 @@ use types::ShardId;
 
 use super::arena::Arena;
 use super::cold_limits::ColdLimits;
-use super::context::{self, ShardContext};
+use super::context::{self, ShardContext, Signals};
 use super::disk::DiskRing;
-use super::heartbeat::Heartbeat;
 use super::io_polls::IoPolls;
 use super::mesh::{self, Doorbell, Port};
 use super::poller::Poller;
 use super::pump_waker::PumpWaker;
 use super::reactor::Reactor;
-use super::signal::Signals;
 use super::task::{TaskFuture, spawn};
 use super::timers::Timers;
 use super::turn::Turn;
-use super::watchdog::{LOOK_INTERVAL, Watchdog};
-use super::{limits, preflight, pump, sys};
-use crate::arm;
-use crate::contract::{LaunchError, LaunchOptions, Pinning, Queue, Shortages};
-use crate::mesh::{Mesh, MeshArm};
+use super::watchdog::{CHECK_INTERVAL, Heartbeat, Watchdog};
+use super::{preflight, pump, sys};
+use crate::backend;
+use crate::contract::{LaunchError, LaunchOptions, Pinning, Queue};
+use crate::descriptors::Shortages;
+use crate::mesh::{Mesh, MeshBackend};
 
 /// The period of glommio's preemption timer, which must never fire. If it expires between two
 /// executor steps, a wake-up is lost and the shard sleeps with runnable tasks. This was observed
@@ -99,10 +98,10 @@ where
         shard: ShardId(0),
         source,
     };
-    limits::raise_limits();
+    preflight::raise_limits();
     preflight::executor_can_start().map_err(fail)?;
     sys::register_memory_barrier();
-    sys::hold_signals().map_err(fail)?;
+    sys::block_signals().map_err(fail)?;
     let (ports, doorbells) = mesh::fabric(options.cpus.len()).map_err(fail)?;
     let (events, received) = mpsc::channel();
     let mut shards = Vec::new();
@@ -141,7 +140,7 @@ fn wait(
 ) -> Result<(), LaunchError> {
     let mut starting = shards.len();
     loop {
-        match received.recv_timeout(LOOK_INTERVAL) {
+        match received.recv_timeout(CHECK_INTERVAL) {
             Ok((_, Event::Ready)) => {
                 starting -= 1;
                 if starting == 0 {
@@ -161,7 +160,7 @@ fn wait(
                 for ((id, shard), doorbell) in (0..).zip(&mut *shards).zip(doorbells) {
                     if !doorbell.is_gone() {
                         let heartbeat = &shard.heartbeat;
-                        shard.watchdog.look(ShardId(id), heartbeat, doorbell);
+                        shard.watchdog.check(ShardId(id), heartbeat, doorbell);
                     }
                 }
             }
@@ -187,21 +186,21 @@ where
         events,
         gate,
     } = start;
-    let tell = |event| events.send((shard, event)).ok();
+    let report = |event| events.send((shard, event)).ok();
     // Notify the other shards however this thread exits.
-    let _departure = port.departure();
+    let _exit_guard = port.exit_guard();
     let executor = match executor(&options, shard) {
         Ok(executor) => executor,
         Err(error) => {
-            tell(Event::Failed(error));
+            report(Event::Failed(error));
             return;
         }
     };
-    tell(Event::Ready);
+    report(Event::Ready);
     if gate.recv().is_err() {
         return;
     }
-    arm::replace(Some(arm::Kind::Uring));
+    backend::replace(Some(backend::Kind::Uring));
     let run = AssertUnwindSafe(|| {
         executor.run(TaskFuture::new(async {
             let load = port.load();
@@ -209,7 +208,7 @@ where
             let (mesh, mesh_pump) = context::with(|context| port.open(&context.poller))?;
             let serving = context::with(|context| pump::start(context, load));
             let mesh_pump = spawn(Queue::Latency, mesh_pump);
-            main(Mesh(MeshArm::Uring(mesh.clone()))).await;
+            main(Mesh(MeshBackend::Uring(mesh.clone()))).await;
             mesh.end();
             mesh_pump.await;
             context::with(|context| context.disk.drain());
@@ -219,11 +218,11 @@ where
         }))
     });
     let ended = catch_unwind(run);
-    context::note_end();
+    context::record_end();
     match ended {
-        Ok(Ok(())) => tell(Event::Ended),
-        Ok(Err(error)) => tell(Event::Failed(error)),
-        Err(panic) => tell(Event::Panicked(message(panic.as_ref()))),
+        Ok(Ok(())) => report(Event::Ended),
+        Ok(Err(error)) => report(Event::Failed(error)),
+        Err(panic) => report(Event::Panicked(panic_message(panic.as_ref()))),
     };
 }
 
@@ -246,7 +245,7 @@ fn assemble(
     let pump = Rc::new(PumpWaker::default());
     let poller = Rc::new(Poller::new()?);
     let disk = Rc::new(DiskRing::new()?);
-    poller.watch(disk.bell())?;
+    poller.watch(disk.eventfd())?;
     let signals = (shard == ShardId(0)).then(|| Signals::open(&poller));
     Ok(ShardContext {
         queues,
@@ -321,7 +320,7 @@ pub(super) fn ring_descriptors() -> Vec<i32> {
 }
 
 /// Extracts the message from a panic payload.
-fn message(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic
         .downcast_ref::<&str>()
         .map(|text| (*text).to_owned())

@@ -19,29 +19,29 @@ impl<T> Default for Slots<T> {
 impl<T> Slots<T> {
     /// Stores a value and returns its key.
     pub(super) fn insert(&mut self, value: T) -> usize {
-        let number = self.free.pop().unwrap_or_else(|| {
+        let key = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
-        if let Some(slot) = self.slots.get_mut(number) {
+        if let Some(slot) = self.slots.get_mut(key) {
             *slot = Some(value);
         }
-        number
+        key
     }
 
     /// Looks up a key in the `u64` form that the kernel returns.
-    pub(super) fn get(&self, number: u64) -> Option<&T> {
-        let number = usize::try_from(number).ok()?;
-        self.slots.get(number)?.as_ref()
+    pub(super) fn get(&self, key: u64) -> Option<&T> {
+        let key = usize::try_from(key).ok()?;
+        self.slots.get(key)?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, number: usize) -> Option<&mut T> {
-        self.slots.get_mut(number)?.as_mut()
+    pub(super) fn get_mut(&mut self, key: usize) -> Option<&mut T> {
+        self.slots.get_mut(key)?.as_mut()
     }
 
-    pub(super) fn remove(&mut self, number: usize) -> Option<T> {
-        let value = self.slots.get_mut(number)?.take()?;
-        self.free.push(number);
+    pub(super) fn remove(&mut self, key: usize) -> Option<T> {
+        let value = self.slots.get_mut(key)?.take()?;
+        self.free.push(key);
         Some(value)
     }
 }

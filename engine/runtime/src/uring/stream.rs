@@ -40,15 +40,15 @@ impl Stream {
     /// Returns the socket, which must only be used for non-blocking calls.
     pub(super) fn socket(&self) -> &Socket {
         let socket = self.socket.as_ref();
-        socket.expect("a stream has its socket until it ends")
+        socket.expect("the socket is only taken by `into_socket`")
     }
 
     /// Deregisters the socket from the shard's poller, and returns it with the peer's address.
     pub(super) fn into_socket(mut self) -> io::Result<(Socket, SockAddr)> {
         let peer = self.socket().peer_addr()?;
-        self.registration.withdraw(self.socket())?;
+        self.registration.deregister(self.socket())?;
         let socket = self.socket.take();
-        Ok((socket.expect("just seen"), peer))
+        Ok((socket.expect("the socket has not been taken yet"), peer))
     }
 
     /// Waits until a write may succeed.
@@ -92,18 +92,18 @@ impl Stream {
         context: &Context<'_>,
         buffer: &mut BytesMut,
     ) -> Poll<io::Result<usize>> {
-        debug_assert!(buffer.capacity() > buffer.len(), "there is room for a byte");
+        debug_assert!(buffer.capacity() > buffer.len(), "no spare capacity");
         loop {
             ready!(self.registration.poll_readable(context));
-            let room = (buffer.capacity() - buffer.len()).min(RECEIVE_SIZE_MAX);
-            match sys::receive(self.socket().as_fd(), buffer, room) {
+            let capacity = (buffer.capacity() - buffer.len()).min(RECEIVE_SIZE_MAX);
+            match sys::receive(self.socket().as_fd(), buffer, capacity) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.registration.read_blocked();
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(received) => {
-                    if received < room && received > 0 {
+                    if received < capacity && received > 0 {
                         self.registration.read_short();
                     }
                     return Poll::Ready(Ok(received));

@@ -2,7 +2,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "system calls; but for mapped memory, nothing here keeps a pointer after its call"
+    reason = "system calls; only `Mapping` keeps a pointer after its call returns"
 )]
 
 use std::ffi::CString;
@@ -49,7 +49,7 @@ pub(super) fn event_add(fd: BorrowedFd<'_>, count: u64) -> io::Result<()> {
 ///
 /// With SIGTTOU blocked, a background process can write to its terminal. With SIGXFSZ blocked, a
 /// write beyond `ulimit -f` fails instead of killing the process.
-pub(crate) fn hold_signals() -> io::Result<()> {
+pub(crate) fn block_signals() -> io::Result<()> {
     let mut set = signal_set();
     for signal in [libc::SIGTTOU, libc::SIGXFSZ] {
         // SAFETY: `set` is initialized and `signal` is a valid signal number.
@@ -197,7 +197,7 @@ pub(super) fn disk_space(path: &Path) -> io::Result<DiskSpace> {
 
 /// The result of probing for io_uring support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RingTrial {
+pub(super) enum RingProbe {
     /// A ring can be created and its supported operations queried.
     Works,
     /// `io_uring_setup` failed with this error number.
@@ -207,7 +207,7 @@ pub(super) enum RingTrial {
 }
 
 /// Creates and probes a ring. glommio does the same at startup, but panics on failure.
-pub(super) fn try_ring() -> RingTrial {
+pub(super) fn probe_ring() -> RingProbe {
     const REGISTER_PROBE: libc::c_int = 8;
     const PARAMS_SIZE: usize = 120;
     const PROBE_OPS: usize = 64;
@@ -218,7 +218,7 @@ pub(super) fn try_ring() -> RingTrial {
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 2, params.as_mut_ptr()) };
     let ring = match check(ring).and_then(|fd| own(RawFd::try_from(fd).unwrap_or(-1))) {
         Ok(ring) => ring,
-        Err(error) => return RingTrial::SetupDenied(error.raw_os_error().unwrap_or(0)),
+        Err(error) => return RingProbe::SetupDenied(error.raw_os_error().unwrap_or(0)),
     };
     let mut probe = [0_u64; 2 + PROBE_OPS];
     // SAFETY: `probe` is valid for writes of a 16-byte header and 64 entries of 8 bytes.
@@ -232,8 +232,8 @@ pub(super) fn try_ring() -> RingTrial {
         )
     };
     match check(result) {
-        Ok(_) => RingTrial::Works,
-        Err(error) => RingTrial::RegisterDenied(error.raw_os_error().unwrap_or(0)),
+        Ok(_) => RingProbe::Works,
+        Err(error) => RingProbe::RegisterDenied(error.raw_os_error().unwrap_or(0)),
     }
 }
 
@@ -273,7 +273,7 @@ pub(super) const SYS_CACHESTAT: libc::c_long = 451;
 /// Installs a seccomp filter, as a service manager might, that fails one system call with `EPERM`
 /// on this thread and on threads that it starts.
 #[cfg(test)]
-pub(super) fn refuse(call: libc::c_long) {
+pub(super) fn deny_syscall(call: libc::c_long) {
     let step = |code: u32, k: u32, jf: u8| libc::sock_filter {
         code: u16::try_from(code).unwrap(),
         jt: 0,
@@ -360,7 +360,7 @@ pub(super) fn is_on_tmpfs(fd: BorrowedFd<'_>) -> io::Result<bool> {
 }
 
 /// Disables readahead on a descriptor, so that reads cache only the requested pages.
-pub(super) fn never_read_ahead(file: BorrowedFd<'_>) -> io::Result<()> {
+pub(super) fn disable_readahead(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: no pointers are passed.
     let result = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
     match result {
@@ -406,7 +406,7 @@ pub(super) fn transferred(socket: BorrowedFd<'_>) -> io::Result<Transferred> {
     check(result.into())?;
     Ok(Transferred {
         received: info[RECEIVED],
-        taken: info[ACKNOWLEDGED],
+        acknowledged: info[ACKNOWLEDGED],
     })
 }
 
@@ -504,10 +504,11 @@ pub(super) fn epoll_remove(epoll: BorrowedFd<'_>, socket: BorrowedFd<'_>) -> io:
 
 /// Collects pending events without blocking, and returns their count.
 pub(super) fn epoll_collect(epoll: BorrowedFd<'_>, events: &mut [Event]) -> io::Result<usize> {
-    let room = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
+    let capacity = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
     // SAFETY: `events` is valid for writes of `capacity` entries, and `Event` has the kernel's
     // layout.
-    let count = unsafe { libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr().cast(), room, 0) };
+    let count =
+        unsafe { libc::epoll_wait(epoll.as_raw_fd(), events.as_mut_ptr().cast(), capacity, 0) };
     match check(count.into()) {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(0),
         result => result,
@@ -520,12 +521,12 @@ pub(super) fn epoll_collect(epoll: BorrowedFd<'_>, events: &mut [Event]) -> io::
 pub(super) fn epoll_sleep(
     epoll: BorrowedFd<'_>,
     events: &mut [Event],
-    longest: Duration,
+    duration: Duration,
 ) -> io::Result<usize> {
-    let room = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
+    let capacity = libc::c_int::try_from(events.len()).unwrap_or(libc::c_int::MAX);
     let timeout = libc::timespec {
-        tv_sec: libc::time_t::try_from(longest.as_secs()).unwrap_or(libc::time_t::MAX),
-        tv_nsec: longest.subsec_nanos().into(),
+        tv_sec: libc::time_t::try_from(duration.as_secs()).unwrap_or(libc::time_t::MAX),
+        tv_nsec: duration.subsec_nanos().into(),
     };
     // SAFETY: `events` is valid for writes of `capacity` entries in the kernel's layout, `timeout`
     // is valid for reads, and the signal mask may be null.
@@ -534,7 +535,7 @@ pub(super) fn epoll_sleep(
             libc::SYS_epoll_pwait2,
             epoll.as_raw_fd(),
             events.as_mut_ptr(),
-            room,
+            capacity,
             &raw const timeout,
             std::ptr::null::<libc::sigset_t>(),
             0,
@@ -606,7 +607,7 @@ pub(super) struct Mapping {
 impl Mapping {
     /// Maps `len` bytes and requests huge pages. The mapping still works without them, but is
     /// slower.
-    pub(super) fn of_huge_pages(len: usize) -> io::Result<Self> {
+    pub(super) fn with_huge_pages(len: usize) -> io::Result<Self> {
         // Map an extra huge page, so that the start can be aligned.
         let size = len + HUGE_PAGE_SIZE;
         let protection = libc::PROT_READ | libc::PROT_WRITE;
@@ -644,6 +645,6 @@ impl Drop for Mapping {
         // SAFETY: the range was mapped by `with_huge_pages`, and every user of the memory keeps
         // this `Mapping` alive.
         let unmapped = unsafe { libc::munmap(start.as_ptr(), size) };
-        debug_assert_eq!(unmapped, 0, "the whole of a mapping");
+        debug_assert_eq!(unmapped, 0, "munmap failed");
     }
 }

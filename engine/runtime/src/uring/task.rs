@@ -1,9 +1,6 @@
 //! Tasks on glommio's queues.
 
-#![expect(
-    unsafe_code,
-    reason = "a pin projection and a drop that is not always wanted"
-)]
+#![expect(unsafe_code, reason = "a pin projection and a conditional drop")]
 
 use std::future::Future;
 use std::mem::ManuallyDrop;
@@ -49,7 +46,7 @@ impl<F: Future> Future for TaskFuture<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        context::note_poll();
+        context::record_poll();
         // SAFETY: the field is structurally pinned. Nothing moves it, `drop` below drops it in
         // place, and there is no manual `Unpin` impl.
         let future = unsafe { self.map_unchecked_mut(|future| &mut *future.0) };
@@ -100,6 +97,6 @@ pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send +
         let work = work;
         catch_unwind(work)
     });
-    let result = context::with(|context| context.reactor.through(working)).await;
+    let result = context::with(|context| context.reactor.track(working)).await;
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }

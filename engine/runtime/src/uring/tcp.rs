@@ -22,14 +22,14 @@ use super::task::{sleep_until, yield_if_due};
 use super::{clock, context, sys};
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
-use crate::seldom::Seldom;
+use crate::log_rate_limiter::LogRateLimiter;
 
 /// The length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
 /// The initial backoff when accept runs out of descriptors or memory. It doubles up to the maximum.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 /// The interval between keepalive probes. The kernel only supports whole seconds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub(crate) struct Listener {
     registration: Registration,
     socket: Socket,
     local: SocketAddr,
-    warning: Seldom,
+    warning: LogRateLimiter,
 }
 
 impl Listener {
@@ -60,10 +60,10 @@ impl Listener {
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         Ok(Self {
-            local: internet(&socket.local_addr()?)?,
+            local: to_socket_addr(&socket.local_addr()?)?,
             registration: context::with(|context| Registration::new(&context.poller, &socket))?,
             socket,
-            warning: Seldom::default(),
+            warning: LogRateLimiter::default(),
         })
     }
 
@@ -73,26 +73,26 @@ impl Listener {
 
     /// Accepts a connection with close-on-exec set.
     pub(crate) async fn accept(&self) -> io::Result<Accepted> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF_MIN;
         loop {
             let accepted = self.socket.accept();
             let error = match accepted.and_then(|(socket, peer)| Accepted::new(socket, &peer)) {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => error,
             };
-            match Remedy::of(&error) {
-                Remedy::Retry => {}
-                Remedy::Fail => return Err(error),
-                Remedy::Wait => {
+            match AcceptAction::of(&error) {
+                AcceptAction::Retry => {}
+                AcceptAction::Fail => return Err(error),
+                AcceptAction::Wait => {
                     self.registration.read_blocked();
                     poll_fn(|context| self.registration.poll_readable(context)).await;
                 }
-                Remedy::Pause => {
+                AcceptAction::BackOff => {
                     if self.warning.is_due() {
                         tracing::warn!(%error, "cannot accept connections");
                     }
-                    sleep_until(clock::now().after(pause)).await;
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    sleep_until(clock::now().after(backoff)).await;
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
             }
         }
@@ -101,22 +101,22 @@ impl Listener {
 
 /// The action to take after an error from accept(2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Remedy {
+enum AcceptAction {
     /// No connection is pending yet.
     Wait,
     /// The pending connection failed before it was accepted.
     Retry,
     /// Descriptors or memory are exhausted. The connection stays queued, so the loop would spin
     /// without a backoff.
-    Pause,
+    BackOff,
     /// The listener is broken.
     Fail,
 }
 
-impl Remedy {
+impl AcceptAction {
     fn of(error: &io::Error) -> Self {
         let Some(number) = error.raw_os_error() else {
-            return Self::Pause;
+            return Self::BackOff;
         };
         match number {
             libc::EAGAIN => Self::Wait,
@@ -133,7 +133,7 @@ impl Remedy {
             | libc::EOPNOTSUPP
             | libc::ENETUNREACH => Self::Retry,
             libc::EBADF | libc::EINVAL | libc::ENOTSOCK => Self::Fail,
-            _ => Self::Pause,
+            _ => Self::BackOff,
         }
     }
 }
@@ -148,8 +148,8 @@ pub(crate) struct Accepted {
 impl Accepted {
     fn new(socket: Socket, peer: &socket2::SockAddr) -> io::Result<Self> {
         Ok(Self {
-            peer: internet(peer)?,
-            local: internet(&socket.local_addr()?)?,
+            peer: to_socket_addr(peer)?,
+            local: to_socket_addr(&socket.local_addr()?)?,
             socket,
         })
     }
@@ -175,10 +175,13 @@ impl Accepted {
 
     /// Deregisters the connection from the current shard.
     pub(crate) async fn reunite(read: ReadHalf, write: WriteHalf) -> io::Result<Self> {
-        assert!(Rc::ptr_eq(&read.stream, &write.stream), "two halves");
+        assert!(
+            Rc::ptr_eq(&read.stream, &write.stream),
+            "the halves must belong to one connection"
+        );
         write.files.close().await;
         drop(write.stream);
-        let stream = Rc::into_inner(read.stream).expect("a stream has two halves");
+        let stream = Rc::into_inner(read.stream).expect("only the two halves share the stream");
         let socket = stream.into_socket()?;
         Self::new(socket.0, &socket.1)
     }
@@ -212,8 +215,8 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     };
     let socket = read.stream.socket();
     Ok(Connected {
-        peer: internet(&socket.peer_addr()?)?,
-        local: internet(&socket.local_addr()?)?,
+        peer: to_socket_addr(&socket.peer_addr()?)?,
+        local: to_socket_addr(&socket.local_addr()?)?,
         read,
         write,
     })
@@ -227,7 +230,7 @@ fn new_socket(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-fn internet(address: &socket2::SockAddr) -> io::Result<SocketAddr> {
+fn to_socket_addr(address: &socket2::SockAddr) -> io::Result<SocketAddr> {
     address
         .as_socket()
         .ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
@@ -281,7 +284,7 @@ impl WriteHalf {
         Traffic(Rc::downgrade(&self.stream))
     }
 
-    pub(crate) fn limit_silence(&self, limit: Duration) -> io::Result<()> {
+    pub(crate) fn set_dead_peer_timeout(&self, limit: Duration) -> io::Result<()> {
         let probes = TcpKeepalive::new()
             .with_time(PROBE_INTERVAL)
             .with_interval(PROBE_INTERVAL);
@@ -337,14 +340,14 @@ fn send_memory(socket: &Socket, queue: &SendQueue) -> io::Result<usize> {
         return socket.send_with_flags(bytes, FLAGS);
     }
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-    let mut room = SEND_SIZE_MAX;
+    let mut remaining = SEND_SIZE_MAX;
     let mut used = 0;
     for (slice, bytes) in slices.iter_mut().zip(queue.leading_memory()) {
-        let bytes = bytes.get(..room.min(bytes.len())).unwrap_or_default();
+        let bytes = bytes.get(..remaining.min(bytes.len())).unwrap_or_default();
         *slice = IoSlice::new(bytes);
-        room -= bytes.len();
+        remaining -= bytes.len();
         used += 1;
-        if room == 0 {
+        if remaining == 0 {
             break;
         }
     }

@@ -19,7 +19,7 @@ use super::pump_waker::PumpWaker;
 #[derive(Debug)]
 pub(super) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
-    made: Cell<u64>,
+    created: Cell<u64>,
     pump: Rc<PumpWaker>,
 }
 
@@ -29,7 +29,7 @@ impl Timers {
     pub(super) fn new(pump: Rc<PumpWaker>) -> Self {
         Self {
             waiting: RefCell::default(),
-            made: Cell::new(0),
+            created: Cell::new(0),
             pump,
         }
     }
@@ -81,8 +81,8 @@ impl Future for Sleep {
         let timers = &self.timers;
         let is_earliest = timers.earliest().is_none_or(|at| self.deadline < at);
         let key = self.key.unwrap_or_else(|| {
-            timers.made.set(timers.made.get() + 1);
-            (self.deadline, timers.made.get())
+            timers.created.set(timers.created.get() + 1);
+            (self.deadline, timers.created.get())
         });
         let waker = context.waker().clone();
         timers.waiting.borrow_mut().insert(key, waker);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 use super::clock;
-use super::heartbeat::Heartbeat;
+use super::watchdog::Heartbeat;
 
 /// The duration after which `yield_if_due` ends a turn, so that I/O is polled.
 pub(super) const TURN_MAX: Duration = Duration::from_micros(200);
@@ -43,9 +43,9 @@ impl Turn {
         }
     }
 
-    pub(super) fn note_poll(&self) {
+    pub(super) fn record_poll(&self) {
         self.polls.set(self.polls.get() + 1);
-        self.look();
+        self.refresh();
     }
 
     /// Returns the number of task polls so far. If it is unchanged, no task has run.
@@ -57,7 +57,7 @@ impl Turn {
     /// excludes time spent asleep.
     ///
     /// This takes 8 ns, and reads the clock only once per turn.
-    pub(super) fn look(&self) {
+    pub(super) fn refresh(&self) {
         let mark = glommio::executor().executor_stats().total_runtime();
         let before = self.mark.replace(mark);
         if mark != before {
@@ -70,12 +70,12 @@ impl Turn {
     }
 
     /// Records a reactor run directly, because `refresh` only notices one at the next poll.
-    pub(super) fn note_reactor(&self) {
+    pub(super) fn record_reactor_run(&self) {
         self.in_reactor.set(clock::now());
     }
 
     /// Returns the time since the last reactor run.
-    pub(super) fn away_from_reactor(&self, now: Monotonic) -> Duration {
+    pub(super) fn since_reactor_run(&self, now: Monotonic) -> Duration {
         now.since(self.in_reactor.get())
     }
 
@@ -90,9 +90,9 @@ impl Turn {
     /// elapsed time.
     pub(super) fn restart(&self) -> Duration {
         let now = clock::now();
-        let passed = now.since(self.began.replace(now));
-        self.accounted.set(self.accounted.get() + passed);
-        passed
+        let elapsed = now.since(self.began.replace(now));
+        self.accounted.set(self.accounted.get() + elapsed);
+        elapsed
     }
 
     pub(super) fn began(&self) -> Monotonic {

@@ -33,7 +33,7 @@ fn path() -> PathBuf {
 
 /// Runs `before` to completion on a node, crashes the node, and returns the result of running
 /// `after` on it.
-fn across<B, A, T>(
+fn run_across_crash<B, A, T>(
     seed: u64,
     crash: Crash,
     before: impl Fn() -> B + 'static,
@@ -48,30 +48,34 @@ where
     let node = simulation.spawn_node("node", 1, move |_mesh: Mesh<(), ()>| before());
     simulation.join(&node);
     simulation.crash(&node, crash);
-    seen_by(&simulation, &node, after)
+    restart_with(&simulation, &node, after)
 }
 
 /// Restarts a node with `after` and returns its result.
-fn seen_by<A, T>(simulation: &Simulation, node: &NodeHandle, after: impl Fn() -> A + 'static) -> T
+fn restart_with<A, T>(
+    simulation: &Simulation,
+    node: &NodeHandle,
+    after: impl Fn() -> A + 'static,
+) -> T
 where
     A: Future<Output = T> + 'static,
     T: 'static,
 {
     let seen = Rc::new(std::cell::Cell::new(None));
-    let showing = Rc::clone(&seen);
+    let shared = Rc::clone(&seen);
     simulation.restart(node, move |_mesh: Mesh<(), ()>| {
-        let seen = Rc::clone(&showing);
+        let seen = Rc::clone(&shared);
         let after = after();
         async move { seen.set(Some(after.await)) }
     });
     simulation.join(node);
-    seen.take().expect("the node has looked")
+    seen.take().expect("the node has produced a result")
 }
 
 /// Reads the first byte of every sector of a file.
 async fn sectors() -> Vec<u8> {
     let content = read_file(&path(), ByteCount::mib(1)).await;
-    let content = content.expect("the file is there");
+    let content = content.expect("the file exists");
     for sector in content.chunks(SECTOR) {
         assert!(
             sector.iter().all(|byte| *byte == sector[0]),
@@ -82,7 +86,7 @@ async fn sectors() -> Vec<u8> {
 }
 
 #[test]
-fn what_was_synced_survives_every_power_failure() {
+fn synced_data_survives_every_power_failure() {
     for seed in 0..200 {
         let before = || async {
             let file = create(&path()).await;
@@ -90,13 +94,13 @@ fn what_was_synced_survives_every_power_failure() {
             file.sync_data().await.unwrap();
             file.write_at_synced(filled(2), 4096).await.unwrap();
         };
-        let seen = across(seed, Crash::Power, before, sectors);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
         assert_eq!(seen, [[1; 8], [2; 8]].concat(), "seed {seed}");
     }
 }
 
 #[test]
-fn what_was_not_synced_survives_wholly_partly_or_not() {
+fn unsynced_data_survives_fully_partly_or_not_at_all() {
     let (mut none, mut part, mut all, mut torn) = (0, 0, 0, 0);
     for seed in 0..200 {
         let before = || async {
@@ -107,7 +111,7 @@ fn what_was_not_synced_survives_wholly_partly_or_not() {
             file.write_at(filled(2), 0).await.unwrap();
             file.write_at(filled(2), 4096).await.unwrap();
         };
-        let seen = across(seed, Crash::Power, before, sectors);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
         assert_eq!(seen.len(), 16);
         assert!(seen.iter().all(|byte| [1, 2].contains(byte)), "{seen:?}");
         let new = seen.iter().map(|byte| u32::from(*byte == 2)).sum::<u32>();
@@ -133,14 +137,14 @@ fn a_later_write_may_survive_an_earlier_one() {
             file.write_at(filled(1), 0).await.unwrap();
             file.write_at(filled(2), 4096).await.unwrap();
         };
-        let seen = across(seed, Crash::Power, before, sectors);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
         reordered += u32::from(seen[..8] == [0; 8] && seen[8..].contains(&2));
     }
     assert!(reordered > 5, "{reordered}");
 }
 
 #[test]
-fn a_synced_write_covers_itself_and_no_other() {
+fn a_synced_write_does_not_sync_other_writes() {
     let mut lost = 0;
     for seed in 0..200 {
         let before = || async {
@@ -150,7 +154,7 @@ fn a_synced_write_covers_itself_and_no_other() {
             file.write_at(filled(1), 0).await.unwrap();
             file.write_at_synced(filled(2), 4096).await.unwrap();
         };
-        let seen = across(seed, Crash::Power, before, sectors);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
         assert_eq!(seen[8..], [2; 8], "seed {seed}");
         lost += u32::from(seen[..8] != [1; 8]);
     }
@@ -158,7 +162,7 @@ fn a_synced_write_covers_itself_and_no_other() {
 }
 
 #[test]
-fn a_sync_covers_what_had_completed_when_it_began() {
+fn a_sync_covers_only_writes_that_completed_before_it() {
     let mut lost = 0;
     for seed in 0..300 {
         let before = || async {
@@ -178,7 +182,7 @@ fn a_sync_covers_what_had_completed_when_it_began() {
                 }
             }
         };
-        let seen = across(seed, Crash::Power, before, sectors);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
         assert_eq!(seen[..8], [1; 8], "seed {seed}");
         lost += u32::from(seen[8..] != [2; 8]);
     }
@@ -186,8 +190,8 @@ fn a_sync_covers_what_had_completed_when_it_began() {
 }
 
 #[test]
-fn a_cut_survives_as_a_whole_or_not_at_all() {
-    let (mut cut, mut whole) = (0, 0);
+fn a_truncation_is_atomic() {
+    let (mut truncated, mut whole) = (0, 0);
     for seed in 0..100 {
         let before = || async {
             let file = create(&path()).await;
@@ -196,16 +200,16 @@ fn a_cut_survives_as_a_whole_or_not_at_all() {
             file.sync_data().await.unwrap();
             file.set_len(512).await.unwrap();
         };
-        let seen = across(seed, Crash::Power, before, sectors);
-        cut += u32::from(seen == [1]);
+        let seen = run_across_crash(seed, Crash::Power, before, sectors);
+        truncated += u32::from(seen == [1]);
         whole += u32::from(seen == [1; 16]);
         assert!(seen == [1] || seen == [1; 16], "seed {seed}: {seen:?}");
     }
-    assert!(cut > 10 && whole > 10, "{cut} {whole}");
+    assert!(truncated > 10 && whole > 10, "{truncated} {whole}");
 }
 
 #[test]
-fn a_killed_process_leaves_all_that_had_completed() {
+fn completed_writes_survive_a_process_crash() {
     for seed in 0..50 {
         let before = || async {
             let file = create(&path()).await;
@@ -216,13 +220,13 @@ fn a_killed_process_leaves_all_that_had_completed() {
             second.close().await.unwrap();
         };
         let after = || async { (sectors().await, exists(Path::new("/g")).await.unwrap()) };
-        let seen = across(seed, Crash::Process, before, after);
+        let seen = run_across_crash(seed, Crash::Process, before, after);
         assert_eq!(seen, (vec![1; 8], true), "seed {seed}");
     }
 }
 
 #[test]
-fn a_write_under_way_when_the_process_dies_is_done_or_not() {
+fn an_in_flight_write_may_or_may_not_survive_a_process_crash() {
     let (mut done, mut not) = (0, 0);
     for seed in 0..60 {
         let before = || async {
@@ -236,7 +240,7 @@ fn a_write_under_way_when_the_process_dies_is_done_or_not() {
                     .is_err()
             );
         };
-        let seen = across(seed, Crash::Process, before, sectors);
+        let seen = run_across_crash(seed, Crash::Process, before, sectors);
         done += u32::from(seen.contains(&2));
         not += u32::from(seen == [1; 8]);
     }
@@ -265,7 +269,7 @@ fn a_name_is_durable_when_its_directory_was_synced() {
             remove_file(Path::new("/d/e/removed")).await.unwrap();
         };
         let after = || async { list_dir(Path::new("/d/e")).await.unwrap() };
-        let entries = across(seed, Crash::Power, before, after);
+        let entries = run_across_crash(seed, Crash::Power, before, after);
         let names: Vec<&str> = entries.iter().map(|entry| &*entry.name).collect();
         assert!(names.contains(&"synced"), "seed {seed}: {names:?}");
         kept += u32::from(names.contains(&"new"));
@@ -293,7 +297,7 @@ fn a_directory_that_was_not_synced_into_its_parent_may_vanish() {
             let (old, new) = (Path::new("/a/b/f"), Path::new("/a/c/f"));
             (exists(old).await.unwrap(), exists(new).await.unwrap())
         };
-        let (old, new) = across(seed, Crash::Power, before, after);
+        let (old, new) = run_across_crash(seed, Crash::Power, before, after);
         assert!(
             old != new,
             "the file is under one of the names, seed {seed}"
@@ -304,18 +308,18 @@ fn a_directory_that_was_not_synced_into_its_parent_may_vanish() {
 }
 
 #[test]
-fn a_file_replaced_durably_is_never_a_mixture() {
+fn write_file_durably_is_atomic() {
     for seed in 0..100 {
         let before = || async {
             write_file_durably(&path(), &[1; 1000]).await.unwrap();
             let path = path();
             let replacing = write_file_durably(&path, &[2; 1500]);
-            let cut = std::time::Duration::from_micros(runtime::random_u64() % 4000);
+            let deadline = std::time::Duration::from_micros(runtime::random_u64() % 4000);
             // Depending on the seed, the replacement either completes or is interrupted.
-            drop(runtime::timeout(cut, replacing).await);
+            drop(runtime::timeout(deadline, replacing).await);
         };
         let after = || async { read_file(&path(), ByteCount::kib(4)).await.unwrap() };
-        let seen = across(seed, Crash::Power, before, after);
+        let seen = run_across_crash(seed, Crash::Power, before, after);
         assert!(
             seen == [1; 1000] || seen == [2; 1500],
             "seed {seed}: {} bytes",
@@ -325,7 +329,7 @@ fn a_file_replaced_durably_is_never_a_mixture() {
 }
 
 #[test]
-fn a_lock_goes_with_the_process_that_held_it() {
+fn a_process_crash_releases_its_lock() {
     let before = || async {
         let lock = lock_file(Path::new("/lock")).await.unwrap();
         assert!(matches!(
@@ -341,7 +345,7 @@ fn a_lock_goes_with_the_process_that_held_it() {
     simulation.run_for(std::time::Duration::from_secs(1));
     assert!(node.is_running());
     simulation.crash(&node, Crash::Process);
-    let taken = seen_by(&simulation, &node, || async {
+    let taken = restart_with(&simulation, &node, || async {
         lock_file(Path::new("/lock")).await.is_ok()
     });
     assert!(taken);

@@ -4,8 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use runtime::{
-    EntryKind, File, LockError, OpenMode, both_arms, create_dir_all, disk_space, exists, list_dir,
-    lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
+    EntryKind, File, LockError, OpenMode, both_backends, create_dir_all, disk_space, exists,
+    list_dir, lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir,
+    write_file_durably,
 };
 use types::ByteCount;
 
@@ -16,7 +17,7 @@ async fn touch(path: &Path) {
     closed.expect("an empty file closes");
 }
 
-both_arms!(a_directory_is_listed_in_order_of_names, |dir| async move {
+both_backends!(a_directory_listing_is_sorted_by_name, |dir| async move {
     create_dir_all(&dir.join("b/deep/er")).await.unwrap();
     touch(&dir.join("c")).await;
     touch(&dir.join("a")).await;
@@ -42,7 +43,7 @@ both_arms!(a_directory_is_listed_in_order_of_names, |dir| async move {
     assert_eq!(missing.kind(), ErrorKind::NotFound);
 });
 
-both_arms!(a_rename_replaces_what_was_there, |dir| async move {
+both_backends!(a_rename_replaces_the_target, |dir| async move {
     write_file_durably(&dir.join("old"), b"old").await.unwrap();
     write_file_durably(&dir.join("new"), b"new").await.unwrap();
     rename(&dir.join("new"), &dir.join("old")).await.unwrap();
@@ -55,22 +56,19 @@ both_arms!(a_rename_replaces_what_was_there, |dir| async move {
     assert_eq!(missing.kind(), ErrorKind::NotFound);
 });
 
-both_arms!(
-    removed_names_are_gone_with_all_below_them,
-    |dir| async move {
-        create_dir_all(&dir.join("tree/branch")).await.unwrap();
-        touch(&dir.join("tree/branch/leaf")).await;
-        touch(&dir.join("tree/leaf")).await;
-        remove_file(&dir.join("tree/leaf")).await.unwrap();
-        assert!(!exists(&dir.join("tree/leaf")).await.unwrap());
-        assert!(remove_file(&dir.join("tree/leaf")).await.is_err());
-        remove_dir_all(&dir.join("tree")).await.unwrap();
-        assert!(list_dir(&dir).await.unwrap().is_empty());
-        assert!(remove_dir_all(&dir.join("tree")).await.is_err());
-    }
-);
+both_backends!(files_and_directory_trees_can_be_removed, |dir| async move {
+    create_dir_all(&dir.join("tree/branch")).await.unwrap();
+    touch(&dir.join("tree/branch/leaf")).await;
+    touch(&dir.join("tree/leaf")).await;
+    remove_file(&dir.join("tree/leaf")).await.unwrap();
+    assert!(!exists(&dir.join("tree/leaf")).await.unwrap());
+    assert!(remove_file(&dir.join("tree/leaf")).await.is_err());
+    remove_dir_all(&dir.join("tree")).await.unwrap();
+    assert!(list_dir(&dir).await.unwrap().is_empty());
+    assert!(remove_dir_all(&dir.join("tree")).await.is_err());
+});
 
-both_arms!(a_small_file_is_replaced_as_a_whole, |dir| async move {
+both_backends!(a_small_file_is_replaced_as_a_whole, |dir| async move {
     let path = dir.join("meta");
     for content in [&b"first, and longer"[..], b"second", b"", &[7; 10_000]] {
         write_file_durably(&path, content).await.unwrap();
@@ -80,30 +78,27 @@ both_arms!(a_small_file_is_replaced_as_a_whole, |dir| async move {
     let refused = read_file(&path, ByteCount(9_999)).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::InvalidData);
     let names = list_dir(&dir).await.unwrap();
-    assert_eq!(names.len(), 1, "nothing temporary stays: {names:?}");
+    assert_eq!(names.len(), 1, "no temporary file remains: {names:?}");
     let missing = read_file(&dir.join("missing"), ByteCount(1))
         .await
         .unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::NotFound);
 });
 
-both_arms!(
-    a_lock_is_held_by_one_until_it_is_dropped,
-    |dir| async move {
-        let path = dir.join("lock");
-        let lock = lock_file(&path).await.unwrap();
-        match lock_file(&path).await {
-            Err(LockError::HeldBy { pid }) => assert!(pid > 0),
-            other => assert!(other.is_err(), "{other:?}"),
-        }
-        let other = lock_file(&dir.join("other")).await.unwrap();
-        drop(lock);
-        let again = lock_file(&path).await.unwrap();
-        drop((again, other));
+both_backends!(a_lock_is_exclusive_until_it_is_dropped, |dir| async move {
+    let path = dir.join("lock");
+    let lock = lock_file(&path).await.unwrap();
+    match lock_file(&path).await {
+        Err(LockError::HeldBy { pid }) => assert!(pid > 0),
+        other => assert!(other.is_err(), "{other:?}"),
     }
-);
+    let other = lock_file(&dir.join("other")).await.unwrap();
+    drop(lock);
+    let again = lock_file(&path).await.unwrap();
+    drop((again, other));
+});
 
-both_arms!(a_disk_has_room, |dir| async move {
+both_backends!(disk_space_is_reported, |dir| async move {
     let space = disk_space(&dir).await.unwrap();
     assert!(space.total >= space.free && space.free > ByteCount::mib(1));
     assert!(disk_space(&dir.join("missing")).await.is_err());

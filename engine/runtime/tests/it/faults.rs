@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::sim::{Bound, DiskError, DiskFault, DiskPlan, Operation, Simulation, this_node};
+use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, Simulation, SpaceLimit, this_node};
 use runtime::{
     AlignedBuffer, File, Mesh, OpenMode, Synced, disk_space, is_disk_full, now, remove_file,
 };
@@ -59,7 +59,7 @@ fn the_planned_write_fails_and_the_next_succeeds() {
 }
 
 #[test]
-fn a_write_that_is_cut_short_goes_on() {
+fn a_short_write_is_continued() {
     on_nodes(|file| async move {
         for synced in [Synced::No, Synced::Yes] {
             file.write_at(filled(1), 0).await.unwrap();
@@ -72,14 +72,14 @@ fn a_write_that_is_cut_short_goes_on() {
 }
 
 #[test]
-fn what_cut_a_write_short_is_its_error() {
+fn a_short_write_reports_the_underlying_error() {
     for (error, is_full) in [(DiskError::Io, false), (DiskError::Full, true)] {
-        for bound in [Bound::Disk, Bound::Quota] {
+        for space_limit in [SpaceLimit::Disk, SpaceLimit::Quota] {
             on_nodes(move |file| async move {
                 let fault = |after, error| DiskFault::once(Operation::Write, after, error);
                 this_node().set_disk(DiskPlan {
                     faults: vec![fault(0, DiskError::Short), fault(1, error)],
-                    bound,
+                    space_limit,
                     ..DiskPlan::default()
                 });
                 let mut buffer = AlignedBuffer::zeroed(8 * 4096);
@@ -97,7 +97,7 @@ fn what_cut_a_write_short_is_its_error() {
 }
 
 #[test]
-fn a_write_that_does_not_get_on_ends() {
+fn a_write_that_makes_no_progress_fails() {
     on_nodes(|file| async move {
         let fault = DiskFault {
             times: u64::MAX,
@@ -155,7 +155,7 @@ fn a_delayed_operation_succeeds_later() {
 }
 
 #[test]
-fn what_a_failed_sync_covered_is_not_saved_by_the_next() {
+fn retrying_a_failed_sync_does_not_make_data_durable() {
     let mut lost = 0;
     for seed in 0..60 {
         let simulation = Simulation::new(seed);
@@ -170,7 +170,7 @@ fn what_a_failed_sync_covered_is_not_saved_by_the_next() {
             assert!(file.sync_data().await.is_err());
             file.sync_data()
                 .await
-                .expect("it succeeds, and means nothing");
+                .expect("the retry succeeds, but guarantees nothing");
         });
         simulation.join(&node);
         simulation.crash(&node, runtime::sim::Crash::Power);
@@ -186,9 +186,9 @@ fn what_a_failed_sync_covered_is_not_saved_by_the_next() {
         simulation.restart(&node, main);
         simulation.join(&node);
         let seen = std::rc::Rc::new(std::cell::Cell::new(0));
-        let showing = std::rc::Rc::clone(&seen);
+        let shared = std::rc::Rc::clone(&seen);
         simulation.restart(&node, move |_mesh: Mesh<(), ()>| {
-            let seen = std::rc::Rc::clone(&showing);
+            let seen = std::rc::Rc::clone(&shared);
             async move {
                 let file = File::open(Path::new("/f"), OpenMode::Existing)
                     .await

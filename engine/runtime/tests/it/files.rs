@@ -2,20 +2,22 @@
 
 use std::io::ErrorKind;
 
-use runtime::{AlignedBuffer, File, OpenMode, Synced, both_arms, exists, remove_file, sync_dir};
+use runtime::{
+    AlignedBuffer, File, OpenMode, Synced, both_backends, exists, remove_file, sync_dir,
+};
 
 const BLOCK: usize = 4096;
 
 /// Returns a buffer whose bytes depend on their block, their position and `salt`.
 fn pattern(blocks: usize, salt: usize) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(blocks * BLOCK);
-    for (place, byte) in buffer.iter_mut().enumerate() {
-        *byte = u8::try_from((place / 7 + place / BLOCK * 13 + salt) % 251).expect("below 251");
+    for (index, byte) in buffer.iter_mut().enumerate() {
+        *byte = u8::try_from((index / 7 + index / BLOCK * 13 + salt) % 251).expect("below 251");
     }
     buffer
 }
 
-both_arms!(a_fresh_buffer_is_zero_and_aligned, |_dir| async {
+both_backends!(a_fresh_buffer_is_zero_and_aligned, |_dir| async {
     for blocks in [1, 3, 256] {
         let mut buffer = AlignedBuffer::zeroed(blocks * BLOCK);
         assert_eq!(buffer.len(), blocks * BLOCK);
@@ -26,8 +28,8 @@ both_arms!(a_fresh_buffer_is_zero_and_aligned, |_dir| async {
     }
 });
 
-both_arms!(
-    what_is_written_is_read_back_at_any_position,
+both_backends!(
+    written_data_is_read_back_at_any_position,
     |dir| async move {
         let file = File::open(&dir.join("f"), OpenMode::CreateNew)
             .await
@@ -48,7 +50,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     cached_and_direct_writes_agree_with_direct_reads,
     |dir| async move {
         let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
@@ -74,7 +76,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_read_is_short_only_at_the_end_of_the_file,
     |dir| async move {
         let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
@@ -88,7 +90,7 @@ both_arms!(
     }
 );
 
-both_arms!(each_open_mode_keeps_its_promise, |dir| async move {
+both_backends!(open_modes_are_enforced, |dir| async move {
     let path = dir.join("f");
     let missing = |mode| {
         let path = path.clone();
@@ -119,7 +121,7 @@ both_arms!(each_open_mode_keeps_its_promise, |dir| async move {
     file.close().await.unwrap();
 });
 
-both_arms!(many_writes_may_be_in_flight_at_once, |dir| async move {
+both_backends!(many_writes_may_be_in_flight_at_once, |dir| async move {
     let file = std::rc::Rc::new(File::open(&dir.join("f"), OpenMode::Create).await.unwrap());
     file.allocate(0, 32 * 4096).await.unwrap();
     let writes: Vec<_> = (0..32_usize)
@@ -142,7 +144,7 @@ both_arms!(many_writes_may_be_in_flight_at_once, |dir| async move {
     }
 });
 
-both_arms!(
+both_backends!(
     allocated_and_extended_ranges_read_as_zeros,
     |dir| async move {
         let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
@@ -163,20 +165,23 @@ both_arms!(
     }
 );
 
-both_arms!(what_is_cut_off_does_not_come_back, |dir| async move {
-    let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
-    file.write_at(pattern(4, 0), 0).await.unwrap();
-    file.set_len(5000).await.unwrap();
-    assert_eq!(file.size().await.unwrap(), 5000);
-    assert_eq!(file.read_at(4096, 8192).await.unwrap().len(), 904);
-    file.set_len(4 * 4096).await.unwrap();
-    let read = file.read_at(0, 4 * BLOCK).await.unwrap();
-    assert_eq!(read[..5000], pattern(4, 0)[..5000]);
-    assert!(read[5000..].iter().all(|&byte| byte == 0));
-    file.close().await.unwrap();
-});
+both_backends!(
+    truncated_data_reads_as_zeros_after_extending,
+    |dir| async move {
+        let file = File::open(&dir.join("f"), OpenMode::Create).await.unwrap();
+        file.write_at(pattern(4, 0), 0).await.unwrap();
+        file.set_len(5000).await.unwrap();
+        assert_eq!(file.size().await.unwrap(), 5000);
+        assert_eq!(file.read_at(4096, 8192).await.unwrap().len(), 904);
+        file.set_len(4 * 4096).await.unwrap();
+        let read = file.read_at(0, 4 * BLOCK).await.unwrap();
+        assert_eq!(read[..5000], pattern(4, 0)[..5000]);
+        assert!(read[5000..].iter().all(|&byte| byte == 0));
+        file.close().await.unwrap();
+    }
+);
 
-both_arms!(a_reader_outlives_the_file_and_its_name, |dir| async move {
+both_backends!(a_reader_works_after_close_and_unlink, |dir| async move {
     let path = dir.join("f");
     let file = File::open(&path, OpenMode::Create).await.unwrap();
     let reader = file.reader();

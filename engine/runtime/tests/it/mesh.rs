@@ -61,8 +61,8 @@ impl Barrier {
 
     async fn pass(&self, mesh: &Mesh<u64, u64>) {
         for shard in shards() {
-            let told = mesh.call(shard, Self::DONE).await.await;
-            told.expect("nobody closes before all are done");
+            let response = mesh.call(shard, Self::DONE).await.await;
+            response.expect("no shard closes before all are done");
         }
         while self.0.get() < SHARDS {
             runtime::sleep(std::time::Duration::from_millis(1)).await;
@@ -70,7 +70,7 @@ impl Barrier {
     }
 }
 
-async fn every_shard_answers(mesh: Mesh<u64, u64>) {
+async fn every_shard_responds(mesh: Mesh<u64, u64>) {
     assert_eq!(mesh.shards(), SHARDS);
     let own = u64::from(mesh.id().0);
     let barrier = Barrier(Rc::new(Cell::new(0)));
@@ -84,8 +84,8 @@ async fn every_shard_answers(mesh: Mesh<u64, u64>) {
     });
     let server = spawn(Queue::Latency, serve);
     for shard in shards() {
-        let answer = mesh.call(shard, 7).await.await;
-        assert_eq!(answer, Ok(700 + u64::from(shard.0) * 10 + own));
+        let response = mesh.call(shard, 7).await.await;
+        assert_eq!(response, Ok(700 + u64::from(shard.0) * 10 + own));
     }
     barrier.pass(&mesh).await;
     mesh.close();
@@ -93,8 +93,8 @@ async fn every_shard_answers(mesh: Mesh<u64, u64>) {
 }
 
 on_shards!(
-    calls_reach_every_shard_and_its_own,
-    super::every_shard_answers
+    calls_reach_every_shard_including_the_caller,
+    super::every_shard_responds
 );
 
 async fn order_is_kept(mesh: Mesh<u64, u64>) {
@@ -136,24 +136,24 @@ async fn order_is_kept(mesh: Mesh<u64, u64>) {
 
 on_shards!(requests_of_one_sender_arrive_in_order, super::order_is_kept);
 
-async fn answers_may_overtake(mesh: Mesh<u64, u64>) {
+async fn responses_may_be_reordered(mesh: Mesh<u64, u64>) {
     let (first, second) = (mesh.call(mesh.id(), 1).await, mesh.call(mesh.id(), 2).await);
-    let (_, one, answer_one) = mesh.incoming().await.expect("it was asked");
-    let (_, two, answer_two) = mesh.incoming().await.expect("it was asked");
+    let (_, one, first_responder) = mesh.incoming().await.expect("a request is queued");
+    let (_, two, second_responder) = mesh.incoming().await.expect("a request is queued");
     assert_eq!((one, two), (1, 2));
-    answer_two.respond(20);
+    second_responder.respond(20);
     assert_eq!(second.await, Ok(20));
-    answer_one.respond(10);
+    first_responder.respond(10);
     assert_eq!(first.await, Ok(10));
 
-    let unanswered = mesh.call(mesh.id(), 3).await;
-    let (_, _, responder) = mesh.incoming().await.expect("it was asked");
+    let dropped = mesh.call(mesh.id(), 3).await;
+    let (_, _, responder) = mesh.incoming().await.expect("a request is queued");
     drop(responder);
-    assert_eq!(unanswered.await, Err(PeerGone));
+    assert_eq!(dropped.await, Err(PeerGone));
 
     // Responding to a caller that has dropped its reply is harmless.
     drop(mesh.call(mesh.id(), 4).await);
-    let (_, _, responder) = mesh.incoming().await.expect("it was asked");
+    let (_, _, responder) = mesh.incoming().await.expect("a request is queued");
     responder.respond(0);
 
     mesh.close();
@@ -162,8 +162,8 @@ async fn answers_may_overtake(mesh: Mesh<u64, u64>) {
 }
 
 on_shards!(
-    answers_come_in_any_order_or_not_at_all,
-    super::answers_may_overtake
+    responses_may_be_reordered_or_dropped,
+    super::responses_may_be_reordered
 );
 
 async fn a_shard_ends_early(mesh: Mesh<u64, u64>) {
@@ -171,11 +171,8 @@ async fn a_shard_ends_early(mesh: Mesh<u64, u64>) {
         return;
     }
     // The call fails whether the shard stopped before or after the request was enqueued.
-    let asked = mesh.call(ShardId(0), 1).await.await;
-    assert_eq!(asked, Err(PeerGone));
+    let response = mesh.call(ShardId(0), 1).await.await;
+    assert_eq!(response, Err(PeerGone));
 }
 
-on_shards!(
-    a_shard_that_ended_answers_no_call,
-    super::a_shard_ends_early
-);
+on_shards!(calls_to_a_stopped_shard_fail, super::a_shard_ends_early);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use runtime::sim::{Crash, NetworkPlan, NodeHandle, NotReached, Simulation, this_node};
 use runtime::{
-    AlignedBuffer, Chunk, ConnectionLimits, File, Listener, Mesh, OpenMode, Queue, Signal,
-    TaskGroup, connect, next_signal, now, random_u64, sleep, spawn, wall_clock, yield_if_due,
+    AlignedBuffer, Chunk, File, Listener, Mesh, OpenMode, Queue, Signal, TaskGroup, connect,
+    next_signal, now, random_u64, sleep, spawn, wall_clock, yield_if_due,
 };
 use types::{ByteCount, ShardId};
 
@@ -32,8 +32,8 @@ async fn busy(mesh: Mesh<u64, u64>) {
         .expect("a healthy disk");
     for round in 0..20 {
         let to = ShardId(u16::try_from(random_u64() % 3).expect("below 3"));
-        let answer = mesh.call(to, round).await.await;
-        assert_eq!(answer, Ok(round + 1));
+        let response = mesh.call(to, round).await.await;
+        assert_eq!(response, Ok(round + 1));
         let written = file
             .write_at(AlignedBuffer::zeroed(4096), round * 4096)
             .await;
@@ -53,18 +53,18 @@ fn run(seed: u64) -> (u64, Duration) {
 }
 
 #[test]
-fn a_seed_repeats_its_run_and_another_does_not() {
+fn a_run_is_determined_by_its_seed() {
     for seed in 0..20 {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
     let mut hashes: Vec<u64> = (0..50).map(|seed| run(seed).0).collect();
     hashes.sort_unstable();
     hashes.dedup();
-    assert_eq!(hashes.len(), 50, "every seed runs in its own way");
+    assert_eq!(hashes.len(), 50, "every seed produces a different run");
 }
 
 #[test]
-fn the_order_of_ready_tasks_is_drawn_by_the_seed() {
+fn the_seed_determines_the_order_of_ready_tasks() {
     let mut orders = Vec::new();
     for seed in 0..40 {
         let order = Rc::new(RefCell::new(Vec::new()));
@@ -84,11 +84,11 @@ fn the_order_of_ready_tasks_is_drawn_by_the_seed() {
     }
     orders.sort_unstable();
     orders.dedup();
-    assert_eq!(orders.len(), 6, "every order is met: {orders:?}");
+    assert_eq!(orders.len(), 6, "every order occurs: {orders:?}");
 }
 
 #[test]
-fn virtual_time_jumps_over_idleness() {
+fn virtual_time_skips_idle_periods() {
     let simulation = Simulation::new(1);
     let ticks = Rc::new(Cell::new(0));
     let counting = Rc::clone(&ticks);
@@ -108,18 +108,15 @@ fn virtual_time_jumps_over_idleness() {
 }
 
 #[test]
-fn a_simulation_that_cannot_go_on_says_so() {
+fn run_until_distinguishes_deadlock_from_timeout() {
     let simulation = Simulation::new(1);
     simulation.spawn_node("stuck", 1, |_mesh: Mesh<(), ()>| std::future::pending());
     let limit = Duration::from_secs(1);
-    assert_eq!(
-        simulation.run_until(limit, || false),
-        Err(NotReached::Quiet)
-    );
+    assert_eq!(simulation.run_until(limit, || false), Err(NotReached::Idle));
     simulation.spawn_node("waiting", 1, move |_mesh: Mesh<(), ()>| sleep(limit * 2));
     assert_eq!(
         simulation.run_until(limit, || false),
-        Err(NotReached::TimeUp)
+        Err(NotReached::TimedOut)
     );
     assert_eq!(
         simulation.run_until(limit * 2, || simulation.now().since_start() > limit),
@@ -128,12 +125,12 @@ fn a_simulation_that_cannot_go_on_says_so() {
 }
 
 #[test]
-fn wall_clocks_are_each_nodes_own() {
+fn each_node_has_its_own_wall_clock() {
     let simulation = Simulation::new(1);
     let seen = Rc::new(Cell::new(0));
-    let showing = Rc::clone(&seen);
+    let shared = Rc::clone(&seen);
     let node = simulation.spawn_node("late", 1, move |_mesh: Mesh<(), ()>| {
-        let seen = Rc::clone(&showing);
+        let seen = Rc::clone(&shared);
         async move {
             loop {
                 seen.set(wall_clock().0);
@@ -167,11 +164,12 @@ fn a_signal_reaches_the_node_it_is_sent_to() {
 
 /// Runs a server that echoes every frame on every connection.
 async fn echo(_mesh: Mesh<(), ()>) {
-    let listener = Listener::bind(SocketAddr::from(([0, 0, 0, 0], PORT))).expect("it is free");
+    let listener =
+        Listener::bind(SocketAddr::from(([0, 0, 0, 0], PORT))).expect("the port is free");
     let connections = TaskGroup::new();
     while let Ok(accepted) = listener.accept().await {
-        let connection = accepted.into_connection(ConnectionLimits::default());
-        let (mut reader, mut writer) = connection.expect("it stands").split();
+        let connection = accepted.into_connection();
+        let (mut reader, mut writer) = connection.expect("the connection is open").split();
         connections.spawn(Queue::Latency, async move {
             while let Ok(Some(frame)) = reader.frame(ByteCount::mib(1)).await {
                 let size = u32::try_from(frame.len()).expect("frames are small");
@@ -186,13 +184,13 @@ async fn echo(_mesh: Mesh<(), ()>) {
 }
 
 /// Sends one frame to an echo server and returns the response.
-async fn ask(address: SocketAddr) -> std::io::Result<Bytes> {
-    let connection = connect(address, ConnectionLimits::default()).await?;
+async fn request_echo(address: SocketAddr) -> std::io::Result<Bytes> {
+    let connection = connect(address).await?;
     let (mut reader, mut writer) = connection.split();
     writer.queue(Chunk::Memory(Bytes::from_static(b"\0\0\0\x02hi")));
     writer.flush().await?;
-    let answer = reader.frame(ByteCount(2)).await?;
-    answer.ok_or_else(|| ErrorKind::UnexpectedEof.into())
+    let response = reader.frame(ByteCount(2)).await?;
+    response.ok_or_else(|| ErrorKind::UnexpectedEof.into())
 }
 
 #[test]
@@ -202,10 +200,10 @@ fn a_crash_resets_connections_and_a_restart_listens_again() {
         let node = simulation.spawn_node("echo", 1, echo);
         let address = node.address(PORT);
         simulation.run_for(Duration::from_millis(1));
-        let answer = simulation.block_on(ask(address)).unwrap();
-        assert_eq!(answer, &b"hi"[..]);
+        let response = simulation.block_on(request_echo(address)).unwrap();
+        assert_eq!(response, &b"hi"[..]);
 
-        let open = simulation.block_on(connect(address, ConnectionLimits::default()));
+        let open = simulation.block_on(connect(address));
         let (mut reader, writer) = open.unwrap().split();
         let crash = if seed % 2 == 0 {
             Crash::Power
@@ -217,17 +215,17 @@ fn a_crash_resets_connections_and_a_restart_listens_again() {
         let ended = simulation.block_on(reader.frame(ByteCount(9))).unwrap_err();
         assert_eq!(ended.kind(), ErrorKind::ConnectionReset);
         drop(writer);
-        let refused = simulation.block_on(ask(address)).unwrap_err();
+        let refused = simulation.block_on(request_echo(address)).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
 
         simulation.restart(&node, echo);
         simulation.run_for(Duration::from_millis(1));
-        assert!(simulation.block_on(ask(address)).is_ok());
+        assert!(simulation.block_on(request_echo(address)).is_ok());
     }
 }
 
 #[test]
-fn connections_are_reset_when_the_network_is_told_to() {
+fn connection_resets_can_be_injected() {
     let simulation = Simulation::new(3);
     let node = simulation.spawn_node("echo", 1, echo);
     simulation.run_for(Duration::from_millis(1));
@@ -236,97 +234,99 @@ fn connections_are_reset_when_the_network_is_told_to() {
         reset_per_ten_thousand: 1000,
         ..NetworkPlan::default()
     });
-    let answers = (0..200).map(|_| simulation.block_on(ask(address)));
-    let failed = answers.filter(Result::is_err).count();
+    let responses = (0..200).map(|_| simulation.block_on(request_echo(address)));
+    let failed = responses.filter(Result::is_err).count();
     assert!((5..150).contains(&failed), "{failed} of 200 failed");
 
     simulation.set_network(NetworkPlan::default());
-    let open = simulation.block_on(connect(address, ConnectionLimits::default()));
+    let open = simulation.block_on(connect(address));
     let (mut reader, _writer) = open.unwrap().split();
     simulation.run_for(Duration::from_millis(10));
     assert!(simulation.reset_connections(&node) > 0);
     let ended = simulation.block_on(reader.frame(ByteCount(9))).unwrap_err();
     assert_eq!(ended.kind(), ErrorKind::ConnectionReset);
-    assert!(simulation.block_on(ask(address)).is_ok());
+    assert!(simulation.block_on(request_echo(address)).is_ok());
 }
 
 /// An echo server, and a client that sends requests continuously over one connection and counts the
 /// responses.
-struct Conversation {
+struct EchoPair {
     simulation: Simulation,
     echo: NodeHandle,
-    asking: NodeHandle,
-    answers: Rc<Cell<u32>>,
+    client: NodeHandle,
+    responses: Rc<Cell<u32>>,
 }
 
-impl Conversation {
+impl EchoPair {
     fn begin() -> Self {
         let simulation = Simulation::new(3);
         let echo = simulation.spawn_node("echo", 1, echo);
         simulation.run_for(Duration::from_millis(1));
-        let (address, answers) = (echo.address(PORT), Rc::new(Cell::new(0)));
-        let count = Rc::clone(&answers);
-        let asking = simulation.spawn_node("asking", 1, move |_: Mesh<(), ()>| {
+        let (address, responses) = (echo.address(PORT), Rc::new(Cell::new(0)));
+        let count = Rc::clone(&responses);
+        let client = simulation.spawn_node("client", 1, move |_: Mesh<(), ()>| {
             let count = Rc::clone(&count);
             async move {
-                let connection = connect(address, ConnectionLimits::default()).await;
-                let (mut reader, mut writer) = connection.expect("it listens").split();
+                let connection = connect(address).await;
+                let (mut reader, mut writer) = connection.expect("the server is listening").split();
                 loop {
                     writer.queue(Chunk::Memory(Bytes::from_static(b"\0\0\0\x02hi")));
-                    writer.flush().await.expect("nothing breaks it");
-                    let answer = reader.frame(ByteCount(2)).await;
+                    writer.flush().await.expect("no fault is injected");
+                    let response = reader.frame(ByteCount(2)).await;
                     assert_eq!(
-                        answer.expect("nothing breaks it").expect("it is there"),
+                        response
+                            .expect("no fault is injected")
+                            .expect("unexpected EOF"),
                         &b"hi"[..]
                     );
                     count.set(count.get() + 1);
                 }
             }
         });
-        let conversation = Self {
+        let pair = Self {
             simulation,
             echo,
-            asking,
-            answers,
+            client,
+            responses,
         };
-        assert!(conversation.answers_within_a_second() > 100);
-        conversation
+        assert!(pair.responses_in_one_second() > 100);
+        pair
     }
 
-    fn answers_within_a_second(&self) -> u32 {
-        let before = self.answers.get();
+    fn responses_in_one_second(&self) -> u32 {
+        let before = self.responses.get();
         self.simulation.run_for(Duration::from_secs(1));
-        self.answers.get() - before
+        self.responses.get() - before
     }
 }
 
 #[test]
-fn nothing_gets_through_a_cut_and_nothing_is_lost_by_it() {
-    let talk = Conversation::begin();
-    let (echo, asking) = (&talk.echo, &talk.asking);
-    for (from, to) in [(asking, echo), (echo, asking)] {
-        talk.simulation.cut(from, to);
+fn a_cut_link_delays_data_without_losing_it() {
+    let pair = EchoPair::begin();
+    let (echo, client) = (&pair.echo, &pair.client);
+    for (from, to) in [(client, echo), (echo, client)] {
+        pair.simulation.cut_link(from, to);
         // One response may already have arrived.
-        assert!(talk.answers_within_a_second() <= 1);
+        assert!(pair.responses_in_one_second() <= 1);
         // Other hosts can still reach the server.
         let address = echo.address(PORT);
-        assert!(talk.simulation.block_on(ask(address)).is_ok());
-        talk.simulation.join_network(from, to);
-        assert!(talk.answers_within_a_second() > 100);
+        assert!(pair.simulation.block_on(request_echo(address)).is_ok());
+        pair.simulation.restore_link(from, to);
+        assert!(pair.responses_in_one_second() > 100);
     }
 }
 
 #[test]
-fn a_paused_node_does_nothing_until_it_goes_on() {
-    let talk = Conversation::begin();
-    talk.simulation.pause(&talk.echo);
-    assert!(talk.answers_within_a_second() <= 1);
-    talk.simulation.resume(&talk.echo);
-    assert!(talk.answers_within_a_second() > 100);
+fn a_paused_node_does_nothing_until_it_is_resumed() {
+    let pair = EchoPair::begin();
+    pair.simulation.pause(&pair.echo);
+    assert!(pair.responses_in_one_second() <= 1);
+    pair.simulation.resume(&pair.echo);
+    assert!(pair.responses_in_one_second() > 100);
 }
 
 #[test]
-fn a_network_that_is_slow_delays_what_is_sent() {
+fn network_latency_delays_messages() {
     let simulation = Simulation::new(3);
     let node = simulation.spawn_node("echo", 1, echo);
     simulation.run_for(Duration::from_millis(1));
@@ -338,7 +338,7 @@ fn a_network_that_is_slow_delays_what_is_sent() {
     let address = node.address(PORT);
     let took = simulation.block_on(async {
         let start = now();
-        ask(address).await.unwrap();
+        request_echo(address).await.unwrap();
         now().since(start)
     });
     // There is one round trip to connect, and one for the request and its response.
@@ -346,16 +346,15 @@ fn a_network_that_is_slow_delays_what_is_sent() {
 }
 
 #[test]
-fn an_address_of_nobody_is_unreachable() {
+fn an_unknown_address_is_unreachable() {
     let simulation = Simulation::new(3);
-    let nobody = SocketAddr::from(([10, 9, 9, 9], PORT));
-    let unreachable = simulation.block_on(ask(nobody)).unwrap_err();
+    let unknown = SocketAddr::from(([10, 9, 9, 9], PORT));
+    let unreachable = simulation.block_on(request_echo(unknown)).unwrap_err();
     assert_eq!(unreachable.kind(), ErrorKind::HostUnreachable);
-    assert!(simulation.client_address().is_ipv4());
 }
 
 #[test]
-fn a_shard_ends_with_its_main_and_takes_its_tasks_along() {
+fn a_shards_tasks_are_cancelled_when_main_returns() {
     let simulation = Simulation::new(5);
     let ticks = Rc::new(Cell::new(0));
     let counting = Rc::clone(&ticks);

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{
-    Closed, Dropped, LocalQueue, Queue, Semaphore, TaskGroup, TryPushError, Watch, both_arms,
+    Closed, Dropped, LocalQueue, Queue, Semaphore, TaskGroup, TryPushError, Watch, both_backends,
     oneshot, sleep, spawn, timeout, yield_if_due,
 };
 
 const SHORT: Duration = Duration::from_millis(2);
 
-both_arms!(
+both_backends!(
     every_waiter_of_a_watch_sees_the_value_it_waits_for,
     |_dir| async {
         let watch = Rc::new(Watch::new(0_u64));
@@ -34,21 +34,18 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_watch_tells_of_changes_after_the_question_only,
-    |_dir| async {
-        let watch = Watch::new("old");
-        watch.set("older");
-        let change = watch.changed();
-        watch.set("new");
-        assert_eq!(change.await, "new");
-        let pending = watch.changed();
-        assert!(timeout(SHORT, pending).await.is_err());
-    }
-);
+both_backends!(changed_ignores_earlier_changes, |_dir| async {
+    let watch = Watch::new("old");
+    watch.set("older");
+    let change = watch.changed();
+    watch.set("new");
+    assert_eq!(change.await, "new");
+    let pending = watch.changed();
+    assert!(timeout(SHORT, pending).await.is_err());
+});
 
-both_arms!(
-    a_oneshot_carries_one_value_or_the_news_of_none,
+both_backends!(
+    a_oneshot_delivers_a_value_or_reports_a_dropped_end,
     |_dir| async {
         let (sender, receiver) = oneshot();
         let task = spawn(Queue::Latency, receiver);
@@ -63,14 +60,12 @@ both_arms!(
         assert_eq!(task.await, Err(Dropped));
 
         let (sender, receiver) = oneshot();
-        assert!(!sender.is_unwanted());
         drop(receiver);
-        assert!(sender.is_unwanted());
         assert_eq!(sender.send(5), Err(5));
     }
 );
 
-both_arms!(a_queue_keeps_its_order_and_its_bound, |_dir| async {
+both_backends!(a_queue_is_fifo_and_bounded, |_dir| async {
     let queue = Rc::new(LocalQueue::new(3));
     let producer = {
         let queue = Rc::clone(&queue);
@@ -91,7 +86,7 @@ both_arms!(a_queue_keeps_its_order_and_its_bound, |_dir| async {
     assert_eq!(taken, (0..100).collect::<Vec<_>>());
 });
 
-both_arms!(a_full_or_closed_queue_gives_the_item_back, |_dir| async {
+both_backends!(a_full_or_closed_queue_returns_the_item, |_dir| async {
     let queue = LocalQueue::new(1);
     assert!(queue.is_empty());
     queue.try_push('a').unwrap();
@@ -103,7 +98,7 @@ both_arms!(a_full_or_closed_queue_gives_the_item_back, |_dir| async {
     assert_eq!((queue.pop().await, queue.pop().await), (Some('a'), None));
 });
 
-both_arms!(a_popper_that_leaves_passes_its_wake_up_on, |_dir| async {
+both_backends!(a_cancelled_pop_passes_its_wake_up_on, |_dir| async {
     let queue = Rc::new(LocalQueue::new(1));
     let popper = |queue: &Rc<LocalQueue<u8>>| {
         let queue = Rc::clone(queue);
@@ -118,17 +113,17 @@ both_arms!(a_popper_that_leaves_passes_its_wake_up_on, |_dir| async {
     assert_eq!(taken, Ok(Some(9)));
 });
 
-both_arms!(permits_are_given_in_the_order_asked, |_dir| async {
+both_backends!(permits_are_granted_in_fifo_order, |_dir| async {
     let semaphore = Semaphore::new(10);
     let order = Rc::new(RefCell::new(Vec::new()));
     let held = semaphore.acquire(8).await;
     assert_eq!((semaphore.available(), semaphore.capacity()), (2, 10));
     let group = TaskGroup::new();
-    for (place, permits) in [(0, 9), (1, 2), (2, 10)] {
+    for (index, permits) in [(0, 9), (1, 2), (2, 10)] {
         let (semaphore, order) = (semaphore.clone(), Rc::clone(&order));
         group.spawn(Queue::Latency, async move {
             let permit = semaphore.acquire(permits).await;
-            order.borrow_mut().push(place);
+            order.borrow_mut().push(index);
             sleep(SHORT).await;
             drop(permit);
         });
@@ -143,7 +138,7 @@ both_arms!(permits_are_given_in_the_order_asked, |_dir| async {
     assert_eq!(semaphore.available(), 10);
 });
 
-both_arms!(permits_of_waiters_that_leave_are_not_lost, |_dir| async {
+both_backends!(a_cancelled_waiter_releases_its_permits, |_dir| async {
     let semaphore = Semaphore::new(4);
     let held = semaphore.acquire(4).await;
     let waiter = |permits| {

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use runtime::{
-    Either, Elapsed, LongWork, Queue, TaskGroup, both_arms, join_all, now, offload, race,
+    BlockingWork, Either, Elapsed, Queue, TaskGroup, both_backends, join_all, now, offload, race,
     random_bytes, random_u64, sleep, sleep_until, spawn, timeout, wall_clock, yield_if_due,
 };
 
 const SHORT: Duration = Duration::from_millis(5);
 const LONG: Duration = Duration::from_mins(1);
 
-both_arms!(a_task_gives_its_output_to_whoever_awaits_it, |_dir| async {
+both_backends!(awaiting_a_task_returns_its_output, |_dir| async {
     let early = spawn(Queue::Latency, async { 1 });
     let late = spawn(Queue::Background, async {
         sleep(SHORT).await;
@@ -23,7 +23,7 @@ both_arms!(a_task_gives_its_output_to_whoever_awaits_it, |_dir| async {
     assert_eq!((late.await, early.await), (2, 1));
 });
 
-both_arms!(a_dropped_task_runs_no_further, |_dir| async {
+both_backends!(a_dropped_task_runs_no_further, |_dir| async {
     let reached = Rc::new(Cell::new(false));
     let inside = Rc::clone(&reached);
     let task = spawn(Queue::Throughput, async move {
@@ -36,7 +36,7 @@ both_arms!(a_dropped_task_runs_no_further, |_dir| async {
     assert_eq!(Rc::strong_count(&reached), 1, "the future was dropped");
 });
 
-both_arms!(a_detached_task_runs_to_its_end, |_dir| async {
+both_backends!(a_detached_task_runs_to_completion, |_dir| async {
     let (sender, receiver) = runtime::oneshot();
     let task = spawn(Queue::Latency, async move {
         sleep(SHORT).await;
@@ -46,24 +46,24 @@ both_arms!(a_detached_task_runs_to_its_end, |_dir| async {
     assert_eq!(receiver.await, Ok(7));
 });
 
-both_arms!(sleeping_takes_at_least_the_time_asked_for, |_dir| async {
+both_backends!(a_sleep_never_ends_early, |_dir| async {
     let start = now();
     sleep(SHORT).await;
     let woken = now();
     assert!(woken.since(start) >= SHORT);
     sleep_until(start).await;
-    assert!(now().since(woken) < LONG, "a past time is not waited for");
+    assert!(
+        now().since(woken) < LONG,
+        "a past deadline returns immediately"
+    );
 });
 
-both_arms!(
-    a_timeout_cuts_what_takes_longer_and_nothing_else,
-    |_dir| async {
-        assert_eq!(timeout(SHORT, sleep(LONG)).await, Err(Elapsed));
-        assert_eq!(timeout(LONG, async { 3 }).await, Ok(3));
-    }
-);
+both_backends!(a_timeout_only_cancels_slow_futures, |_dir| async {
+    assert_eq!(timeout(SHORT, sleep(LONG)).await, Err(Elapsed));
+    assert_eq!(timeout(LONG, async { 3 }).await, Ok(3));
+});
 
-both_arms!(a_race_is_won_by_whatever_ends_first, |_dir| async {
+both_backends!(a_race_returns_the_first_future_to_complete, |_dir| async {
     let winner = race(sleep(LONG), async {
         sleep(SHORT).await;
         "right"
@@ -72,7 +72,7 @@ both_arms!(a_race_is_won_by_whatever_ends_first, |_dir| async {
     assert_eq!(race(async { 1 }, async { 2 }).await, Either::Left(1));
 });
 
-both_arms!(a_long_turn_that_yields_lets_others_run, |_dir| async {
+both_backends!(a_long_turn_that_yields_lets_others_run, |_dir| async {
     let stop = Rc::new(Cell::new(false));
     let inside = Rc::clone(&stop);
     let stopper = spawn(Queue::Latency, async move {
@@ -87,50 +87,47 @@ both_arms!(a_long_turn_that_yields_lets_others_run, |_dir| async {
     stopper.await;
 });
 
-both_arms!(offloaded_work_comes_back_with_its_result, |_dir| async {
+both_backends!(offload_returns_the_result, |_dir| async {
     let sum = offload(|| (1..=100_u64).sum::<u64>()).await;
     assert_eq!(sum, 5050);
 });
 
-both_arms!(
-    long_work_is_done_piece_by_piece_in_the_order_asked_for,
-    |_dir| async {
-        const PIECES: usize = 100;
-        let work = LongWork::new();
-        let (done, working) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let pieces = (0..PIECES).map(|number| {
-            let (work, done, working) = (work.clone(), Arc::clone(&done), Arc::clone(&working));
-            async move {
-                let piece = move || {
-                    let beside = working.fetch_add(1, Ordering::SeqCst);
-                    let before = done.fetch_add(1, Ordering::SeqCst);
-                    working.fetch_sub(1, Ordering::SeqCst);
-                    (beside, before)
-                };
-                assert_eq!(work.run(piece).await, (0, number));
-            }
-        });
-        join_all(pieces.map(Box::pin).collect()).await;
-        assert_eq!(done.load(Ordering::SeqCst), PIECES);
-    }
-);
+both_backends!(blocking_jobs_run_one_at_a_time_in_order, |_dir| async {
+    const JOBS: usize = 100;
+    let work = BlockingWork::new();
+    let (done, working) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let jobs = (0..JOBS).map(|number| {
+        let (work, done, working) = (work.clone(), Arc::clone(&done), Arc::clone(&working));
+        async move {
+            let job = move || {
+                let concurrent = working.fetch_add(1, Ordering::SeqCst);
+                let before = done.fetch_add(1, Ordering::SeqCst);
+                working.fetch_sub(1, Ordering::SeqCst);
+                (concurrent, before)
+            };
+            assert_eq!(work.run(job).await, (0, number));
+        }
+    });
+    join_all(jobs.map(Box::pin).collect()).await;
+    assert_eq!(done.load(Ordering::SeqCst), JOBS);
+});
 
-both_arms!(
-    long_work_whose_asker_has_gone_is_done_before_the_next,
+both_backends!(
+    an_abandoned_blocking_job_finishes_before_the_next_starts,
     |_dir| async {
-        let work = LongWork::new();
+        let work = BlockingWork::new();
         let done = Arc::new(AtomicUsize::new(0));
         let count = || {
             let done = Arc::clone(&done);
             move || done.fetch_add(1, Ordering::SeqCst)
         };
-        let given_up = race(work.run(count()), async {});
-        assert_eq!(given_up.await, Either::Right(()));
+        let cancelled = race(work.run(count()), async {});
+        assert_eq!(cancelled.await, Either::Right(()));
         assert_eq!(work.run(count()).await, 1);
     }
 );
 
-both_arms!(
+both_backends!(
     a_group_is_joined_when_all_its_tasks_have_ended,
     |_dir| async {
         let group = TaskGroup::new();
@@ -150,7 +147,7 @@ both_arms!(
     }
 );
 
-both_arms!(a_group_that_goes_cancels_its_tasks, |_dir| async {
+both_backends!(dropping_a_group_cancels_its_tasks, |_dir| async {
     let alive = Rc::new(());
     let group = TaskGroup::new();
     for _ in 0..3 {
@@ -165,7 +162,7 @@ both_arms!(a_group_that_goes_cancels_its_tasks, |_dir| async {
     assert_eq!(Rc::strong_count(&alive), 1);
 });
 
-both_arms!(the_clocks_go_on_and_chance_does_not_repeat, |_dir| async {
+both_backends!(clocks_advance_and_random_values_differ, |_dir| async {
     let first = now();
     assert!(now() >= first);
     // Any working clock is past 2024-01-01.

@@ -49,7 +49,7 @@ struct Version {
 enum Origin {
     Written,
     /// The version was created by a truncation, and survives only if that size change does.
-    Cut,
+    Truncated,
 }
 
 /// The policy for which unsynced data survives a power failure.
@@ -88,7 +88,7 @@ impl Survival {
     }
 
     /// Randomly decides whether an atomic change survives.
-    pub(crate) fn spares(self, rng: &mut Rng) -> bool {
+    pub(crate) fn survives(self, rng: &mut Rng) -> bool {
         self.choose(rng, 2) == 1
     }
 
@@ -102,7 +102,7 @@ impl Survival {
 }
 
 #[derive(Debug)]
-struct Flight {
+struct InFlightWrite {
     position: u64,
     bytes: Vec<u8>,
 }
@@ -113,11 +113,11 @@ pub(crate) struct Content {
     /// The versions of each page, oldest first and never empty. A missing page is durably zero.
     pages: BTreeMap<u64, Vec<Version>>,
     /// Pages that have more than one version, or a lost one.
-    unsettled: BTreeSet<u64>,
+    dirty: BTreeSet<u64>,
     /// The size history as `(stamp, size)`, oldest first and never empty. The first entry is
     /// durable.
     sizes: Vec<(u64, u64)>,
-    flights: BTreeMap<u64, Flight>,
+    in_flight: BTreeMap<u64, InFlightWrite>,
     stamp: u64,
 }
 
@@ -125,9 +125,9 @@ impl Default for Content {
     fn default() -> Self {
         Self {
             pages: BTreeMap::new(),
-            unsettled: BTreeSet::new(),
+            dirty: BTreeSet::new(),
             sizes: vec![(0, 0)],
-            flights: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             stamp: 0,
         }
     }
@@ -136,7 +136,10 @@ impl Default for Content {
 impl Content {
     /// Returns the size that is visible to reads.
     pub(crate) fn size(&self) -> u64 {
-        self.sizes.last().expect("there is a size").1
+        self.sizes
+            .last()
+            .expect("the size history is never empty")
+            .1
     }
 
     /// Returns the stamp of the latest change. A sync that begins now covers changes up to it.
@@ -147,28 +150,29 @@ impl Content {
     /// Starts a write and returns its key. From now on, a power failure may persist any part of it.
     pub(crate) fn begin_write(&mut self, position: u64, bytes: Vec<u8>) -> u64 {
         let key = self.next_stamp();
-        self.flights.insert(key, Flight { position, bytes });
+        self.in_flight
+            .insert(key, InFlightWrite { position, bytes });
         key
     }
 
     /// Applies the first `count` bytes of a write and discards the rest. Returns the write's stamp,
     /// or `None` if a crash came first.
     pub(crate) fn finish_write(&mut self, key: u64, count: usize) -> Option<u64> {
-        let flight = self.flights.remove(&key)?;
+        let write = self.in_flight.remove(&key)?;
         let stamp = self.next_stamp();
-        self.apply(stamp, flight.position, &flight.bytes[..count]);
+        self.apply(stamp, write.position, &write.bytes[..count]);
         Some(stamp)
     }
 
     /// Fails a write. Each sector is randomly written or not, and no sync can make it durable.
     pub(crate) fn fail_write(&mut self, key: u64, rng: &mut Rng) {
-        let Some(flight) = self.flights.remove(&key) else {
+        let Some(write) = self.in_flight.remove(&key) else {
             return;
         };
-        for (index, sector) in flight.bytes.chunks(SECTOR).enumerate() {
+        for (index, sector) in write.bytes.chunks(SECTOR).enumerate() {
             if rng.chance(500) {
-                let index = u64::try_from(index * SECTOR).expect("a write fits memory");
-                self.apply(LOST, flight.position + index, sector);
+                let index = u64::try_from(index * SECTOR).expect("a write's size fits in u64");
+                self.apply(LOST, write.position + index, sector);
             }
         }
     }
@@ -204,7 +208,8 @@ impl Content {
         }
         let stamp = self.next_stamp();
         self.sizes.push((stamp, len));
-        let kept = usize::try_from(len % PAGE_SIZE).expect("a page is small");
+        let kept =
+            usize::try_from(len % PAGE_SIZE).expect("a position within a page fits in usize");
         let first = len / PAGE_SIZE;
         let touched: Vec<u64> = self.pages.range(first..).map(|(page, _)| *page).collect();
         for page in touched {
@@ -215,31 +220,31 @@ impl Content {
                     image[kept..].fill(0);
                 }
             }
-            self.push(page, stamp, image, Origin::Cut);
+            self.push(page, stamp, image, Origin::Truncated);
         }
     }
 
     /// Makes all changes up to `stamp` durable.
-    pub(crate) fn settle(&mut self, stamp: u64) {
-        let pages: Vec<u64> = self.unsettled.iter().copied().collect();
+    pub(crate) fn sync_to(&mut self, stamp: u64) {
+        let pages: Vec<u64> = self.dirty.iter().copied().collect();
         for page in pages {
-            self.settle_page(page, stamp);
+            self.sync_page(page, stamp);
         }
-        self.settle_size(stamp);
+        self.sync_size(stamp);
     }
 
     /// Makes the size and the pages of one synced write durable, up to `stamp`.
-    pub(crate) fn settle_range(&mut self, stamp: u64, position: u64, len: u64) {
+    pub(crate) fn sync_range(&mut self, stamp: u64, position: u64, len: u64) {
         let pages = position / PAGE_SIZE..(position + len).div_ceil(PAGE_SIZE);
         for page in pages {
-            self.settle_page(page, stamp);
+            self.sync_page(page, stamp);
         }
-        self.settle_size(stamp);
+        self.sync_size(stamp);
     }
 
     /// Fails a sync. No later sync can make the writes that it covered durable.
-    pub(crate) fn lose(&mut self, stamp: u64) {
-        for page in &self.unsettled {
+    pub(crate) fn fail_sync(&mut self, stamp: u64) {
+        for page in &self.dirty {
             let versions = self.pages.get_mut(page).into_iter().flatten().skip(1);
             for version in versions.filter(|version| version.origin == Origin::Written) {
                 if version.stamp <= stamp {
@@ -251,11 +256,11 @@ impl Content {
 
     /// Simulates a power failure by choosing the surviving version of every sector.
     pub(crate) fn fail_power(&mut self, rng: &mut Rng, survival: Survival) {
-        self.land_flights(rng, survival);
+        self.resolve_in_flight(rng, survival);
         let survivor = survival.choose(rng, self.sizes.len());
         let (survived, size) = self.sizes[survivor];
-        for page in std::mem::take(&mut self.unsettled) {
-            let versions = self.pages.remove(&page).expect("an unsettled page is here");
+        for page in std::mem::take(&mut self.dirty) {
+            let versions = self.pages.remove(&page).expect("a dirty page has versions");
             let image = collapse(versions, survived, rng, survival);
             self.keep(page, image);
         }
@@ -267,22 +272,22 @@ impl Content {
     /// take effect.
     pub(crate) fn fail_process(&mut self, rng: &mut Rng) {
         let survival = Survival::Sectors(500);
-        self.land_flights(rng, survival);
+        self.resolve_in_flight(rng, survival);
     }
 
     /// Applies each write that is in flight at a crash fully, partly or not at all.
-    fn land_flights(&mut self, rng: &mut Rng, survival: Survival) {
-        for flight in std::mem::take(&mut self.flights).into_values() {
-            if !survival.spares(rng) {
+    fn resolve_in_flight(&mut self, rng: &mut Rng, survival: Survival) {
+        for write in std::mem::take(&mut self.in_flight).into_values() {
+            if !survival.survives(rng) {
                 continue;
             }
             let stamp = self.next_stamp();
-            let sectors = flight.bytes.len().div_ceil(SECTOR);
+            let sectors = write.bytes.len().div_ceil(SECTOR);
             if sectors == 0 {
                 continue;
             }
-            let count = (SECTOR * (rng.index(sectors) + 1)).min(flight.bytes.len());
-            self.apply(stamp, flight.position, &flight.bytes[..count]);
+            let count = (SECTOR * (rng.index(sectors) + 1)).min(write.bytes.len());
+            self.apply(stamp, write.position, &write.bytes[..count]);
         }
     }
 
@@ -299,7 +304,7 @@ impl Content {
             self.push(page, stamp, Some(image), Origin::Written);
             done += count;
         }
-        let end = position + u64::try_from(bytes.len()).expect("a write fits memory");
+        let end = position + u64::try_from(bytes.len()).expect("a write's size fits in u64");
         if end > self.size() {
             let stamp = if stamp == LOST {
                 self.next_stamp()
@@ -324,10 +329,10 @@ impl Content {
             image,
             origin,
         });
-        self.unsettled.insert(page);
+        self.dirty.insert(page);
     }
 
-    fn settle_page(&mut self, page: u64, stamp: u64) {
+    fn sync_page(&mut self, page: u64, stamp: u64) {
         let Some(versions) = self.pages.get_mut(&page) else {
             return;
         };
@@ -336,14 +341,14 @@ impl Content {
             versions.drain(..durable);
         }
         if versions.len() == 1 && versions[0].stamp != LOST {
-            self.unsettled.remove(&page);
+            self.dirty.remove(&page);
             if versions[0].image.is_none() {
                 self.pages.remove(&page);
             }
         }
     }
 
-    fn settle_size(&mut self, stamp: u64) {
+    fn sync_size(&mut self, stamp: u64) {
         let durable = self.sizes.iter().rposition(|(at, _)| *at <= stamp);
         if let Some(durable) = durable {
             self.sizes.drain(..durable);
@@ -362,7 +367,8 @@ impl Content {
     }
 
     fn drop_beyond(&mut self, size: u64) {
-        let kept = usize::try_from(size % PAGE_SIZE).expect("a page is small");
+        let kept =
+            usize::try_from(size % PAGE_SIZE).expect("a position within a page fits in usize");
         self.pages.split_off(&size.div_ceil(PAGE_SIZE));
         if kept == 0 {
             return;
@@ -388,8 +394,8 @@ impl Content {
 /// Returns the page that contains the next byte, the byte's position in it, and the number of bytes
 /// to copy for that page.
 fn step(position: u64, done: usize, len: usize) -> (u64, usize, usize) {
-    let at = position + u64::try_from(done).expect("memory is addressed with 64 bits");
-    let within = usize::try_from(at % PAGE_SIZE).expect("a page is small");
+    let at = position + u64::try_from(done).expect("usize fits in u64");
+    let within = usize::try_from(at % PAGE_SIZE).expect("a position within a page fits in usize");
     (at / PAGE_SIZE, within, (PAGE - within).min(len - done))
 }
 
@@ -397,12 +403,12 @@ fn step(position: u64, done: usize, len: usize) -> (u64, usize, usize) {
 /// `survived` took effect.
 fn collapse(mut versions: Vec<Version>, survived: u64, rng: &mut Rng, survival: Survival) -> Image {
     versions.retain(|version| version.origin == Origin::Written || version.stamp <= survived);
-    let cut = versions
+    let truncation = versions
         .iter()
-        .rposition(|version| version.origin == Origin::Cut);
-    versions.drain(..cut.unwrap_or(0));
+        .rposition(|version| version.origin == Origin::Truncated);
+    versions.drain(..truncation.unwrap_or(0));
     if versions.len() == 1 {
-        return versions.pop().expect("there is one").image;
+        return versions.pop().expect("one version remains").image;
     }
     let mut image = Box::new([0; PAGE]);
     let unit = survival.unit();

@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 use types::ByteCount;
 
 use super::Disk;
-use super::file::{File, operate};
+use super::file::{File, execute};
 use super::namespace::NodeId;
 use crate::contract::{Denied, DirEntry, DiskSpace, EntryKind, LockError, OpenMode, is_disk_full};
 use crate::sim::context::Context;
@@ -28,14 +28,14 @@ pub(crate) async fn create_dir_all(path: &Path) -> io::Result<()> {
         let owned = directory.to_owned();
         let work = move |disk: &Disk| {
             let mut names = disk.names.borrow_mut();
-            let place = names.place(&owned)?;
-            match names.add_directory(place) {
+            let dentry = names.dentry(&owned)?;
+            match names.add_directory(dentry) {
                 // Another task created it in the meantime.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
                 result => result.map(drop),
             }
         };
-        operate(Operation::Name, directory, work).await?;
+        execute(Operation::Name, directory, work).await?;
         sync_dir(directory.parent().unwrap_or_else(|| Path::new("/"))).await?;
     }
     if is_directory(path) {
@@ -60,10 +60,10 @@ pub(crate) async fn sync_dir(path: &Path) -> io::Result<()> {
     let directory = disk.names.borrow().find(path)?;
     disk.names.borrow().list(directory)?;
     let work = move |disk: &Disk| {
-        disk.names.borrow_mut().settle(directory, stamp);
+        disk.names.borrow_mut().sync_to(directory, stamp);
         Ok(())
     };
-    operate(Operation::SyncDir, path, work).await
+    execute(Operation::SyncDir, path, work).await
 }
 
 pub(crate) async fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -95,37 +95,37 @@ pub(crate) async fn remove_file(path: &Path) -> io::Result<()> {
         let mut names = disk.names.borrow_mut();
         let node = names.find(&owned)?;
         names.file(node)?;
-        let place = names.place(&owned)?;
-        names.remove(&place)
+        let dentry = names.dentry(&owned)?;
+        names.remove(&dentry)
     };
-    operate(Operation::Name, path, work).await
+    execute(Operation::Name, path, work).await
 }
 
 pub(crate) async fn remove_dir_all(path: &Path) -> io::Result<()> {
     let owned = path.to_owned();
     let work = move |disk: &Disk| {
         let mut names = disk.names.borrow_mut();
-        let place = names.place(&owned)?;
-        names.remove_all(&place)
+        let dentry = names.dentry(&owned)?;
+        names.remove_all(&dentry)
     };
-    operate(Operation::Name, path, work).await
+    execute(Operation::Name, path, work).await
 }
 
 pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     let (source, target) = (from.to_owned(), to.to_owned());
     let work = move |disk: &Disk| {
         let mut names = disk.names.borrow_mut();
-        let (from, to) = (names.place(&source)?, names.place(&target)?);
+        let (from, to) = (names.dentry(&source)?, names.dentry(&target)?);
         names.rename(&from, &to)
     };
-    operate(Operation::Name, from, work).await
+    execute(Operation::Name, from, work).await
 }
 
 pub(crate) async fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = disk();
     disk.names.borrow().find(path)?;
     let space = disk.space.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(space.room())
+    Ok(space.disk_space())
 }
 
 pub(crate) async fn read_file(path: &Path, size_max: ByteCount) -> io::Result<Vec<u8>> {
@@ -154,7 +154,7 @@ pub(crate) async fn write_file_durably(path: &Path, content: &[u8]) -> io::Resul
         rename(&temporary, path).await
     };
     if let Err(error) = replaced.await {
-        let _left_behind = remove_file(&temporary).await;
+        let _ignored = remove_file(&temporary).await;
         return Err(error);
     }
     sync_dir(path.parent().unwrap_or_else(|| Path::new("/"))).await
@@ -165,25 +165,25 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
     let disk = disk();
     let node = disk.names.borrow().find(path)?;
     if disk.locks.borrow().contains(&node) {
-        let holder = file.read_at(0, 16).await?;
-        let text = String::from_utf8_lossy(holder.as_slice());
+        let content = file.read_at(0, 16).await?;
+        let text = String::from_utf8_lossy(content.as_slice());
         let pid = text.lines().next().and_then(|pid| pid.trim().parse().ok());
         let pid = pid.unwrap_or(0);
         return Err(LockError::HeldBy { pid });
     }
     disk.locks.borrow_mut().insert(node);
     let lock = DirLock {
-        life: disk.life(),
+        generation: disk.generation(),
         disk,
         node,
         path: path.to_owned(),
     };
     // The disk's crash count serves as the simulated process ID.
-    let number = format!("{}\n", lock.life + 1);
+    let pid_line = format!("{}\n", lock.generation + 1);
     // On a full disk, the lock is held without recording a process ID.
     let written = async {
-        file.write_bytes(number.as_bytes()).await?;
-        file.set_len(ByteCount::of(number.as_bytes()).0).await
+        file.write_bytes(pid_line.as_bytes()).await?;
+        file.set_len(ByteCount::of(pid_line.as_bytes()).0).await
     };
     match written.await {
         Err(error) if !is_disk_full(&error) => Err(error.into()),
@@ -195,7 +195,7 @@ pub(crate) async fn lock_file(path: &Path) -> Result<DirLock, LockError> {
 pub(crate) struct DirLock {
     disk: Rc<Disk>,
     node: NodeId,
-    life: u64,
+    generation: u64,
     path: PathBuf,
 }
 
@@ -207,7 +207,7 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        if self.disk.life() == self.life {
+        if self.disk.generation() == self.generation {
             self.disk.locks.borrow_mut().remove(&self.node);
         }
     }

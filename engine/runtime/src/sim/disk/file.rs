@@ -25,7 +25,7 @@ use crate::sim::world::World;
 pub(super) struct Submitted {
     pub(super) world: Rc<World>,
     pub(super) disk: Rc<Disk>,
-    life: u64,
+    generation: u64,
     delay: Duration,
     failure: Option<Failure>,
 }
@@ -40,7 +40,7 @@ impl Submitted {
         let nanoseconds = u64::try_from(delay.as_nanos()).expect("delays are short");
         executor.record(nanoseconds);
         Self {
-            life: disk.life(),
+            generation: disk.generation(),
             world,
             disk,
             delay,
@@ -55,40 +55,40 @@ impl Submitted {
         work: impl FnOnce(&World, &Disk, Option<Failure>) -> io::Result<T> + 'static,
     ) -> io::Result<T> {
         let delay = self.delay;
-        let happen = move || {
-            if self.disk.life() != self.life {
+        let run = move || {
+            if self.disk.generation() != self.generation {
                 return Err(Failure::Io.into());
             }
             work(&self.world, &self.disk, self.failure)
         };
-        after(delay, happen).await
+        after(delay, run).await
     }
 }
 
 /// Executes an operation that has no effect if it fails.
-pub(super) async fn operate<T: 'static>(
+pub(super) async fn execute<T: 'static>(
     operation: Operation,
     path: &Path,
     work: impl FnOnce(&Disk) -> io::Result<T> + 'static,
 ) -> io::Result<T> {
     let submitted = Submitted::new(operation, path);
-    let whole = move |_: &World, disk: &Disk, failure| match failure {
+    let run = move |_: &World, disk: &Disk, failure| match failure {
         Some(failure) => Err(io::Error::from(failure)),
         None => work(disk),
     };
-    submitted.complete(whole).await
+    submitted.complete(run).await
 }
 
 pub(crate) struct File {
     handle: Arc<Handle>,
     mode: OpenMode,
     /// The disk's generation when the file was opened.
-    life: u64,
+    generation: u64,
 }
 
 impl File {
     pub(crate) async fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
-        descriptors::opening(async || Self::try_open(path, mode).await).await
+        descriptors::retry_on_shortage(async || Self::try_open(path, mode).await).await
     }
 
     async fn try_open(path: &Path, mode: OpenMode) -> io::Result<Self> {
@@ -102,13 +102,13 @@ impl File {
                     if error.kind() == io::ErrorKind::NotFound =>
                 {
                     let mut names = disk.names.borrow_mut();
-                    let place = names.place(&owned)?;
-                    names.add_file(place, disk.new_file())?
+                    let dentry = names.dentry(&owned)?;
+                    names.add_file(dentry, disk.new_file())?
                 }
                 (_, node) => node?,
             };
             let handle = disk.names.borrow().file(node)?.open(owned);
-            Ok((handle, disk.life()))
+            Ok((handle, disk.generation()))
         };
         let submitted = Submitted::new(Operation::Open, path);
         let named = path.to_owned();
@@ -121,8 +121,12 @@ impl File {
                 _ => work(disk),
             }
         };
-        let (handle, life) = submitted.complete(open).await?;
-        Ok(Self { handle, mode, life })
+        let (handle, generation) = submitted.complete(open).await?;
+        Ok(Self {
+            handle,
+            mode,
+            generation,
+        })
     }
 
     pub(crate) async fn write(
@@ -166,16 +170,16 @@ impl File {
             submitted.failure = submitted.failure.or(sync.failure);
         }
         let handle = Arc::clone(&self.handle);
-        let len = u64::try_from(bytes.len()).expect("memory is addressed with 64 bits");
+        let len = u64::try_from(bytes.len()).expect("usize fits in u64");
         submitted
             .world
             .executor
             .record(position ^ len.rotate_left(48));
-        let room = handle.inode.reserve(position, len);
-        if room == 0 {
+        let reserved = handle.inode.reserve(position, len);
+        if reserved == 0 {
             submitted.failure = Some(submitted.disk.full());
         }
-        bytes.truncate(ByteCount(room).as_usize());
+        bytes.truncate(ByteCount(reserved).as_usize());
         let all = bytes.len();
         let key = handle.inode.lock().content.begin_write(position, bytes);
         let work = move |world: &World, _: &Disk, failure: Option<Failure>| {
@@ -197,7 +201,7 @@ impl File {
             };
             let stamp = content.finish_write(key, count).ok_or(Failure::Io)?;
             if synced == Synced::Yes {
-                content.settle_range(stamp, position, ByteCount::from(count).0);
+                content.sync_range(stamp, position, ByteCount::from(count).0);
             }
             Ok(count)
         };
@@ -218,10 +222,10 @@ impl File {
         let work = move |_: &World, _: &Disk, failure: Option<Failure>| {
             let mut state = handle.inode.lock();
             if failure.is_some() {
-                state.content.lose(stamp);
+                state.content.fail_sync(stamp);
                 return Err(Failure::Io.into());
             }
-            state.content.settle(stamp);
+            state.content.sync_to(stamp);
             Ok(())
         };
         submitted.complete(work).await
@@ -231,11 +235,11 @@ impl File {
         self.check_writable()?;
         let handle = Arc::clone(&self.handle);
         self.resize(move |disk| {
-            let room = handle.inode.reserve(position, len);
-            if room > 0 {
-                handle.inode.lock().content.extend(position + room);
+            let reserved = handle.inode.reserve(position, len);
+            if reserved > 0 {
+                handle.inode.lock().content.extend(position + reserved);
             }
-            if room < len {
+            if reserved < len {
                 return Err(disk.full().into());
             }
             Ok(())
@@ -256,16 +260,16 @@ impl File {
 
     async fn resize(&self, work: impl FnOnce(&Disk) -> io::Result<()> + 'static) -> io::Result<()> {
         let submitted = self.submit(Operation::Resize)?;
-        let whole = move |_: &World, disk: &Disk, failure: Option<Failure>| match failure {
+        let run = move |_: &World, disk: &Disk, failure: Option<Failure>| match failure {
             Some(failure) => Err(failure.into()),
             None => work(disk),
         };
-        submitted.complete(whole).await
+        submitted.complete(run).await
     }
 
     #[expect(
         clippy::unused_async,
-        reason = "the arm contract: the real one asks the kernel"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) async fn size(&self) -> io::Result<u64> {
         Ok(self.handle.inode.lock().content.size())
@@ -273,7 +277,7 @@ impl File {
 
     #[expect(
         clippy::unnecessary_wraps,
-        reason = "the arm contract: the real one asks the kernel"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) fn linked_size(&self) -> io::Result<Option<u64>> {
         let state = self.handle.inode.lock();
@@ -292,7 +296,7 @@ impl File {
 
     #[expect(
         clippy::unused_async,
-        reason = "the arm contract: the real one asks the kernel"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) async fn close(self) -> io::Result<()> {
         Ok(())
@@ -300,7 +304,7 @@ impl File {
 
     fn submit(&self, operation: Operation) -> io::Result<Submitted> {
         let submitted = Submitted::new(operation, &self.handle.path);
-        if submitted.life == self.life {
+        if submitted.generation == self.generation {
             Ok(submitted)
         } else {
             Err(Failure::Io.into())

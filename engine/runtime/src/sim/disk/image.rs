@@ -52,28 +52,28 @@ impl Disk {
         let entries = self.walk();
         let mut names = self.names.borrow_mut();
         let mut parents: BTreeSet<NodeId> = BTreeSet::new();
-        let mut place = |names: &Namespace, path: &Path| {
+        let mut dentry = |names: &Namespace, path: &Path| {
             parents.extend(path.parent().and_then(|parent| names.find(parent).ok()));
-            names.place(path).expect("a parent precedes its entries")
+            names.dentry(path).expect("a parent precedes its entries")
         };
         for (path, _) in entries.iter().rev() {
-            let place = place(&names, path);
-            names.remove(&place).expect("its entries are removed");
+            let dentry = dentry(&names, path);
+            names.remove(&dentry).expect("its entries are removed");
         }
         for path in &image.directories {
-            let place = place(&names, path);
-            names.add_directory(place).expect("the disk was emptied");
+            let dentry = dentry(&names, path);
+            names.add_directory(dentry).expect("the disk was emptied");
         }
         for (path, bytes) in &image.files {
             let inode = self.new_file();
             inode.reserve(0, ByteCount::of(bytes).0);
             write_durably(&inode, 0, bytes.clone());
-            let place = place(&names, path);
-            names.add_file(place, inode).expect("the disk was emptied");
+            let dentry = dentry(&names, path);
+            names.add_file(dentry, inode).expect("the disk was emptied");
         }
         let stamp = names.stamp();
         for directory in parents {
-            names.settle(directory, stamp);
+            names.sync_to(directory, stamp);
         }
     }
 
@@ -82,10 +82,10 @@ impl Disk {
         self.walk().into_iter().filter_map(sized).collect()
     }
 
-    pub(crate) fn damage(&self, path: &Path, position: u64) {
+    pub(crate) fn corrupt(&self, path: &Path, position: u64) {
         let names = self.names.borrow();
         let file = names.find(path).and_then(|node| names.file(node));
-        let inode = file.expect("only a file that exists is damaged");
+        let inode = file.expect("the file to corrupt exists");
         let byte = inode.lock().content.read(position, 1)[0];
         write_durably(inode, position, vec![!byte]);
     }
@@ -114,7 +114,7 @@ fn write_durably(inode: &Inode, position: u64, bytes: Vec<u8>) {
     let count = bytes.len();
     let write = content.begin_write(position, bytes);
     content.finish_write(write, count);
-    content.settle(content.stamp());
+    content.sync_to(content.stamp());
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
     use crate::sim::{Crash, Simulation};
 
     #[test]
-    fn a_restored_disk_has_the_old_files_also_after_a_power_failure() {
+    fn a_restored_image_survives_a_power_failure() {
         for seed in 0..10 {
             let simulation = Simulation::new(seed);
             let write = |name: &'static str| {
@@ -147,7 +147,7 @@ mod tests {
             assert_eq!(node.files(), [(PathBuf::from("/a/b/old"), 3)]);
             assert_eq!(node.copy_disk(), image);
 
-            node.damage(Path::new("/a/b/old"), 1);
+            node.corrupt(Path::new("/a/b/old"), 1);
             assert_eq!(
                 node.copy_disk().files[Path::new("/a/b/old")],
                 [b'o', !b'l', b'd']

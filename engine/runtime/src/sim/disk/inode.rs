@@ -3,13 +3,13 @@
 //! Inodes are `Send + Sync` because a reader can move between shards, although all simulated shards
 //! share one thread.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use types::ByteCount;
 
 use super::content::{Content, PAGE_SIZE};
-use super::extents::Extents;
 use crate::contract::DiskSpace;
 
 /// Accounts for a host's disk space, in blocks of [`PAGE_SIZE`], and for its open files.
@@ -37,7 +37,7 @@ impl Space {
     }
 
     /// Allows `count` more files than are open now, or any number if `None`.
-    pub(crate) fn leave_descriptors(&mut self, count: Option<u64>) {
+    pub(crate) fn limit_descriptors(&mut self, count: Option<u64>) {
         self.open_files_max = count.map_or(u64::MAX, |count| self.open_files + count);
     }
 
@@ -45,7 +45,7 @@ impl Space {
         self.capacity = capacity_bytes / PAGE_SIZE;
     }
 
-    pub(crate) fn room(&self) -> DiskSpace {
+    pub(crate) fn disk_space(&self) -> DiskSpace {
         let free = self.capacity.saturating_sub(self.used);
         DiskSpace {
             total: ByteCount(self.capacity * PAGE_SIZE),
@@ -64,7 +64,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    fn is_needed(&self) -> bool {
+    fn is_referenced(&self) -> bool {
         self.linked || self.handles > 0
     }
 }
@@ -122,7 +122,7 @@ impl Inode {
 
     /// Frees the blocks beyond the first `len` bytes.
     pub(crate) fn release_beyond(&self, len: u64) {
-        let removed = self.lock().extents.cut(len.div_ceil(PAGE_SIZE));
+        let removed = self.lock().extents.truncate(len.div_ceil(PAGE_SIZE));
         self.lock_space().used -= removed;
     }
 
@@ -134,17 +134,17 @@ impl Inode {
 
     /// Records that no directory entry refers to the file any more.
     pub(crate) fn unlink(&self) {
-        self.change_need(|state| state.linked = false);
+        self.update_references(|state| state.linked = false);
     }
 
     /// Records that a directory entry refers to the file, which a power failure can make true
     /// again.
     pub(crate) fn link(&self) {
-        self.change_need(|state| state.linked = true);
+        self.update_references(|state| state.linked = true);
     }
 
     pub(crate) fn open(&self, path: PathBuf) -> Arc<Handle> {
-        self.change_need(|state| state.handles += 1);
+        self.update_references(|state| state.handles += 1);
         self.lock_space().open_files += 1;
         Arc::new(Handle {
             inode: self.clone(),
@@ -154,11 +154,11 @@ impl Inode {
 
     /// Updates the link and handle state. The file's blocks count as used while it is linked or
     /// open.
-    fn change_need(&self, change: impl FnOnce(&mut State)) {
+    fn update_references(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
-        let before = state.is_needed();
+        let before = state.is_referenced();
         change(&mut state);
-        let after = state.is_needed();
+        let after = state.is_referenced();
         let blocks = state.extents.count();
         drop(state);
         let mut space = self.lock_space();
@@ -184,7 +184,99 @@ pub(crate) struct Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.inode.change_need(|state| state.handles -= 1);
+        self.inode.update_references(|state| state.handles -= 1);
         self.inode.lock_space().open_files -= 1;
+    }
+}
+
+/// The allocated blocks of a file, stored as half-open runs of block numbers.
+#[derive(Debug, Default)]
+struct Extents {
+    /// Maps the start of each run to its end. Runs never touch or overlap.
+    runs: BTreeMap<u64, u64>,
+}
+
+impl Extents {
+    /// Counts the blocks of `[start, end)` that are not in the set.
+    fn missing(&self, start: u64, end: u64) -> u64 {
+        let mut covered = 0;
+        for (&run_start, &run_end) in self.runs.range(..end).rev() {
+            if run_end <= start {
+                break;
+            }
+            covered += run_end.min(end) - run_start.max(start);
+        }
+        (end - start) - covered
+    }
+
+    /// Adds the blocks of `[start, end)` and returns how many were not in the set.
+    fn insert(&mut self, start: u64, end: u64) -> u64 {
+        if start >= end {
+            return 0;
+        }
+        let added = self.missing(start, end);
+        let (mut start, mut end) = (start, end);
+        while let Some((&run_start, &run_end)) = self.runs.range(..=end).next_back() {
+            if run_end < start {
+                break;
+            }
+            self.runs.remove(&run_start);
+            start = start.min(run_start);
+            end = end.max(run_end);
+        }
+        self.runs.insert(start, end);
+        added
+    }
+
+    /// Removes all blocks at or after `end` and returns how many were removed.
+    fn truncate(&mut self, end: u64) -> u64 {
+        let mut removed = 0;
+        while let Some((&run_start, &run_end)) = self.runs.last_key_value() {
+            if run_end <= end {
+                break;
+            }
+            self.runs.remove(&run_start);
+            if run_start < end {
+                self.runs.insert(run_start, end);
+            }
+            removed += run_end - run_start.max(end);
+        }
+        removed
+    }
+
+    fn count(&self) -> u64 {
+        self.runs.iter().map(|(start, end)| end - start).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::sim::rng::Rng;
+
+    #[test]
+    fn runs_agree_with_a_plain_set_of_blocks() {
+        let mut rng = Rng::new(3);
+        let mut extents = Extents::default();
+        let mut plain = BTreeSet::new();
+        for _ in 0..2000 {
+            let start = rng.below(60);
+            let end = start + rng.below(12);
+            if rng.chance(150) {
+                let before = plain.len();
+                plain.retain(|&block| block < start);
+                let removed = before - plain.len();
+                assert_eq!(extents.truncate(start), u64::try_from(removed).unwrap());
+            } else {
+                let missing = (start..end).filter(|block| !plain.contains(block)).count();
+                let missing = u64::try_from(missing).unwrap();
+                assert_eq!(extents.missing(start, end), missing);
+                assert_eq!(extents.insert(start, end), missing);
+                plain.extend(start..end);
+            }
+            assert_eq!(extents.count(), u64::try_from(plain.len()).unwrap());
+        }
     }
 }

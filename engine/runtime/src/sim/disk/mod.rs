@@ -6,7 +6,6 @@
 
 pub(crate) mod content;
 pub(crate) mod directory;
-mod extents;
 pub(crate) mod file;
 mod image;
 pub(crate) mod inode;

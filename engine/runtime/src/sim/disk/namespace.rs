@@ -31,7 +31,7 @@ enum Node {
 
 /// A name within a directory. The entry need not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Dentry {
     directory: NodeId,
     name: String,
 }
@@ -39,16 +39,16 @@ pub(crate) struct Place {
 #[derive(Clone, Debug)]
 enum Change {
     Add {
-        to: Place,
+        to: Dentry,
         node: NodeId,
     },
     Remove {
-        from: Place,
+        from: Dentry,
         node: NodeId,
     },
     Move {
-        from: Place,
-        to: Place,
+        from: Dentry,
+        to: Dentry,
         node: NodeId,
     },
 }
@@ -56,8 +56,8 @@ enum Change {
 impl Change {
     fn touches(&self, directory: NodeId) -> bool {
         match self {
-            Self::Add { to: place, .. } | Self::Remove { from: place, .. } => {
-                place.directory == directory
+            Self::Add { to: dentry, .. } | Self::Remove { from: dentry, .. } => {
+                dentry.directory == directory
             }
             Self::Move { from, to, .. } => from.directory == directory || to.directory == directory,
         }
@@ -109,12 +109,12 @@ impl Namespace {
     }
 
     /// Resolves a path's parent directory. The last component need not exist.
-    pub(crate) fn place(&self, path: &Path) -> io::Result<Place> {
+    pub(crate) fn dentry(&self, path: &Path) -> io::Result<Dentry> {
         let name = names(path)?.pop().ok_or(io::ErrorKind::InvalidInput)?;
         let parent = path.parent().unwrap_or_else(|| Path::new("/"));
         let directory = self.find(parent)?;
         self.directory(directory)?;
-        Ok(Place {
+        Ok(Dentry {
             directory,
             name: name.to_owned(),
         })
@@ -138,43 +138,43 @@ impl Namespace {
     }
 
     /// Adds a file. Fails if the name exists.
-    pub(crate) fn add_file(&mut self, place: Place, inode: Inode) -> io::Result<NodeId> {
-        self.add(place, Node::File(inode))
+    pub(crate) fn add_file(&mut self, dentry: Dentry, inode: Inode) -> io::Result<NodeId> {
+        self.add(dentry, Node::File(inode))
     }
 
     /// Adds a directory. Fails if the name exists.
-    pub(crate) fn add_directory(&mut self, place: Place) -> io::Result<NodeId> {
-        self.add(place, Node::Directory(Directory::default()))
+    pub(crate) fn add_directory(&mut self, dentry: Dentry) -> io::Result<NodeId> {
+        self.add(dentry, Node::Directory(Directory::default()))
     }
 
     /// Unlinks a file or an empty directory.
-    pub(crate) fn remove(&mut self, place: &Place) -> io::Result<()> {
-        let node = self.at(place)?;
+    pub(crate) fn remove(&mut self, dentry: &Dentry) -> io::Result<()> {
+        let node = self.at(dentry)?;
         if let Some(Node::Directory(directory)) = self.nodes.get(&node)
             && !directory.current.is_empty()
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        self.directory_mut(place.directory)?
+        self.directory_mut(dentry.directory)?
             .current
-            .remove(&place.name);
+            .remove(&dentry.name);
         self.unlink(node);
-        let from = place.clone();
-        self.note(Change::Remove { from, node });
+        let from = dentry.clone();
+        self.record(Change::Remove { from, node });
         Ok(())
     }
 
     /// Removes a directory recursively, deepest entries first.
-    pub(crate) fn remove_all(&mut self, place: &Place) -> io::Result<()> {
-        let top = self.at(place)?;
+    pub(crate) fn remove_all(&mut self, dentry: &Dentry) -> io::Result<()> {
+        let top = self.at(dentry)?;
         self.directory(top)?;
         // Collect parents before children, then remove them in reverse order.
-        let mut order = vec![place.clone()];
+        let mut order = vec![dentry.clone()];
         let mut seen = 0;
         while seen < order.len() {
             let node = self.at(&order[seen])?;
             if let Ok(directory) = self.directory(node) {
-                let below = directory.current.keys().map(|name| Place {
+                let below = directory.current.keys().map(|name| Dentry {
                     directory: node,
                     name: name.clone(),
                 });
@@ -182,14 +182,14 @@ impl Namespace {
             }
             seen += 1;
         }
-        while let Some(place) = order.pop() {
-            self.remove(&place)?;
+        while let Some(dentry) = order.pop() {
+            self.remove(&dentry)?;
         }
         Ok(())
     }
 
     /// Renames a node, replacing any file at the destination.
-    pub(crate) fn rename(&mut self, from: &Place, to: &Place) -> io::Result<()> {
+    pub(crate) fn rename(&mut self, from: &Dentry, to: &Dentry) -> io::Result<()> {
         let node = self.at(from)?;
         if from == to {
             return Ok(());
@@ -206,7 +206,7 @@ impl Namespace {
         self.directory_mut(to.directory)?
             .current
             .insert(to.name.clone(), node);
-        self.note(Change::Move {
+        self.record(Change::Move {
             from: from.clone(),
             to: to.clone(),
             node,
@@ -215,16 +215,16 @@ impl Namespace {
     }
 
     /// Makes a directory's changes up to `stamp` durable.
-    pub(crate) fn settle(&mut self, directory: NodeId, stamp: u64) {
-        let (settled, pending) = std::mem::take(&mut self.pending)
+    pub(crate) fn sync_to(&mut self, directory: NodeId, stamp: u64) {
+        let (synced, pending) = std::mem::take(&mut self.pending)
             .into_iter()
             .partition(|(at, change)| *at <= stamp && change.touches(directory));
         self.pending = pending;
-        let settled: Vec<(u64, Change)> = settled;
-        let removes = settled
+        let synced: Vec<(u64, Change)> = synced;
+        let removes = synced
             .iter()
             .any(|(_, change)| !matches!(change, Change::Add { .. }));
-        for (_, change) in settled {
+        for (_, change) in synced {
             self.make_durable(&change);
         }
         if removes {
@@ -235,7 +235,7 @@ impl Namespace {
     /// Simulates a power failure by choosing which unsynced changes survive.
     pub(crate) fn fail_power(&mut self, rng: &mut Rng, survival: Survival) {
         for (_, change) in std::mem::take(&mut self.pending) {
-            if survival.spares(rng) {
+            if survival.survives(rng) {
                 self.make_durable(&change);
             }
         }
@@ -259,7 +259,7 @@ impl Namespace {
         })
     }
 
-    fn add(&mut self, to: Place, node: Node) -> io::Result<NodeId> {
+    fn add(&mut self, to: Dentry, node: Node) -> io::Result<NodeId> {
         let id = self.next;
         let directory = self.directory_mut(to.directory)?;
         if directory.current.contains_key(&to.name) {
@@ -268,11 +268,11 @@ impl Namespace {
         directory.current.insert(to.name.clone(), id);
         self.next += 1;
         self.nodes.insert(id, node);
-        self.note(Change::Add { to, node: id });
+        self.record(Change::Add { to, node: id });
         Ok(id)
     }
 
-    fn note(&mut self, change: Change) {
+    fn record(&mut self, change: Change) {
         self.stamp += 1;
         self.pending.push((self.stamp, change));
     }
@@ -293,23 +293,23 @@ impl Namespace {
         }
     }
 
-    fn set_durable(&mut self, place: &Place, node: Option<NodeId>) {
+    fn set_durable(&mut self, dentry: &Dentry, node: Option<NodeId>) {
         // The directory may have been removed.
-        if let Some(Node::Directory(directory)) = self.nodes.get_mut(&place.directory) {
+        if let Some(Node::Directory(directory)) = self.nodes.get_mut(&dentry.directory) {
             match node {
-                Some(node) => directory.durable.insert(place.name.clone(), node),
-                None => directory.durable.remove(&place.name),
+                Some(node) => directory.durable.insert(dentry.name.clone(), node),
+                None => directory.durable.remove(&dentry.name),
             };
         }
     }
 
-    fn clear_durable(&mut self, place: &Place, node: NodeId) {
-        let held = match self.nodes.get(&place.directory) {
-            Some(Node::Directory(directory)) => directory.durable.get(&place.name).copied(),
+    fn clear_durable(&mut self, dentry: &Dentry, node: NodeId) {
+        let held = match self.nodes.get(&dentry.directory) {
+            Some(Node::Directory(directory)) => directory.durable.get(&dentry.name).copied(),
             _ => None,
         };
         if held == Some(node) {
-            self.set_durable(place, None);
+            self.set_durable(dentry, None);
         }
     }
 
@@ -336,11 +336,11 @@ impl Namespace {
         });
     }
 
-    fn at(&self, place: &Place) -> io::Result<NodeId> {
-        let directory = self.directory(place.directory)?;
+    fn at(&self, dentry: &Dentry) -> io::Result<NodeId> {
+        let directory = self.directory(dentry.directory)?;
         directory
             .current
-            .get(&place.name)
+            .get(&dentry.name)
             .copied()
             .ok_or_else(not_found)
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::content::Survival;
 use super::inode::{Inode, Space};
 use super::namespace::{Namespace, NodeId};
-use crate::sim::faults::{Bound, DiskError, DiskPlan, Operation};
+use crate::sim::faults::{DiskError, DiskPlan, Operation, SpaceLimit};
 use crate::sim::rng::Rng;
 
 /// Linux error numbers, from errno(3).
@@ -32,7 +32,7 @@ pub(crate) struct Disk {
     /// The number of operations submitted so far.
     operations: Cell<u64>,
     /// The number of crashes so far. Operations on handles from an earlier generation fail.
-    life: Cell<u64>,
+    generation: Cell<u64>,
 }
 
 impl Disk {
@@ -43,7 +43,7 @@ impl Disk {
             space: Arc::new(Mutex::new(Space::new(plan.capacity.0))),
             plan: RefCell::new(plan),
             locks: RefCell::default(),
-            life: Cell::new(0),
+            generation: Cell::new(0),
             operations: Cell::new(0),
         }
     }
@@ -52,8 +52,8 @@ impl Disk {
         self.operations.get()
     }
 
-    pub(crate) fn life(&self) -> u64 {
-        self.life.get()
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.get()
     }
 
     pub(crate) fn set_plan(&self, plan: DiskPlan) {
@@ -61,8 +61,8 @@ impl Disk {
         self.plan.replace(plan);
     }
 
-    pub(crate) fn leave_descriptors(&self, count: Option<u64>) {
-        self.lock_space().leave_descriptors(count);
+    pub(crate) fn limit_descriptors(&self, count: Option<u64>) {
+        self.lock_space().limit_descriptors(count);
     }
 
     /// Fails with `EMFILE` if the open file limit is reached.
@@ -88,18 +88,18 @@ impl Disk {
         self.operations.set(self.operations.get() + 1);
         let mut plan = self.plan.borrow_mut();
         let delay = plan.delay(operation, rng);
-        match plan.strike(operation, path) {
+        match plan.next_fault(operation, path) {
             Some(DiskError::Delay(more)) => (delay + more, None),
             Some(DiskError::Io) => (delay, Some(Failure::Io)),
             Some(DiskError::Short) => (delay, Some(Failure::Short)),
-            Some(DiskError::Full) => (delay, Some(plan.bound.failure())),
+            Some(DiskError::Full) => (delay, Some(plan.space_limit.failure())),
             None => (delay, None),
         }
     }
 
     /// Returns the failure for an operation that runs out of space.
     pub(crate) fn full(&self) -> Failure {
-        self.plan.borrow().bound.failure()
+        self.plan.borrow().space_limit.failure()
     }
 
     /// Creates an empty file that is not in any directory yet.
@@ -110,7 +110,7 @@ impl Disk {
     /// Simulates a power failure.
     pub(crate) fn fail_power(&self, rng: &mut Rng) {
         let survival = Survival::draw(rng);
-        self.end_life();
+        self.next_generation();
         let mut names = self.names.borrow_mut();
         names.fail_power(rng, survival);
         for inode in names.files() {
@@ -121,21 +121,21 @@ impl Disk {
 
     /// Simulates a process crash, after which the machine keeps running.
     pub(crate) fn fail_process(&self, rng: &mut Rng) {
-        self.end_life();
+        self.next_generation();
         for inode in self.names.borrow().files() {
             inode.lock().content.fail_process(rng);
         }
     }
 
-    fn end_life(&self) {
-        self.life.set(self.life.get() + 1);
+    fn next_generation(&self) {
+        self.generation.set(self.generation.get() + 1);
         self.locks.borrow_mut().clear();
     }
 }
 
 impl fmt::Debug for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Disk({} lives)", self.life.get())
+        write!(f, "Disk(generation {})", self.generation.get())
     }
 }
 
@@ -145,21 +145,21 @@ pub(crate) enum Failure {
     Io,
     Short,
     Full,
-    QuotaSpent,
+    QuotaExceeded,
 }
 
 impl Failure {
     /// Returns whether the disk or the quota is full.
     pub(crate) fn is_full(self) -> bool {
-        matches!(self, Self::Full | Self::QuotaSpent)
+        matches!(self, Self::Full | Self::QuotaExceeded)
     }
 }
 
-impl Bound {
+impl SpaceLimit {
     fn failure(self) -> Failure {
         match self {
             Self::Disk => Failure::Full,
-            Self::Quota => Failure::QuotaSpent,
+            Self::Quota => Failure::QuotaExceeded,
         }
     }
 }
@@ -170,7 +170,7 @@ impl From<Failure> for io::Error {
             // Only writes can be short. Other operations fail with `EIO` instead.
             Failure::Io | Failure::Short => Self::from_raw_os_error(EIO),
             Failure::Full => Self::from_raw_os_error(ENOSPC),
-            Failure::QuotaSpent => Self::from_raw_os_error(EDQUOT),
+            Failure::QuotaExceeded => Self::from_raw_os_error(EDQUOT),
         }
     }
 }

@@ -27,12 +27,12 @@ enum End {
 struct State {
     /// Unread data with its arrival time, in order.
     pieces: VecDeque<(Duration, Bytes)>,
-    held: usize,
+    buffered: usize,
     /// The total number of bytes written. `read` is the total number read.
     written: u64,
     read: u64,
     window: usize,
-    arrives_last: Duration,
+    last_arrival: Duration,
     /// Data with an arrival time up to this one has been delivered.
     arrived_until: Duration,
     end: End,
@@ -48,8 +48,8 @@ impl State {
     /// Discards the data that was in transit when the connection was reset.
     fn drop_lost(&mut self) {
         let arrived_until = self.arrived_until;
-        self.pieces.retain(|(arrives, _)| *arrives <= arrived_until);
-        self.held = self.pieces.iter().map(|(_, piece)| piece.len()).sum();
+        self.pieces.retain(|(arrival, _)| *arrival <= arrived_until);
+        self.buffered = self.pieces.iter().map(|(_, piece)| piece.len()).sum();
     }
 }
 
@@ -59,14 +59,14 @@ pub(crate) struct Pipe(Arc<Mutex<State>>);
 
 impl Pipe {
     pub(crate) fn new(window: usize) -> Self {
-        assert!(window > 0, "a window lets something through");
+        assert!(window > 0, "the window must not be empty");
         Self(Arc::new(Mutex::new(State {
             pieces: VecDeque::new(),
-            held: 0,
+            buffered: 0,
             written: 0,
             read: 0,
             window,
-            arrives_last: Duration::ZERO,
+            last_arrival: Duration::ZERO,
             arrived_until: Duration::ZERO,
             end: End::Open,
             cut_at: None,
@@ -77,7 +77,7 @@ impl Pipe {
     }
 
     /// Waits for space in the window, and returns how many of the `wanted` bytes can be written.
-    pub(crate) fn poll_room(
+    pub(crate) fn poll_writable(
         &self,
         context: &Context<'_>,
         wanted: usize,
@@ -85,28 +85,28 @@ impl Pipe {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.lock();
         // While the link is cut, the writer cannot detect that the peer has closed.
-        let is_over = state.end != End::Open || state.reader_gone;
-        if is_over && state.cut_at.is_none() {
+        let is_closed = state.end != End::Open || state.reader_gone;
+        if is_closed && state.cut_at.is_none() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = state.window - state.held;
-        if room == 0 {
+        let available = state.window - state.buffered;
+        if available == 0 {
             state.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(Ok(portion(room.min(wanted), rng)))
+        Poll::Ready(Ok(transfer_size(available.min(wanted), rng)))
     }
 
     /// Writes bytes that fit in the window and returns their arrival time. They arrive after
     /// `latency`, but never before earlier data.
     pub(crate) fn write(&self, bytes: Bytes, now: Duration, latency: Duration) -> Duration {
         let mut state = self.lock();
-        let arrives = state.arrives_last.max(now + latency);
-        state.arrives_last = arrives;
-        state.held += bytes.len();
+        let arrival = state.last_arrival.max(now + latency);
+        state.last_arrival = arrival;
+        state.buffered += bytes.len();
         state.written += ByteCount::of(&bytes).0;
-        state.pieces.push_back((arrives, bytes));
-        arrives
+        state.pieces.push_back((arrival, bytes));
+        arrival
     }
 
     /// Reads delivered data into the buffer's spare capacity. Returns 0 on EOF.
@@ -120,12 +120,12 @@ impl Pipe {
         let mut state = self.lock();
         let state = &mut *state;
         let spare = buffer.capacity() - buffer.len();
-        assert!(spare > 0, "a read has room for something");
+        assert!(spare > 0, "the buffer must have spare capacity");
         let now = state.cut_at.unwrap_or(now);
         let arrived: usize = state
             .pieces
             .iter()
-            .take_while(|(arrives, _)| *arrives <= now)
+            .take_while(|(arrival, _)| *arrival <= now)
             .map(|(_, piece)| piece.len())
             .sum();
         if arrived == 0 {
@@ -140,10 +140,13 @@ impl Pipe {
                 }
             };
         }
-        let count = portion(arrived.min(spare), rng);
+        let count = transfer_size(arrived.min(spare), rng);
         let mut left = count;
         while left > 0 {
-            let (_, piece) = state.pieces.front_mut().expect("as much has arrived");
+            let (_, piece) = state
+                .pieces
+                .front_mut()
+                .expect("at least `count` bytes have arrived");
             let step = left.min(piece.len());
             buffer.extend_from_slice(&piece[..step]);
             piece.advance(step);
@@ -152,7 +155,7 @@ impl Pipe {
             }
             left -= step;
         }
-        state.held -= count;
+        state.buffered -= count;
         state.read += ByteCount::from(count).0;
         if let Some(writer) = state.writer.take() {
             writer.wake();
@@ -161,7 +164,7 @@ impl Pipe {
     }
 
     /// Marks the data that is due by `now` as delivered, and wakes the reader.
-    pub(crate) fn arrive(&self, now: Duration) {
+    pub(crate) fn deliver(&self, now: Duration) {
         let reader = {
             let mut state = self.lock();
             if state.cut_at.is_some() {
@@ -178,7 +181,7 @@ impl Pipe {
     /// Shuts down writing, and returns the time at which the reader sees EOF.
     pub(crate) fn finish(&self, now: Duration, latency: Duration) -> Duration {
         let mut state = self.lock();
-        let at = state.arrives_last.max(now + latency);
+        let at = state.last_arrival.max(now + latency);
         if state.end == End::Open {
             state.end = End::Finished(at);
         }
@@ -203,7 +206,7 @@ impl Pipe {
     }
 
     /// Resumes delivery, including data that was written while the link was cut.
-    pub(crate) fn join(&self, now: Duration) {
+    pub(crate) fn restore(&self, now: Duration) {
         let writer = {
             let mut state = self.lock();
             state.cut_at = None;
@@ -215,7 +218,7 @@ impl Pipe {
         if let Some(writer) = writer {
             writer.wake();
         }
-        self.arrive(now);
+        self.deliver(now);
     }
 
     /// Returns whether either socket still exists.
@@ -224,7 +227,7 @@ impl Pipe {
     }
 
     /// Records that the reader is gone, so that the next write fails.
-    pub(crate) fn abandon(&self) {
+    pub(crate) fn close_reader(&self) {
         let mut state = self.lock();
         state.reader_gone = true;
         let writer = state.writer.take();
@@ -250,7 +253,7 @@ impl Pipe {
 }
 
 /// Picks the length of a read or write. It is usually all `possible` bytes, and occasionally fewer.
-fn portion(possible: usize, rng: &mut Rng) -> usize {
+fn transfer_size(possible: usize, rng: &mut Rng) -> usize {
     if possible > 1 && rng.chance(PARTIAL_PERMILLE) {
         1 + rng.index(possible)
     } else {

@@ -51,7 +51,7 @@ pub(crate) struct Network {
     /// The fixed latency of each link, in addition to the plan's random latency.
     delays: RefCell<BTreeMap<(HostId, HostId), Duration>>,
     plan: RefCell<NetworkPlan>,
-    made: Cell<u64>,
+    created: Cell<u64>,
 }
 
 impl Network {
@@ -59,8 +59,8 @@ impl Network {
         self.plan.replace(plan);
     }
 
-    pub(crate) fn with_plan<R>(&self, use_it: impl FnOnce(&NetworkPlan) -> R) -> R {
-        use_it(&self.plan.borrow())
+    pub(crate) fn with_plan<R>(&self, f: impl FnOnce(&NetworkPlan) -> R) -> R {
+        f(&self.plan.borrow())
     }
 
     pub(crate) fn set_delay(&self, from: HostId, to: HostId, delay: Duration) {
@@ -111,7 +111,7 @@ impl Network {
         let backlog = self.listeners.borrow().get(&(ends[1], port)).cloned();
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let backlog = backlog.ok_or_else(refused)?;
-        self.note(ends, &accepting);
+        self.track(ends, &accepting);
         backlog.try_push(accepting).map_err(|_| refused())
     }
 
@@ -139,25 +139,25 @@ impl Network {
     }
 
     /// Unblocks traffic from one host to another.
-    pub(crate) fn join(&self, from: HostId, to: HostId, now: Duration) {
+    pub(crate) fn restore(&self, from: HostId, to: HostId, now: Duration) {
         self.cuts.borrow_mut().remove(&(from, to));
         for link in &*self.links.borrow() {
             if let Some(pipe) = link.pipe(from, to) {
-                pipe.join(now);
+                pipe.restore(now);
             }
         }
     }
 
     /// Returns whether traffic flows in both directions between two hosts.
-    pub(crate) fn are_joined(&self, [near, far]: [HostId; 2]) -> bool {
+    pub(crate) fn are_connected(&self, [near, far]: [HostId; 2]) -> bool {
         let cuts = self.cuts.borrow();
         !cuts.contains(&(near, far)) && !cuts.contains(&(far, near))
     }
 
-    fn note(&self, ends: [HostId; 2], socket: &Arc<Socket>) {
+    fn track(&self, ends: [HostId; 2], socket: &Arc<Socket>) {
         let mut links = self.links.borrow_mut();
-        self.made.set(self.made.get() + 1);
-        if self.made.get().is_multiple_of(64) {
+        self.created.set(self.created.get() + 1);
+        if self.created.get().is_multiple_of(64) {
             links.retain(|link| link.pipes[0].is_used());
         }
         links.push(Link {
@@ -169,6 +169,6 @@ impl Network {
 
 impl fmt::Debug for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Network({} connections made)", self.made.get())
+        write!(f, "Network({} connections made)", self.created.get())
     }
 }

@@ -24,22 +24,22 @@ pub(crate) struct Socket {
 impl Socket {
     /// Creates both ends of a connection from `near` to `far`.
     pub(crate) fn pair(near: SocketAddr, far: SocketAddr, window: usize) -> (Arc<Self>, Arc<Self>) {
-        let (there, back) = (Pipe::new(window), Pipe::new(window));
-        let dialling = Self {
-            incoming: back.clone(),
-            outgoing: there.clone(),
+        let (forward, backward) = (Pipe::new(window), Pipe::new(window));
+        let connecting = Self {
+            incoming: backward.clone(),
+            outgoing: forward.clone(),
             peer: far,
             local: near,
             finished: AtomicBool::new(false),
         };
         let accepting = Self {
-            incoming: there,
-            outgoing: back,
+            incoming: forward,
+            outgoing: backward,
             peer: near,
             local: far,
             finished: AtomicBool::new(false),
         };
-        (Arc::new(dialling), Arc::new(accepting))
+        (Arc::new(connecting), Arc::new(accepting))
     }
 
     /// Shuts down writing, and returns the time at which the peer sees EOF.
@@ -58,7 +58,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if self.finished.load(Ordering::Relaxed) && !self.incoming.has_unread() {
-            self.incoming.abandon();
+            self.incoming.close_reader();
         } else {
             self.reset();
         }

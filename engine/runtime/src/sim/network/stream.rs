@@ -17,7 +17,7 @@ use super::registry::Backlog;
 use super::socket::Socket;
 use crate::chunk::{Chunk, SendQueue};
 use crate::contract::Transferred;
-use crate::file::FileReaderArm;
+use crate::file::FileReaderBackend;
 use crate::sim::clock::sleep_until;
 use crate::sim::context::Context;
 use crate::sim::executor::{Event, HostId};
@@ -27,7 +27,7 @@ use crate::sim::world::World;
 const FILE_STEP_MAX: u64 = 64 * 1024;
 
 /// The interval between connection attempts while the link is cut.
-const DIAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
     world: Rc<World>,
@@ -99,7 +99,7 @@ impl Accepted {
 
     #[expect(
         clippy::unnecessary_wraps,
-        reason = "the arm contract: the real one can fail"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)> {
         Ok(halves(self.socket))
@@ -107,10 +107,13 @@ impl Accepted {
 
     #[expect(
         clippy::unused_async,
-        reason = "the arm contract: the real one closes a file"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) async fn reunite(read: ReadHalf, write: WriteHalf) -> Self {
-        assert!(Arc::ptr_eq(&read.socket, &write.socket), "two halves");
+        assert!(
+            Arc::ptr_eq(&read.socket, &write.socket),
+            "the halves must belong to one connection"
+        );
         drop(write);
         Self {
             socket: read.socket,
@@ -137,9 +140,9 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
         .host_at(address.ip(), host.id)
         .ok_or_else(unreachable)?;
     let ends = [host.id, target.id];
-    while !world.network.are_joined(ends) {
+    while !world.network.are_connected(ends) {
         sleep_until(Monotonic::from_start(
-            world.executor.now() + DIAL_AGAIN_AFTER,
+            world.executor.now() + CONNECT_RETRY_INTERVAL,
         ))
         .await;
     }
@@ -150,9 +153,9 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<Connected> {
     };
     let local = SocketAddr::new(own_ip, host.next_port());
     let window = world.network.with_plan(|plan| plan.window.as_usize());
-    let (dialling, accepting) = Socket::pair(local, address, window);
+    let (connecting, accepting) = Socket::pair(local, address, window);
     world.network.offer(ends, address.port(), accepting)?;
-    let (read, write) = halves(dialling);
+    let (read, write) = halves(connecting);
     Ok(Connected {
         peer: address,
         local,
@@ -199,8 +202,11 @@ impl Traffic {
     pub(crate) fn now(&self) -> Option<Transferred> {
         let socket = self.0.upgrade()?;
         let (received, _) = socket.incoming.transferred();
-        let (_, taken) = socket.outgoing.transferred();
-        Some(Transferred { received, taken })
+        let (_, acknowledged) = socket.outgoing.transferred();
+        Some(Transferred {
+            received,
+            acknowledged,
+        })
     }
 }
 
@@ -223,11 +229,13 @@ impl WriteHalf {
                 } => {
                     let (position, wanted) = (*position, (*length).min(FILE_STEP_MAX));
                     let reader = match &reader.0 {
-                        FileReaderArm::Sim(reader) => reader.clone(),
+                        FileReaderBackend::Sim(reader) => reader.clone(),
                         #[cfg(feature = "uring")]
-                        FileReaderArm::Uring(_) => unreachable!("a file stays on its arm"),
+                        FileReaderBackend::Uring(_) => {
+                            unreachable!("the file belongs to another backend")
+                        }
                     };
-                    let wanted = usize::try_from(wanted).expect("a step is small");
+                    let wanted = usize::try_from(wanted).expect("FILE_STEP_MAX fits in usize");
                     let bytes = reader.read_at(position, wanted).await?;
                     if bytes.is_empty() {
                         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -235,14 +243,14 @@ impl WriteHalf {
                     self.write(bytes).await?
                 }
             };
-            queue.advance(u64::try_from(count).expect("memory is addressed with 64 bits"));
+            queue.advance(u64::try_from(count).expect("usize fits in u64"));
         }
         Ok(())
     }
 
     #[expect(
         clippy::unused_async,
-        reason = "the arm contract: the real one asks the kernel"
+        reason = "matches the signature of the uring backend"
     )]
     pub(crate) async fn finish(self) -> io::Result<()> {
         let world = Context::with(|context| Rc::clone(&context.world));
@@ -261,26 +269,27 @@ impl WriteHalf {
         if resets > 0 && executor.draw(|rng| rng.below(10_000)) < u64::from(resets) {
             self.socket.reset();
         }
-        let count =
-            poll_fn(|context| executor.draw(|rng| outgoing.poll_room(context, bytes.len(), rng)))
-                .await?;
+        let count = poll_fn(|context| {
+            executor.draw(|rng| outgoing.poll_writable(context, bytes.len(), rng))
+        })
+        .await?;
         bytes.truncate(count);
-        let arrives = outgoing.write(bytes, executor.now(), latency(&world, self.socket.peer));
-        wake_reader_at(&world, arrives, outgoing);
+        let arrival = outgoing.write(bytes, executor.now(), latency(&world, self.socket.peer));
+        wake_reader_at(&world, arrival, outgoing);
         Ok(count)
     }
 }
 
 fn wake_reader_at(world: &World, at: Duration, pipe: &Pipe) {
     let pipe = pipe.clone();
-    let arrive = Event::Run(Box::new(move || pipe.arrive(at)));
-    world.executor.schedule_at(at, arrive);
+    let deliver = Event::Run(Box::new(move || pipe.deliver(at)));
+    world.executor.schedule_at(at, deliver);
 }
 
 /// Picks a random latency from the current host to a peer.
 fn latency(world: &World, peer: SocketAddr) -> Duration {
-    let (least, most) = world.network.with_plan(|plan| plan.latency);
+    let (min, max) = world.network.with_plan(|plan| plan.latency);
     let from = Context::with(|context| context.host.id);
     let to = || world.host_at(peer.ip(), from).map(|host| host.id);
-    world.network.delay(from, to) + world.executor.draw(|rng| rng.duration(least, most))
+    world.network.delay(from, to) + world.executor.draw(|rng| rng.duration(min, max))
 }

@@ -27,7 +27,7 @@ enum Slot<R> {
     Free,
     Waiting(Option<Waker>),
     /// Holds `None` if the peer stopped or dropped the request.
-    Answered(Option<R>),
+    Completed(Option<R>),
     /// The `Reply` was dropped, but the response is still outstanding.
     Abandoned,
 }
@@ -45,20 +45,20 @@ impl<R> Calls<R> {
         let id = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::Free);
             u32::try_from(self.slots.len() - 1)
-                .expect("calls are bounded by what connections may ask")
+                .expect("outstanding calls are bounded by connection limits")
         });
         *self.slot(CallId(id)) = Slot::Waiting(None);
         CallId(id)
     }
 
     /// Frees the ID of a request that was not sent.
-    pub(super) fn withdraw(&mut self, id: CallId) {
+    pub(super) fn cancel(&mut self, id: CallId) {
         self.release(id);
     }
 
     /// Stores a response and wakes the caller.
-    pub(super) fn answer(&mut self, id: CallId, response: Option<R>) {
-        let before = std::mem::replace(self.slot(id), Slot::Answered(response));
+    pub(super) fn complete(&mut self, id: CallId, response: Option<R>) {
+        let before = std::mem::replace(self.slot(id), Slot::Completed(response));
         match before {
             Slot::Waiting(waker) => {
                 if let Some(waker) = waker {
@@ -66,7 +66,9 @@ impl<R> Calls<R> {
                 }
             }
             Slot::Abandoned => self.release(id),
-            Slot::Free | Slot::Answered(_) => unreachable!("a call is answered once (invariant 1)"),
+            Slot::Free | Slot::Completed(_) => {
+                unreachable!("a call completes only once (invariant 1)")
+            }
         }
     }
 
@@ -74,7 +76,7 @@ impl<R> Calls<R> {
     pub(super) fn peer_gone(&mut self) {
         for id in (0..).map(CallId).take(self.slots.len()) {
             if matches!(self.slot(id), Slot::Waiting(_) | Slot::Abandoned) {
-                self.answer(id, None);
+                self.complete(id, None);
             }
         }
     }
@@ -88,7 +90,7 @@ impl<R> Calls<R> {
                 }
                 Poll::Pending
             }
-            Slot::Answered(response) => {
+            Slot::Completed(response) => {
                 let response = response.take();
                 self.release(id);
                 Poll::Ready(response)
@@ -100,7 +102,7 @@ impl<R> Calls<R> {
     fn drop_reply(&mut self, id: CallId) {
         match self.slot(id) {
             slot @ Slot::Waiting(_) => *slot = Slot::Abandoned,
-            Slot::Answered(_) => self.release(id),
+            Slot::Completed(_) => self.release(id),
             Slot::Free | Slot::Abandoned => unreachable!("a reply holds its slot (invariant 2)"),
         }
     }

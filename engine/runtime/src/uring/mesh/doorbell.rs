@@ -42,7 +42,7 @@ impl Doorbell {
     /// Wakes the shard unconditionally.
     pub(in crate::uring) fn kick(&self) {
         let rung = sys::event_add(self.bell.as_fd(), 1);
-        rung.expect("an eventfd takes small counts as long as it is open");
+        rung.expect("writing to an open eventfd cannot fail");
     }
 
     /// Returns whether the shard has stopped.
@@ -56,12 +56,12 @@ impl Doorbell {
 }
 
 /// Notifies the other shards on drop that this shard has stopped.
-pub(in crate::uring) struct Departure {
+pub(in crate::uring) struct ExitGuard {
     pub(super) id: ShardId,
     pub(super) doorbells: Arc<[Doorbell]>,
 }
 
-impl Drop for Departure {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         let own = self.doorbells.get(self.id.index());
         let own = own.expect("every shard has its doorbell");

@@ -30,27 +30,27 @@ impl<Q: Send + 'static, R: Send + 'static> Port<Q, R> {
         let peers = peers.map(|(id, ends)| {
             let calls = Rc::new(RefCell::new(Calls::new()));
             Peer {
-                port: Rc::new(AnswerPort {
-                    answers: ends.answers_out,
+                port: Rc::new(ResponsePort {
+                    responses: ends.responses_out,
                     doorbells: Arc::clone(&self.doorbells),
                     to: id,
                     own: (id == self.id).then(|| Rc::clone(&calls)),
                 }),
                 requests_out: ends.requests_out,
                 requests_in: ends.requests_in,
-                answers_in: ends.answers_in,
-                wanted_out: ends.wanted_out,
-                wanted_in: ends.wanted_in,
+                responses_in: ends.responses_in,
+                send_blocked: ends.send_blocked,
+                remote_blocked: ends.remote_blocked,
                 calls,
-                turnstile: Semaphore::new(1),
-                room: RefCell::new(None),
+                send_lock: Semaphore::new(1),
+                space_waker: RefCell::new(None),
             }
         });
         let inner = Rc::new(Inner {
             id: self.id,
             doorbells: Arc::clone(&self.doorbells),
             peers: peers.collect(),
-            arrivals: RefCell::new(Arrivals {
+            inbox: RefCell::new(Inbox {
                 stash: None,
                 waiting: None,
                 next: 0,
@@ -70,25 +70,25 @@ struct Inner<Q, R> {
     id: ShardId,
     doorbells: Arc<[Doorbell]>,
     peers: Vec<Peer<Q, R>>,
-    arrivals: RefCell<Arrivals<Q>>,
+    inbox: RefCell<Inbox<Q>>,
     /// Set when the shard is shutting down, to stop the pump.
     ended: Cell<bool>,
 }
 
 struct Peer<Q, R> {
-    port: Rc<AnswerPort<R>>,
+    port: Rc<ResponsePort<R>>,
     requests_out: SyncSender<(CallId, Q)>,
     requests_in: Receiver<(CallId, Q)>,
-    answers_in: Receiver<(CallId, Option<R>)>,
-    wanted_out: Arc<AtomicBool>,
-    wanted_in: Arc<AtomicBool>,
+    responses_in: Receiver<(CallId, Option<R>)>,
+    send_blocked: Arc<AtomicBool>,
+    remote_blocked: Arc<AtomicBool>,
     calls: Rc<RefCell<Calls<R>>>,
     /// Keeps callers in FIFO order while the queue is full. Only the first one waits for space.
-    turnstile: Semaphore,
-    room: RefCell<Option<Waker>>,
+    send_lock: Semaphore,
+    space_waker: RefCell<Option<Waker>>,
 }
 
-struct Arrivals<Q> {
+struct Inbox<Q> {
     /// A request that the pump dequeued while `incoming` was waiting.
     stash: Option<(usize, CallId, Q)>,
     waiting: Option<Waker>,
@@ -110,41 +110,41 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
     }
 
     pub(crate) fn shards(&self) -> u16 {
-        u16::try_from(self.0.peers.len()).expect("the launcher has counted the shards")
+        u16::try_from(self.0.peers.len()).expect("the launcher has checked the shard count")
     }
 
-    pub(crate) fn has_time(&self, to: ShardId) -> bool {
-        self.0.bell(to).load.has_time()
+    pub(crate) fn has_capacity(&self, to: ShardId) -> bool {
+        self.0.bell(to).load.has_capacity()
     }
 
-    pub(crate) fn admits(&self, to: ShardId) -> bool {
-        self.0.bell(to).load.admits()
+    pub(crate) fn try_admit(&self, to: ShardId) -> bool {
+        self.0.bell(to).load.try_admit()
     }
 
     /// Enqueues a request, waiting while the queue is full.
     pub(crate) async fn call(&self, to: ShardId, request: Q) -> Reply<R> {
         let (peer, bell) = (self.0.peer(to), self.0.bell(to));
         let mut request = Some(request);
-        let _turn = match peer.turnstile.try_acquire(1) {
-            Some(turn) => turn,
-            None => peer.turnstile.acquire(1).await,
+        let _permit = match peer.send_lock.try_acquire(1) {
+            Some(permit) => permit,
+            None => peer.send_lock.acquire(1).await,
         };
-        let put = poll_fn(|context| {
+        let enqueue = poll_fn(|context| {
             if bell.is_closed() {
                 return Poll::Ready(None);
             }
             let Some(taken) = request.take() else {
                 return Poll::Ready(None);
             };
-            match peer.poll_put(context, taken) {
+            match peer.poll_enqueue(context, taken) {
                 Ok(id) => Poll::Ready(Some(id)),
-                Err(back) => {
-                    request = Some(back);
+                Err(rejected) => {
+                    request = Some(rejected);
                     Poll::Pending
                 }
             }
         });
-        let Some(id) = put.await else {
+        let Some(id) = enqueue.await else {
             return Reply::gone();
         };
         let reply = Reply::new(Rc::clone(&peer.calls), id);
@@ -156,7 +156,7 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
         if bell.is_gone() {
             // The peer may have stopped and rung the doorbell between the check above and the
             // enqueue.
-            peer.settle(true);
+            peer.deliver_responses(true);
         }
         reply
     }
@@ -185,7 +185,7 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
 impl<Q, R> Inner<Q, R> {
     fn peer(&self, id: ShardId) -> &Peer<Q, R> {
         let peer = self.peers.get(id.index());
-        peer.expect("the public layer has checked the shard")
+        peer.expect("the public API has checked the shard ID")
     }
 
     fn bell(&self, id: ShardId) -> &Doorbell {
@@ -194,7 +194,7 @@ impl<Q, R> Inner<Q, R> {
     }
 
     fn wake_incoming(&self) {
-        if let Some(waker) = self.arrivals.borrow_mut().waiting.take() {
+        if let Some(waker) = self.inbox.borrow_mut().waiting.take() {
             waker.wake();
         }
     }
@@ -210,8 +210,8 @@ impl<Q, R> Inner<Q, R> {
             if let Ok((id, request)) = peer.requests_in.try_recv() {
                 *next = (index + 1) % count;
                 fence(Ordering::SeqCst);
-                if peer.wanted_in.load(Ordering::Relaxed)
-                    && peer.wanted_in.swap(false, Ordering::SeqCst)
+                if peer.remote_blocked.load(Ordering::Relaxed)
+                    && peer.remote_blocked.swap(false, Ordering::SeqCst)
                 {
                     self.bell(peer.port.to).ring();
                 }
@@ -222,12 +222,12 @@ impl<Q, R> Inner<Q, R> {
     }
 
     fn poll_incoming(&self, context: &Context<'_>) -> Poll<Option<(ShardId, Q, Responder<R>)>> {
-        let mut arrivals = self.arrivals.borrow_mut();
-        let stash = arrivals.stash.take();
-        let found = stash.or_else(|| self.take_request(&mut arrivals.next));
+        let mut inbox = self.inbox.borrow_mut();
+        let stash = inbox.stash.take();
+        let found = stash.or_else(|| self.take_request(&mut inbox.next));
         if let Some((index, id, request)) = found {
             let port = self.peers.get(index).map(|peer| Rc::clone(&peer.port));
-            let port = port.expect("the index comes from a look at all peers");
+            let port = port.expect("the index refers to a peer");
             let from = port.to;
             let responder = Responder {
                 call: Some((port, id)),
@@ -235,26 +235,26 @@ impl<Q, R> Inner<Q, R> {
             return Poll::Ready(Some((from, request, responder)));
         }
         if self.bell(self.id).is_closed() {
-            arrivals.finished = true;
+            inbox.finished = true;
             return Poll::Ready(None);
         }
-        arrivals.waiting = Some(context.waker().clone());
+        inbox.waiting = Some(context.waker().clone());
         Poll::Pending
     }
 
     /// Delivers pending responses, wake-ups and requests. Returns whether there were any.
-    fn pass(&self) -> bool {
+    fn deliver(&self) -> bool {
         let mut busy = false;
         for peer in &self.peers {
-            busy |= peer.settle(self.bell(peer.port.to).is_gone());
-            busy |= peer.wake_for_room(self.bell(peer.port.to).is_closed());
+            busy |= peer.deliver_responses(self.bell(peer.port.to).is_gone());
+            busy |= peer.wake_blocked_sender(self.bell(peer.port.to).is_closed());
         }
-        busy | self.pass_requests()
+        busy | self.deliver_requests()
     }
 
-    fn pass_requests(&self) -> bool {
-        let mut arrivals = self.arrivals.borrow_mut();
-        if arrivals.finished {
+    fn deliver_requests(&self) -> bool {
+        let mut inbox = self.inbox.borrow_mut();
+        if inbox.finished {
             // Drop requests that arrive after the close, which fails them with `PeerGone`.
             let mut next = 0;
             let late = std::iter::from_fn(|| self.take_request(&mut next));
@@ -266,17 +266,17 @@ impl<Q, R> Inner<Q, R> {
                 true
             });
         }
-        if arrivals.waiting.is_none() || arrivals.stash.is_some() {
+        if inbox.waiting.is_none() || inbox.stash.is_some() {
             // The next call to `incoming` checks the queues itself.
             return false;
         }
-        let mut next = arrivals.next;
-        arrivals.stash = self.take_request(&mut next);
-        arrivals.next = next;
-        if arrivals.stash.is_none() {
+        let mut next = inbox.next;
+        inbox.stash = self.take_request(&mut next);
+        inbox.next = next;
+        if inbox.stash.is_none() {
             return false;
         }
-        if let Some(waker) = arrivals.waiting.take() {
+        if let Some(waker) = inbox.waiting.take() {
             waker.wake();
         }
         true
@@ -286,21 +286,21 @@ impl<Q, R> Inner<Q, R> {
 impl<Q, R> Peer<Q, R> {
     /// Tries to enqueue a request. If the queue is full, registers the waker and returns the
     /// request.
-    fn poll_put(&self, context: &Context<'_>, request: Q) -> Result<CallId, Q> {
+    fn poll_enqueue(&self, context: &Context<'_>, request: Q) -> Result<CallId, Q> {
         let id = self.calls.borrow_mut().open();
-        let request = match self.try_put(id, request) {
+        let request = match self.try_enqueue(id, request) {
             Ok(()) => return Ok(id),
             Err(request) => request,
         };
-        self.wanted_out.store(true, Ordering::SeqCst);
-        *self.room.borrow_mut() = Some(context.waker().clone());
+        self.send_blocked.store(true, Ordering::SeqCst);
+        *self.space_waker.borrow_mut() = Some(context.waker().clone());
         fence(Ordering::SeqCst);
-        self.try_put(id, request).map(|()| id).inspect_err(|_| {
-            self.calls.borrow_mut().withdraw(id);
+        self.try_enqueue(id, request).map(|()| id).inspect_err(|_| {
+            self.calls.borrow_mut().cancel(id);
         })
     }
 
-    fn try_put(&self, id: CallId, request: Q) -> Result<(), Q> {
+    fn try_enqueue(&self, id: CallId, request: Q) -> Result<(), Q> {
         self.requests_out
             .try_send((id, request))
             .map_err(|error| match error {
@@ -312,11 +312,11 @@ impl<Q, R> Peer<Q, R> {
 
     /// Delivers the responses that have arrived. If the peer has stopped, fails the remaining
     /// calls.
-    fn settle(&self, gone: bool) -> bool {
+    fn deliver_responses(&self, gone: bool) -> bool {
         let mut calls = self.calls.borrow_mut();
         let mut busy = false;
-        while let Ok((id, response)) = self.answers_in.try_recv() {
-            calls.answer(id, response);
+        while let Ok((id, response)) = self.responses_in.try_recv() {
+            calls.complete(id, response);
             busy = true;
         }
         if gone {
@@ -325,11 +325,11 @@ impl<Q, R> Peer<Q, R> {
         busy
     }
 
-    fn wake_for_room(&self, closed: bool) -> bool {
-        if self.wanted_out.load(Ordering::SeqCst) && !closed {
+    fn wake_blocked_sender(&self, closed: bool) -> bool {
+        if self.send_blocked.load(Ordering::SeqCst) && !closed {
             return false;
         }
-        let waker = self.room.borrow_mut().take();
+        let waker = self.space_waker.borrow_mut().take();
         waker.map(Waker::wake).is_some()
     }
 }
@@ -341,7 +341,7 @@ async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
         let own = mesh.bell(mesh.id);
         own.asleep.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
-        let busy = mesh.pass();
+        let busy = mesh.deliver();
         if mesh.ended.get() {
             break;
         }
@@ -358,8 +358,8 @@ async fn pump<Q, R>(inner: Weak<Inner<Q, R>>, bell: Registration) {
 }
 
 /// The channel for responses to one peer.
-struct AnswerPort<R> {
-    answers: Sender<(CallId, Option<R>)>,
+struct ResponsePort<R> {
+    responses: Sender<(CallId, Option<R>)>,
     doorbells: Arc<[Doorbell]>,
     to: ShardId,
     /// Set for calls from a shard to itself, which are completed directly.
@@ -368,7 +368,7 @@ struct AnswerPort<R> {
 
 /// Sends the response to one request.
 pub(crate) struct Responder<R> {
-    call: Option<(Rc<AnswerPort<R>>, CallId)>,
+    call: Option<(Rc<ResponsePort<R>>, CallId)>,
 }
 
 impl<R> Responder<R> {
@@ -381,11 +381,11 @@ impl<R> Responder<R> {
             return;
         };
         if let Some(calls) = &port.own {
-            calls.borrow_mut().answer(id, response);
+            calls.borrow_mut().complete(id, response);
             return;
         }
         // The send fails if the calling shard has stopped.
-        if port.answers.send((id, response)).is_ok()
+        if port.responses.send((id, response)).is_ok()
             && let Some(doorbell) = port.doorbells.get(port.to.index())
         {
             doorbell.ring();

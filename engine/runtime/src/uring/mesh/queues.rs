@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use types::ShardId;
 
 use super::calls::CallId;
-use super::doorbell::{Departure, Doorbell};
+use super::doorbell::{Doorbell, ExitGuard};
 use crate::uring::load::Load;
 
 /// The capacity of the request queue from one shard to another.
@@ -19,12 +19,12 @@ pub(in crate::uring) const QUEUE_REQUESTS_MAX: usize = 256;
 pub(super) struct Ends<Q, R> {
     pub(super) requests_out: SyncSender<(CallId, Q)>,
     pub(super) requests_in: Receiver<(CallId, Q)>,
-    pub(super) answers_out: Sender<(CallId, Option<R>)>,
-    pub(super) answers_in: Receiver<(CallId, Option<R>)>,
+    pub(super) responses_out: Sender<(CallId, Option<R>)>,
+    pub(super) responses_in: Receiver<(CallId, Option<R>)>,
     /// Set while this shard waits for space in `requests_out`.
-    pub(super) wanted_out: Arc<AtomicBool>,
+    pub(super) send_blocked: Arc<AtomicBool>,
     /// Set while the peer waits for space in `requests_in`.
-    pub(super) wanted_in: Arc<AtomicBool>,
+    pub(super) remote_blocked: Arc<AtomicBool>,
 }
 
 /// A shard's mesh endpoint in a form that can be sent to the shard's thread.
@@ -35,7 +35,7 @@ pub(in crate::uring) struct Port<Q, R> {
 }
 
 /// Creates a node's mesh. Returns one port and one doorbell per shard, in shard order.
-#[expect(clippy::type_complexity, reason = "read once, by the launcher")]
+#[expect(clippy::type_complexity, reason = "only the launcher uses this type")]
 pub(in crate::uring) fn fabric<Q, R>(
     shards: usize,
 ) -> io::Result<(Vec<Port<Q, R>>, Arc<[Doorbell]>)> {
@@ -51,25 +51,25 @@ pub(in crate::uring) fn fabric<Q, R>(
         let mut row = VecDeque::new();
         for column in &mut receiving {
             let (requests_out, requests_in) = mpsc::sync_channel(QUEUE_REQUESTS_MAX);
-            let (answers_out, answers_in) = mpsc::channel();
-            let wanted = Arc::new(AtomicBool::new(false));
-            row.push_back((requests_out, answers_in, Arc::clone(&wanted)));
-            column.push_back((requests_in, answers_out, wanted));
+            let (responses_out, responses_in) = mpsc::channel();
+            let blocked = Arc::new(AtomicBool::new(false));
+            row.push_back((requests_out, responses_in, Arc::clone(&blocked)));
+            column.push_back((requests_in, responses_out, blocked));
         }
         sending.push(row);
     }
     let ports = (0..).map(ShardId).zip(sending.into_iter().zip(receiving));
     let ports = ports.map(|(id, (row, column))| {
         let ends = row.into_iter().zip(column).map(|(to, from)| {
-            let (requests_out, answers_in, wanted_out) = to;
-            let (requests_in, answers_out, wanted_in) = from;
+            let (requests_out, responses_in, send_blocked) = to;
+            let (requests_in, responses_out, remote_blocked) = from;
             Ends {
                 requests_out,
                 requests_in,
-                answers_out,
-                answers_in,
-                wanted_out,
-                wanted_in,
+                responses_out,
+                responses_in,
+                send_blocked,
+                remote_blocked,
             }
         });
         Port {
@@ -89,8 +89,8 @@ impl<Q, R> Port<Q, R> {
     }
 
     /// Returns a guard that notifies the other shards when this one stops.
-    pub(in crate::uring) fn departure(&self) -> Departure {
-        Departure {
+    pub(in crate::uring) fn exit_guard(&self) -> ExitGuard {
+        ExitGuard {
             id: self.id,
             doorbells: Arc::clone(&self.doorbells),
         }

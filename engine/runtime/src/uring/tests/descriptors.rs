@@ -17,7 +17,7 @@ fn limit(soft: u64, hard: u64) {
         rlim_max: hard,
     };
     // SAFETY: `limit` is valid for reads during the call.
-    #[expect(unsafe_code, reason = "a limit for this process alone")]
+    #[expect(unsafe_code, reason = "std has no setrlimit")]
     let result = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
     assert_eq!(result, 0);
 }
@@ -28,10 +28,9 @@ fn take_all() -> Vec<fs::File> {
 }
 
 #[test]
-fn shards_have_the_hard_limit_whatever_the_soft_one_was() {
+fn launch_raises_the_soft_limit_to_the_hard_limit() {
     if !is_child() {
-        let name =
-            "uring::tests::descriptors::shards_have_the_hard_limit_whatever_the_soft_one_was";
+        let name = "uring::tests::descriptors::launch_raises_the_soft_limit_to_the_hard_limit";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -44,9 +43,10 @@ fn shards_have_the_hard_limit_whatever_the_soft_one_was() {
 }
 
 #[test]
-fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
+fn open_waits_for_a_descriptor_and_reports_the_shortage() {
     if !is_child() {
-        let name = "uring::tests::descriptors::opening_waits_for_descriptors_and_tells_those_who_keep_some";
+        let name =
+            "uring::tests::descriptors::open_waits_for_a_descriptor_and_reports_the_shortage";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -57,11 +57,11 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
         File::open(&dir.join("first"), OpenMode::Create)
             .await
             .unwrap();
-        let told = Rc::new(Cell::new(0));
-        let counted = Rc::clone(&told);
+        let shortages = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&shortages);
         let _listening = crate::spawn(Queue::Background, async move {
             loop {
-                crate::descriptors_ran_out().await;
+                crate::descriptor_shortage().await;
                 counted.set(counted.get() + 1);
             }
         });
@@ -71,7 +71,7 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
             let path = path.clone();
             async move { File::open(&path, OpenMode::CreateNew).await }
         });
-        while told.get() < 2 {
+        while shortages.get() < 2 {
             crate::sleep(Duration::from_millis(1)).await;
         }
         // Free descriptors one at a time, until there are just enough for the first open, which
@@ -85,7 +85,7 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
 
         held = take_all();
         let syncing = crate::timeout(Duration::from_millis(100), crate::sync_dir(&dir));
-        assert!(syncing.await.is_err(), "it waits, and does not fail");
+        assert!(syncing.await.is_err(), "the sync waits instead of failing");
         held.clear();
         crate::sync_dir(&dir).await.unwrap();
         let missing = crate::read_file(&dir.join("nothing"), types::ByteCount(1)).await;
@@ -96,11 +96,11 @@ fn opening_waits_for_descriptors_and_tells_those_who_keep_some() {
 
 /// Descriptor budgets rely on these constants.
 #[test]
-fn shards_and_files_take_no_more_descriptors_than_they_say() {
+fn shards_and_files_stay_within_their_descriptor_counts() {
     const SHARDS: usize = 3;
     if !is_child() {
         let name =
-            "uring::tests::descriptors::shards_and_files_take_no_more_descriptors_than_they_say";
+            "uring::tests::descriptors::shards_and_files_stay_within_their_descriptor_counts";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -113,19 +113,17 @@ fn shards_and_files_take_no_more_descriptors_than_they_say() {
             return;
         }
         crate::sleep(Duration::from_millis(100)).await;
-        let of_shards = count() - before;
+        let used = count() - before;
         let allowed = (SHARD_DESCRIPTORS - cold_limits::FILES_MAX) * SHARDS as u64;
-        assert!(of_shards <= allowed, "{of_shards} of {allowed}");
+        assert!(used <= allowed, "{used} of {allowed}");
 
-        let dir = std::env::temp_dir().join(format!("riverrun-count-{}", std::process::id()));
-        fs::create_dir(&dir).unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let before = count();
-        let file = File::open(&dir.join("file"), OpenMode::Create)
+        let file = File::open(&dir.path().join("file"), OpenMode::Create)
             .await
             .unwrap();
         assert_eq!(count() - before, FILE_DESCRIPTORS);
         file.close().await.unwrap();
-        fs::remove_dir_all(&dir).unwrap();
     })
     .unwrap();
 }

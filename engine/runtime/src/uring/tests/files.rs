@@ -25,7 +25,7 @@ fn a_first_file_that_was_empty_can_be_read_back() {
 }
 
 #[test]
-fn reads_are_cut_at_any_position_and_at_the_end_of_the_file() {
+fn reads_work_at_any_position_and_stop_at_the_end_of_the_file() {
     on_shard("unaligned_reads", |dir| async move {
         let file = write_pattern(&dir.join("file"), 16384).await;
         for (position, len, want) in [
@@ -51,7 +51,7 @@ fn reads_are_cut_at_any_position_and_at_the_end_of_the_file() {
 
 /// Freed memory is reused, and padding must not leak its old content to disk.
 #[test]
-fn a_new_buffer_holds_zeros_whatever_was_in_its_memory() {
+fn a_reused_buffer_is_zeroed() {
     on_shard("zeroed_buffers", |_| async move {
         for len in [4096, 65536, 4096, 65536] {
             let mut buffer = AlignedBuffer::zeroed(len);
@@ -118,7 +118,7 @@ fn synced_writes_go_through_a_descriptor_with_o_dsync() {
 
 /// Durability depends on this. No other test would notice a sync that never reached the kernel.
 #[test]
-fn a_sync_is_the_kernels_of_the_descriptor_that_was_written_through() {
+fn a_sync_reaches_the_kernel_on_the_written_descriptor() {
     on_shard("kernel_sync", |dir| async move {
         let path = dir.join("file");
         let file = write_pattern(&path, 4096).await;
@@ -130,10 +130,7 @@ fn a_sync_is_the_kernels_of_the_descriptor_that_was_written_through() {
         assert_eq!(written.next(), None);
         // Replace the descriptor with an eventfd, on which fsync(2) fails with `EINVAL`.
         let other = sys::event_fd(0, 0).unwrap();
-        #[expect(
-            unsafe_code,
-            reason = "no other way to another file behind a descriptor"
-        )]
+        #[expect(unsafe_code, reason = "std has no dup2")]
         // SAFETY: both descriptors are open, and nothing else is using them.
         let replaced = unsafe { libc::dup2(other.as_raw_fd(), number) };
         assert_eq!(replaced, number);
@@ -158,7 +155,7 @@ fn descriptors(path: &std::path::Path) -> BTreeMap<i32, i32> {
 }
 
 #[test]
-fn a_reader_outlives_its_file_and_its_name() {
+fn a_reader_works_after_close_and_unlink() {
     on_shard("reader_outlives", |dir| async move {
         let path = dir.join("file");
         let file = write_pattern(&path, 8192).await;
@@ -171,7 +168,7 @@ fn a_reader_outlives_its_file_and_its_name() {
 }
 
 #[test]
-fn open_modes_create_or_refuse() {
+fn open_modes_are_enforced() {
     on_shard("open_modes", |dir| async move {
         let path = dir.join("file");
         let kind = |result: std::io::Result<File>| result.unwrap_err().kind();
@@ -187,12 +184,12 @@ fn open_modes_create_or_refuse() {
         assert_eq!(kind(again), std::io::ErrorKind::AlreadyExists);
         let file = File::open(&path, OpenMode::ReadOnly).await.unwrap();
         let refused = file.write_at(AlignedBuffer::zeroed(4096), 0).await;
-        assert!(refused.is_err(), "a file opened for reading is not written");
+        assert!(refused.is_err(), "a read-only file rejects writes");
     });
 }
 
 #[test]
-fn a_full_disk_is_an_error_of_its_kind() {
+fn an_oversized_allocation_fails_with_a_specific_error() {
     on_shard("full_disk", |dir| async move {
         let file = File::open(&dir.join("file"), OpenMode::Create)
             .await
@@ -209,7 +206,7 @@ fn a_full_disk_is_an_error_of_its_kind() {
 
 /// The default limit allows only two concurrent syncs. Querying the limit shows that it was raised.
 #[test]
-fn the_kernel_gives_this_shards_rings_more_workers() {
+fn the_io_uring_worker_limit_is_raised() {
     on_shard("ring_workers", |_| async move {
         let rings = shard::ring_descriptors();
         assert!(rings.len() >= 3, "glommio has three rings: {rings:?}");
@@ -223,10 +220,10 @@ fn the_kernel_gives_this_shards_rings_more_workers() {
 
 /// A write that only partly reaches the disk must fail with the kernel's error.
 #[test]
-fn a_write_that_ends_early_is_an_error() {
+fn a_partial_write_fails_with_the_kernel_error() {
     if !is_child() {
         // The file size limit is process-wide.
-        let name = "uring::tests::files::a_write_that_ends_early_is_an_error";
+        let name = "uring::tests::files::a_partial_write_fails_with_the_kernel_error";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -238,12 +235,12 @@ fn a_write_that_ends_early_is_an_error() {
             rlim_max: libc::RLIM_INFINITY,
         };
         // SAFETY: `limit` is valid for reads during the call.
-        #[expect(unsafe_code, reason = "a limit for the child alone")]
+        #[expect(unsafe_code, reason = "std has no setrlimit")]
         let result = unsafe { libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit) };
         assert_eq!(result, 0);
         #[expect(
             unsafe_code,
-            reason = "the signal would end the child before the error is told"
+            reason = "SIGXFSZ would kill the child before the write fails"
         )]
         // SAFETY: `SIG_IGN` installs no handler.
         let ignored = unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
@@ -268,7 +265,7 @@ fn a_dropped_write_leaves_the_file_usable() {
         }
         file.sync_data().await.unwrap();
         let read = file.read_at(0, 4096).await.unwrap();
-        assert_eq!(*read, pattern(0, 4096), "the block beside is untouched");
+        assert_eq!(*read, pattern(0, 4096), "the adjacent block is untouched");
         file.close().await.unwrap();
     });
 }

@@ -12,10 +12,10 @@ use crate::{LaunchError, Mesh, PeerGone, Queue, spawn};
 
 /// A flag that synchronizes two shards without using the mesh.
 #[derive(Clone, Default)]
-struct Happened(Arc<AtomicBool>);
+struct Flag(Arc<AtomicBool>);
 
-impl Happened {
-    fn tell(&self) {
+impl Flag {
+    fn set(&self) {
         self.0.store(true, Ordering::Release);
     }
 
@@ -27,7 +27,7 @@ impl Happened {
 }
 
 #[test]
-fn requests_of_one_shard_arrive_in_order_and_answers_may_come_in_any() {
+fn requests_are_ordered_and_responses_need_not_be() {
     on_shards(2, |mesh: Mesh<u64, u64>| async move {
         const COUNT: u64 = 2_000;
         if mesh.id() == ShardId(1) {
@@ -59,8 +59,8 @@ fn requests_of_one_shard_arrive_in_order_and_answers_may_come_in_any() {
 }
 
 #[test]
-fn a_full_queue_stops_the_caller_until_there_is_room() {
-    let refusal = Happened::default();
+fn a_full_queue_blocks_the_caller() {
+    let refusal = Flag::default();
     on_shards(2, move |mesh: Mesh<usize, ()>| {
         let refusal = refusal.clone();
         async move {
@@ -79,8 +79,8 @@ fn a_full_queue_stops_the_caller_until_there_is_room() {
             }
             let full = mesh.call(ShardId(1), usize::MAX);
             let refused = crate::timeout(Duration::from_millis(10), full).await;
-            refusal.tell();
-            assert!(refused.is_err(), "nobody takes requests yet");
+            refusal.set();
+            assert!(refused.is_err(), "the peer is not receiving yet");
             for request in QUEUE_REQUESTS_MAX..QUEUE_REQUESTS_MAX * 2 {
                 replies.push(mesh.call(ShardId(1), request).await);
             }
@@ -118,8 +118,8 @@ fn a_shard_can_call_itself() {
 }
 
 #[test]
-fn callers_of_a_closed_or_ended_shard_are_told() {
-    let (closed, refused) = (Happened::default(), Happened::default());
+fn calls_to_a_closed_or_stopped_shard_fail() {
+    let (closed, refused) = (Flag::default(), Flag::default());
     on_shards(2, move |mesh: Mesh<u8, u8>| {
         let (closed, refused) = (closed.clone(), refused.clone());
         async move {
@@ -130,7 +130,7 @@ fn callers_of_a_closed_or_ended_shard_are_told() {
                 assert_eq!((one, two), (1, 2));
                 mesh.close();
                 assert!(mesh.incoming().await.is_none());
-                closed.tell();
+                closed.set();
                 refused.wait().await;
                 // Exit without responding to the held request.
                 drop(held);
@@ -140,7 +140,7 @@ fn callers_of_a_closed_or_ended_shard_are_told() {
             let open = mesh.call(ShardId(1), 2).await;
             closed.wait().await;
             assert_eq!(mesh.call(ShardId(1), 3).await.await, Err(PeerGone));
-            refused.tell();
+            refused.set();
             assert_eq!(open.await, Err(PeerGone));
             crate::sleep(Duration::from_millis(50)).await;
             assert_eq!(mesh.call(ShardId(1), 4).await.await, Err(PeerGone));
@@ -151,24 +151,24 @@ fn callers_of_a_closed_or_ended_shard_are_told() {
 
 #[test]
 fn a_panicking_shard_leaves_no_caller_waiting() {
-    let told = Arc::new(AtomicU64::new(0));
-    let seen = Arc::clone(&told);
+    let failed = Arc::new(AtomicU64::new(0));
+    let seen = Arc::clone(&failed);
     let result = on_shards(2, move |mesh: Mesh<(), ()>| {
-        let told = Arc::clone(&told);
+        let failed = Arc::clone(&failed);
         async move {
             if mesh.id() == ShardId(1) {
                 let _held = mesh.incoming().await;
                 panic!("gone");
             }
             let reply = mesh.call(ShardId(1), ()).await.await;
-            told.store(u64::from(reply == Err(PeerGone)), Ordering::Release);
+            failed.store(u64::from(reply == Err(PeerGone)), Ordering::Release);
         }
     });
     assert!(matches!(result, Err(LaunchError::Panicked { .. })));
-    let patience = std::time::Instant::now() + Duration::from_secs(5);
+    let deadline = std::time::Instant::now() + Duration::from_secs(5);
     while seen.load(Ordering::Acquire) == 0 {
         assert!(
-            std::time::Instant::now() < patience,
+            std::time::Instant::now() < deadline,
             "the caller still waits"
         );
         std::thread::yield_now();
@@ -182,8 +182,8 @@ const SLOW_MAX: usize = 2;
 /// Both shards call and serve concurrently, with pauses that make them fall asleep at varying
 /// points. A lost wake-up would leave a call waiting until the next watchdog check.
 #[test]
-fn no_wake_up_is_lost_between_busy_and_sleepy_shards() {
-    let done = [Happened::default(), Happened::default()];
+fn no_wake_up_is_lost_when_shards_go_to_sleep() {
+    let done = [Flag::default(), Flag::default()];
     on_shards(2, move |mesh: Mesh<u64, u64>| {
         let done = done.clone();
         async move {
@@ -210,7 +210,7 @@ fn no_wake_up_is_lost_between_busy_and_sleepy_shards() {
                 }
             }
             // Keep serving until the other shard has finished its calls too.
-            done[mesh.id().index()].tell();
+            done[mesh.id().index()].set();
             done[other.index()].wait().await;
             mesh.close();
             serving.await;

@@ -28,7 +28,7 @@ async fn poll_once(future: impl Future<Output = std::io::Result<()>>) {
 }
 
 #[test]
-fn a_timer_made_while_the_pump_rests_until_a_later_one_is_in_time() {
+fn an_earlier_timer_interrupts_the_pumps_sleep() {
     // A stalled test machine is only late occasionally, but a pump that misses the timer is late
     // every time.
     let is_in_time = Arc::new(AtomicBool::new(false));
@@ -50,7 +50,10 @@ fn a_timer_made_while_the_pump_rests_until_a_later_one_is_in_time() {
             }
         });
     }
-    assert!(is_in_time.load(Ordering::Relaxed), "it is always late");
+    assert!(
+        is_in_time.load(Ordering::Relaxed),
+        "the timer was late every time"
+    );
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn timers_fire_in_order_and_dropped_ones_do_not() {
 }
 
 #[test]
-fn a_write_that_nobody_waits_for_goes_on() {
+fn a_dropped_write_still_completes() {
     on_shard("abandoned", |dir| async move {
         let file = write_pattern(&dir.join("file"), 64 * 1024).await;
         for block in 0..16 {
@@ -98,7 +101,7 @@ fn a_write_that_nobody_waits_for_goes_on() {
 }
 
 #[test]
-fn a_write_that_fails_says_why() {
+fn a_failed_write_returns_the_kernel_error() {
     on_shard("refused", |dir| async move {
         let path = dir.join("file");
         write_pattern(&path, 4096).await.close().await.unwrap();
@@ -151,7 +154,7 @@ fn a_busy_queue_lets_the_others_run() {
             }
         });
         let ended = crate::timeout(Duration::from_secs(20), others).await;
-        assert!(ended.is_ok(), "the background waits for ever");
+        assert!(ended.is_ok(), "the background queue is starved");
         done.set(true);
         computing.await;
         talking.await;

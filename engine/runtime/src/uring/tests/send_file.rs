@@ -6,9 +6,9 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use super::super::{cold, context, residency, sys};
+use super::super::{context, residency, send_file, sys};
 use super::support::{Pair, on_shard, pair, pattern};
-use crate::file::FileReaderArm;
+use crate::file::FileReaderBackend;
 use crate::{AlignedBuffer, Chunk, File, FileReader, FrameReader, OpenMode};
 use bytes::Bytes;
 
@@ -30,9 +30,9 @@ async fn cold_file(path: &Path) -> File {
 
 fn uring(reader: &FileReader) -> &super::super::FileReader {
     match &reader.0 {
-        FileReaderArm::Uring(reader) => reader,
+        FileReaderBackend::Uring(reader) => reader,
         #[cfg(feature = "sim")]
-        FileReaderArm::Sim(_) => unreachable!("this is the uring arm"),
+        FileReaderBackend::Sim(_) => unreachable!("these tests use the uring backend"),
     }
 }
 
@@ -55,7 +55,7 @@ async fn warm(reader: &FileReader, position: u64, len: usize) {
 async fn receive(reader: &mut FrameReader, len: usize) -> Vec<u8> {
     let mut received = Vec::new();
     while received.len() < len {
-        let bytes = reader.bytes().await.unwrap().expect("more is to come");
+        let bytes = reader.bytes().await.unwrap().expect("unexpected EOF");
         received.extend_from_slice(&bytes);
     }
     received
@@ -115,7 +115,7 @@ fn a_cold_range_arrives_whole_and_leaves_the_page_cache_alone() {
 }
 
 #[test]
-fn what_is_read_often_comes_to_stay_in_the_page_cache() {
+fn a_hot_range_is_read_into_the_page_cache() {
     on_shard("read_often", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
@@ -123,7 +123,10 @@ fn what_is_read_often_comes_to_stay_in_the_page_cache() {
         let half = length / 2;
         sends_the_range(&reader, 0, half).await;
         sends_the_range(&reader, 0, length).await;
-        assert!(!is_resident(&reader, 0, 4096), "twice is not often");
+        assert!(
+            !is_resident(&reader, 0, 4096),
+            "two reads do not make a range hot"
+        );
         sends_the_range(&reader, 5, half).await;
         assert_cached(uring(&reader).file(), 1024 * 1024, half - 1024 * 1024);
         assert!(!is_resident(&reader, half + 1024 * 1024, 4096));
@@ -133,7 +136,7 @@ fn what_is_read_often_comes_to_stay_in_the_page_cache() {
 }
 
 #[test]
-fn only_what_is_under_way_into_the_page_cache_counts_as_missing() {
+fn only_the_range_being_filled_counts_as_not_resident() {
     on_shard("filling", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
@@ -166,7 +169,7 @@ fn a_warm_range_arrives_whole() {
 }
 
 #[test]
-fn a_range_that_is_warm_in_places_arrives_whole() {
+fn a_partly_cached_range_arrives_whole() {
     on_shard("mixed_range", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();
@@ -209,9 +212,9 @@ fn a_range_past_the_end_of_the_file_is_an_error() {
 
 /// Reruns a test in a child process, because a rejected system call is remembered process-wide.
 /// Returns true in the child, where `calls` fail with `EPERM`.
-fn is_refused(test: &str, calls: &[libc::c_long]) -> bool {
+fn run_with_denied(test: &str, calls: &[libc::c_long]) -> bool {
     if super::support::is_child() {
-        calls.iter().copied().for_each(sys::refuse);
+        calls.iter().copied().for_each(sys::deny_syscall);
         return true;
     }
     let output = super::support::in_child(&format!("uring::tests::send_file::{test}"), |_| ());
@@ -222,7 +225,7 @@ fn is_refused(test: &str, calls: &[libc::c_long]) -> bool {
 #[test]
 fn without_cachestat_cached_ranges_are_still_recognized() {
     let name = "without_cachestat_cached_ranges_are_still_recognized";
-    if !is_refused(name, &[sys::SYS_CACHESTAT]) {
+    if !run_with_denied(name, &[sys::SYS_CACHESTAT]) {
         return;
     }
     on_shard("no_cachestat", |dir| async move {
@@ -236,9 +239,9 @@ fn without_cachestat_cached_ranges_are_still_recognized() {
 }
 
 #[test]
-fn without_mincore_too_everything_counts_as_cold() {
-    let name = "without_mincore_too_everything_counts_as_cold";
-    if !is_refused(name, &[sys::SYS_CACHESTAT, libc::SYS_mincore]) {
+fn without_cachestat_and_mincore_every_range_is_cold() {
+    let name = "without_cachestat_and_mincore_every_range_is_cold";
+    if !run_with_denied(name, &[sys::SYS_CACHESTAT, libc::SYS_mincore]) {
         return;
     }
     on_shard("no_mincore", |dir| async move {
@@ -274,12 +277,13 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
             slow.push((client, flush, own));
         }
         // Wait until every slow reader has filled its read-ahead and no read is in flight.
-        let (memory, under_way) =
-            context::with(|context| (context.cold.memory.clone(), context.cold.under_way.clone()));
-        let ahead = 6 * u64::try_from(cold::AHEAD_MAX).unwrap() * cold::PIECE;
+        let (memory, in_flight) =
+            context::with(|context| (context.cold.memory.clone(), context.cold.in_flight.clone()));
+        let ahead =
+            6 * u64::try_from(send_file::READS_AHEAD_MAX).unwrap() * send_file::COLD_READ_SIZE;
         let is_stuck = || {
             memory.capacity() - memory.available() == ahead
-                && under_way.available() == under_way.capacity()
+                && in_flight.available() == in_flight.capacity()
         };
         let stuck = async {
             while !is_stuck() {
@@ -287,32 +291,35 @@ fn slow_readers_of_cold_ranges_do_not_stop_others() {
             }
         };
         let stuck = crate::timeout(Duration::from_secs(20), stuck).await;
-        assert!(stuck.is_ok(), "the slow readers are waited for");
+        assert!(
+            stuck.is_ok(),
+            "the slow readers did not fill their read-ahead"
+        );
         let reader = file.reader();
         let sent = sends_the_range(&reader, 0, length);
         let in_time = crate::timeout(Duration::from_secs(20), sent).await;
-        assert!(in_time.is_ok(), "it waits for a turn");
+        assert!(in_time.is_ok(), "the read is blocked by slow readers");
     });
 }
 
 #[test]
-fn a_cold_read_waits_until_the_disk_has_few_others() {
+fn a_cold_read_waits_for_a_permit() {
     on_shard("cold_turn", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
-        let turns = context::with(|context| context.cold.under_way.clone());
-        let all = turns.try_acquire(turns.capacity()).unwrap();
+        let permits = context::with(|context| context.cold.in_flight.clone());
+        let all = permits.try_acquire(permits.capacity()).unwrap();
         let reader = file.reader();
         let mut sent = pin!(sends_the_range(&reader, 777, 300_000));
         let early = crate::timeout(Duration::from_millis(100), sent.as_mut()).await;
-        assert!(early.is_err(), "it has read without a turn");
+        assert!(early.is_err(), "the read did not wait for a permit");
         drop(all);
         let in_time = crate::timeout(Duration::from_secs(20), sent).await;
-        assert!(in_time.is_ok(), "it waits on");
+        assert!(in_time.is_ok(), "the read did not resume");
     });
 }
 
 #[test]
-fn a_cold_range_arrives_though_all_memory_for_it_is_taken() {
+fn a_cold_range_is_sent_when_read_ahead_memory_is_exhausted() {
     on_shard("no_cold_memory", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let memory = context::with(|context| context.cold.memory.clone());
@@ -320,12 +327,12 @@ fn a_cold_range_arrives_though_all_memory_for_it_is_taken() {
         let reader = file.reader();
         let sent = sends_the_range(&reader, 777, 3 * 1024 * 1024);
         let in_time = crate::timeout(Duration::from_secs(20), sent).await;
-        assert!(in_time.is_ok(), "it waits for memory");
+        assert!(in_time.is_ok(), "the read is blocked on memory");
     });
 }
 
 #[test]
-fn residency_is_told_by_page() {
+fn residency_is_reported_per_page() {
     on_shard("residency", |dir| async move {
         let file = cold_file(&dir.join("file")).await;
         let reader = file.reader();

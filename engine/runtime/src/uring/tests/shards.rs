@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use types::ShardId;
 
-use super::super::heartbeat::{Heartbeat, STALL_MIN};
+use super::super::watchdog::{Heartbeat, STALL_MIN};
 use super::super::{context, sys};
 use super::support::{in_child, is_child, on_shard, on_shards};
 use crate::{LaunchError, LaunchOptions, Mesh, Pinning, Queue, Signal, allowed_cpus, spawn};
@@ -35,7 +35,7 @@ fn every_shard_runs_and_the_launcher_waits_for_all() {
 }
 
 #[test]
-fn a_pinned_shard_runs_on_its_core_alone() {
+fn a_pinned_shard_runs_only_on_its_core() {
     let cpus = allowed_cpus().unwrap();
     let cpu = *cpus.last().unwrap();
     let options = LaunchOptions {
@@ -48,14 +48,14 @@ fn a_pinned_shard_runs_on_its_core_alone() {
         let allowed = crate::offload(|| allowed_cpus().unwrap()).await;
         assert!(
             allowed.len() >= allowed_cpus().unwrap().len(),
-            "helpers are free"
+            "helper threads are not pinned"
         );
     })
     .unwrap();
 }
 
 #[test]
-fn shards_that_leave_cores_over_are_not_pinned() {
+fn shards_are_only_pinned_if_they_use_all_cores() {
     let all = sys::affinity().unwrap();
     for count in [1, all.len()] {
         let options = LaunchOptions {
@@ -75,7 +75,7 @@ fn shards_that_leave_cores_over_are_not_pinned() {
 }
 
 #[test]
-fn a_core_that_is_not_there_is_an_error() {
+fn pinning_to_a_missing_core_fails() {
     let options = LaunchOptions {
         cpus: vec![1_000_000],
         pinning: Pinning::Pinned,
@@ -105,10 +105,10 @@ fn a_panic_in_a_task_ends_the_launch_with_its_message() {
 }
 
 #[test]
-fn a_panic_in_offloaded_work_reaches_who_waits_for_it() {
+fn a_panic_in_offloaded_work_reaches_the_caller() {
     let result = on_shards(1, |_: Mesh<(), ()>| async {
-        let ((), answer) = (crate::offload(|| ()).await, crate::offload(|| 42).await);
-        assert_eq!(answer, 42);
+        let ((), value) = (crate::offload(|| ()).await, crate::offload(|| 42).await);
+        assert_eq!(value, 42);
         crate::offload(|| panic!("no such file")).await;
     });
     match result {
@@ -119,7 +119,7 @@ fn a_panic_in_offloaded_work_reaches_who_waits_for_it() {
 
 /// glommio's own yields never poll I/O, so with them the reads below would never complete.
 #[test]
-fn a_long_computation_that_yields_lets_io_through() {
+fn a_long_computation_that_yields_does_not_block_io() {
     on_shard("yields", |dir| async move {
         let path = dir.join("file");
         std::fs::write(&path, vec![1; 4096]).unwrap();
@@ -147,7 +147,7 @@ fn a_long_computation_that_yields_lets_io_through() {
 }
 
 #[test]
-fn sleeps_last_at_least_as_long_as_asked_from_the_first_on() {
+fn sleeps_never_end_early() {
     on_shard("sleeps", |_| async move {
         let nap = Duration::from_millis(3);
         for _ in 0..3 {
@@ -182,7 +182,7 @@ fn a_dropped_task_is_cancelled_and_a_detached_one_is_not() {
 }
 
 #[test]
-fn a_turn_that_is_too_long_is_counted() {
+fn a_long_turn_counts_as_a_stall() {
     // Stalls of the test machine are counted too, so the count may exceed those that the test
     // causes.
     const SLEEPS: u64 = 5;
@@ -193,7 +193,7 @@ fn a_turn_that_is_too_long_is_counted() {
             crate::sleep(STALL_MIN * 2).await;
         }
         let slept = crate::stalls().count;
-        assert!(slept - before < SLEEPS, "sleeping is no stall");
+        assert!(slept - before < SLEEPS, "sleeping is not a stall");
         std::thread::sleep(STALL_MIN * 2);
         crate::sleep(Duration::from_millis(1)).await;
         let stalls = crate::stalls();
@@ -203,9 +203,9 @@ fn a_turn_that_is_too_long_is_counted() {
 }
 
 #[test]
-fn an_idle_shard_costs_next_to_nothing() {
+fn an_idle_shard_uses_almost_no_cpu() {
     if !is_child() {
-        let name = "uring::tests::shards::an_idle_shard_costs_next_to_nothing";
+        let name = "uring::tests::shards::an_idle_shard_uses_almost_no_cpu";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -233,16 +233,16 @@ fn an_idle_shard_costs_next_to_nothing() {
 }
 
 #[test]
-fn signals_are_told_in_order_of_arrival() {
+fn signals_are_delivered_in_order() {
     if !is_child() {
-        let name = "uring::tests::shards::signals_are_told_in_order_of_arrival";
+        let name = "uring::tests::shards::signals_are_delivered_in_order";
         // Block the signals before exec, because the test harness starts threads before the
         // launcher can block them.
         let output = in_child(name, |command| {
             // SAFETY: the hook only makes async-signal-safe calls.
-            #[expect(unsafe_code, reason = "a signal mask for the child alone")]
+            #[expect(unsafe_code, reason = "sets the signal mask of the child process")]
             unsafe {
-                command.pre_exec(sys::hold_signals)
+                command.pre_exec(sys::block_signals)
             };
         });
         assert!(output.status.success(), "{output:?}");
@@ -251,7 +251,7 @@ fn signals_are_told_in_order_of_arrival() {
     on_shards(2, |mesh: Mesh<(), ()>| async move {
         if mesh.id() != ShardId(0) {
             let never = crate::timeout(Duration::from_millis(200), crate::next_signal()).await;
-            assert!(never.is_err(), "signals are for the first shard");
+            assert!(never.is_err(), "only shard 0 receives signals");
             return;
         }
         for (number, want) in [
@@ -272,7 +272,7 @@ fn signals_are_told_in_order_of_arrival() {
 
 /// The watchdog recovers from a wake-up that glommio lost by forcing an idle shard to take a turn.
 #[test]
-fn the_watchdog_makes_an_idle_shard_turn() {
+fn the_watchdog_wakes_an_idle_shard() {
     let idle = Arc::new(OnceLock::new());
     on_shards(2, move |mesh: Mesh<(), ()>| {
         let idle = Arc::clone(&idle);
@@ -303,7 +303,7 @@ fn the_watchdog_makes_an_idle_shard_turn() {
                     std::thread::sleep(Duration::from_millis(1));
                 }
             });
-            assert!(turned.await, "idle, and left alone for 20 s");
+            assert!(turned.await, "the idle shard was not woken within 20 s");
             mesh.call(ShardId(1), ()).await.await.unwrap();
         }
     })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::ByteCount;
 
 use super::support::{Pair, any_port, in_child, is_child, on_shard, pair, pattern};
-use crate::{Chunk, ConnectionLimits, Listener, Queue, spawn};
+use crate::{Chunk, Listener, Queue, spawn};
 
 const FRAME_MAX: ByteCount = ByteCount::mib(8);
 
@@ -28,7 +28,7 @@ fn a_second_listener_on_the_port_is_refused() {
 }
 
 #[test]
-fn a_port_can_be_listened_on_again_right_after_its_connections_closed() {
+fn a_port_in_time_wait_can_be_bound_again() {
     on_shard("bind_again", |_| async move {
         let listener = Listener::bind(any_port()).unwrap();
         let address = listener.local_addr();
@@ -42,7 +42,7 @@ fn a_port_can_be_listened_on_again_right_after_its_connections_closed() {
 }
 
 #[test]
-fn an_accepted_descriptor_closes_on_exec_and_has_no_delay() {
+fn an_accepted_socket_has_cloexec_and_nodelay() {
     on_shard("accepted_flags", |_| async move {
         let listener = Listener::bind(any_port()).unwrap();
         let client = TcpStream::connect(listener.local_addr()).unwrap();
@@ -148,7 +148,7 @@ fn frames_of_all_sizes_arrive_whole_in_both_directions() {
 }
 
 #[test]
-fn many_small_chunks_leave_in_order() {
+fn many_small_chunks_are_sent_in_order() {
     on_shard("small_chunks", |_| async move {
         let Pair {
             mut client,
@@ -183,11 +183,11 @@ fn a_flush_waits_for_a_peer_that_does_not_read_and_can_be_dropped() {
         server.1.queue(Chunk::Memory(Bytes::from(body.clone())));
         // The peer is not reading, so cancel the flush twice.
         for _ in 0..2 {
-            let cut = crate::timeout(Duration::from_millis(20), server.1.flush()).await;
-            assert!(cut.is_err(), "32 MiB do not fit two socket buffers");
+            let flushed = crate::timeout(Duration::from_millis(20), server.1.flush()).await;
+            assert!(flushed.is_err(), "32 MiB exceed both socket buffers");
         }
         let taken = ByteCount::of(&body).0 - server.1.queued().0;
-        assert!(taken > 0, "what fits was taken");
+        assert!(taken > 0, "the kernel accepted some bytes");
         let sending = spawn(Queue::Latency, async move { server.1.close().await });
         let mut received = Vec::with_capacity(body.len());
         while let Some(bytes) = client.0.bytes().await.unwrap() {
@@ -235,14 +235,8 @@ fn other_connections_are_served_during_a_long_flush() {
 fn dropping_both_halves_resets_and_closing_does_not() {
     on_shard("abort_or_close", |_| async move {
         let listener = Listener::bind(any_port()).unwrap();
-        let limits = ConnectionLimits::default();
         let mut client = TcpStream::connect(listener.local_addr()).unwrap();
-        let connection = listener
-            .accept()
-            .await
-            .unwrap()
-            .into_connection(limits)
-            .unwrap();
+        let connection = listener.accept().await.unwrap().into_connection().unwrap();
         let (reader, writer) = connection.split();
         drop(writer);
         drop(reader);
@@ -250,12 +244,7 @@ fn dropping_both_halves_resets_and_closing_does_not() {
         assert_eq!(error.kind(), ErrorKind::ConnectionReset);
 
         let mut client = TcpStream::connect(listener.local_addr()).unwrap();
-        let connection = listener
-            .accept()
-            .await
-            .unwrap()
-            .into_connection(limits)
-            .unwrap();
+        let connection = listener.accept().await.unwrap().into_connection().unwrap();
         let (reader, mut writer) = connection.split();
         writer.queue(Chunk::Memory(Bytes::from_static(b"bye")));
         writer.close().await.unwrap();
@@ -267,19 +256,13 @@ fn dropping_both_halves_resets_and_closing_does_not() {
 }
 
 #[test]
-fn answers_queued_when_the_peer_stops_sending_still_reach_it() {
+fn responses_are_delivered_after_a_half_close() {
     on_shard("half_close", |_| async move {
         let listener = Listener::bind(any_port()).unwrap();
         let mut client = TcpStream::connect(listener.local_addr()).unwrap();
-        let limits = ConnectionLimits::default();
-        let connection = listener
-            .accept()
-            .await
-            .unwrap()
-            .into_connection(limits)
-            .unwrap();
+        let connection = listener.accept().await.unwrap().into_connection().unwrap();
         let (mut reader, mut writer) = connection.split();
-        client.write_all(&framed(b"question")).unwrap();
+        client.write_all(&framed(b"request")).unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
         let frame = reader.frame(FRAME_MAX).await.unwrap().unwrap();
         assert!(reader.frame(FRAME_MAX).await.unwrap().is_none());
@@ -287,7 +270,7 @@ fn answers_queued_when_the_peer_stops_sending_still_reach_it() {
         writer.close().await.unwrap();
         let mut received = Vec::new();
         client.read_to_end(&mut received).unwrap();
-        assert_eq!(received, b"question");
+        assert_eq!(received, b"request");
     });
 }
 
@@ -295,7 +278,7 @@ fn answers_queued_when_the_peer_stops_sending_still_reach_it() {
 fn a_refused_connection_is_an_error() {
     on_shard("refused", |_| async move {
         let address = Listener::bind(any_port()).unwrap().local_addr();
-        let refused = crate::connect(address, ConnectionLimits::default()).await;
+        let refused = crate::connect(address).await;
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     });
 }
@@ -303,9 +286,9 @@ fn a_refused_connection_is_an_error() {
 /// When descriptors run out, accept must neither fail nor spin, and must resume once some are
 /// freed.
 #[test]
-fn accepting_pauses_without_descriptors_and_goes_on_after() {
+fn accept_backs_off_without_descriptors_and_resumes() {
     if !is_child() {
-        let name = "uring::tests::sockets::accepting_pauses_without_descriptors_and_goes_on_after";
+        let name = "uring::tests::sockets::accept_backs_off_without_descriptors_and_resumes";
         let output = in_child(name, |_| ());
         assert!(output.status.success(), "{output:?}");
         return;
@@ -315,7 +298,7 @@ fn accepting_pauses_without_descriptors_and_goes_on_after() {
         rlim_max: 64,
     };
     // SAFETY: `limit` is valid for reads during the call.
-    #[expect(unsafe_code, reason = "a limit for this process alone")]
+    #[expect(unsafe_code, reason = "std has no setrlimit")]
     let result = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
     assert_eq!(result, 0);
     on_shard("no_descriptors", |_| async move {
@@ -329,7 +312,10 @@ fn accepting_pauses_without_descriptors_and_goes_on_after() {
         let waited = crate::timeout(Duration::from_millis(300), listener.accept()).await;
         assert!(waited.is_err(), "there is no descriptor to accept with");
         let used = cpu_time().saturating_sub(before);
-        assert!(used < Duration::from_millis(100), "it spins: {used:?}");
+        assert!(
+            used < Duration::from_millis(100),
+            "accept is spinning: {used:?}"
+        );
         held.truncate(held.len() - 8);
         let accepted = crate::timeout(Duration::from_secs(5), listener.accept()).await;
         let accepted = accepted.unwrap().unwrap();
@@ -344,7 +330,7 @@ fn cpu_time() -> Duration {
         tv_nsec: 0,
     };
     // SAFETY: `time` is valid for writes during the call.
-    #[expect(unsafe_code, reason = "the clock that needs no descriptor")]
+    #[expect(unsafe_code, reason = "reads the CPU time without a descriptor")]
     let result = unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
     assert_eq!(result, 0);
     Duration::new(

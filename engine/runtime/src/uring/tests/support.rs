@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::{
-    AlignedBuffer, ChunkWriter, Connection, ConnectionLimits, File, FrameReader, LaunchError,
-    LaunchOptions, Listener, Mesh, OpenMode, connect,
+    AlignedBuffer, ChunkWriter, Connection, File, FrameReader, LaunchError, LaunchOptions,
+    Listener, Mesh, OpenMode, connect,
 };
 
 /// Runs a body on one shard with a fresh directory.
@@ -48,12 +48,11 @@ pub(super) struct Pair {
 /// Opens a loopback connection on the current shard.
 pub(super) async fn pair() -> Pair {
     let listener = Listener::bind(any_port()).unwrap();
-    let limits = ConnectionLimits::default();
-    let client: Connection = connect(listener.local_addr(), limits).await.unwrap();
+    let client: Connection = connect(listener.local_addr()).await.unwrap();
     let server = listener.accept().await.unwrap();
     Pair {
         client: client.split(),
-        server: server.into_connection(limits).unwrap().split(),
+        server: server.into_connection().unwrap().split(),
     }
 }
 

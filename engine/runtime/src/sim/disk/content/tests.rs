@@ -56,7 +56,7 @@ fn random_writes_syncs_and_power_failures_agree_with_the_model() {
         let mut rng = Rng::new(seed);
         let mut content = Content::default();
         content.extend(position(SECTORS));
-        content.settle(content.stamp());
+        content.sync_to(content.stamp());
         let mut model = Model {
             possible: vec![vec![0]; SECTORS],
         };
@@ -64,7 +64,7 @@ fn random_writes_syncs_and_power_failures_agree_with_the_model() {
             let value = u8::try_from(step + 1).unwrap();
             match rng.below(10) {
                 0 => {
-                    content.settle(content.stamp());
+                    content.sync_to(content.stamp());
                     model.sync();
                 }
                 1 => {
@@ -101,28 +101,28 @@ fn a_write_that_completes_after_the_sync_began_is_not_covered() {
     write(&mut content, 0, 8, 1);
     let began = content.stamp();
     write(&mut content, 0, 8, 2);
-    content.settle(began);
+    content.sync_to(began);
     content.fail_power(&mut Rng::new(1), Survival::Nothing);
     assert_eq!(content.read(0, 1), [1]);
 }
 
 #[test]
-fn a_lost_write_stays_in_doubt_until_it_is_overwritten_and_synced() {
+fn a_write_is_not_durable_after_a_failed_sync_until_rewritten() {
     let mut content = Content::default();
     write(&mut content, 0, 8, 1);
-    content.settle(content.stamp());
+    content.sync_to(content.stamp());
     write(&mut content, 0, 8, 2);
-    content.lose(content.stamp());
-    content.settle(content.stamp());
+    content.fail_sync(content.stamp());
+    content.sync_to(content.stamp());
     assert_eq!(content.read(0, 1), [2]);
     write(&mut content, 0, 8, 3);
-    content.settle(content.stamp());
+    content.sync_to(content.stamp());
     content.fail_power(&mut Rng::new(1), Survival::Nothing);
     assert_eq!(content.read(0, 1), [3]);
 
     write(&mut content, 0, 8, 4);
-    content.lose(content.stamp());
-    content.settle(content.stamp());
+    content.fail_sync(content.stamp());
+    content.sync_to(content.stamp());
     content.fail_power(&mut Rng::new(1), Survival::Nothing);
     assert_eq!(content.read(0, 1), [3]);
 }
@@ -134,7 +134,7 @@ fn sizes_survive_in_the_order_they_were_set() {
         let mut rng = Rng::new(seed);
         let mut content = Content::default();
         write(&mut content, 0, 16, 1);
-        content.settle(content.stamp());
+        content.sync_to(content.stamp());
         content.set_len(1000);
         content.set_len(position(16));
         write(&mut content, 8, 8, 2);
@@ -146,10 +146,7 @@ fn sizes_survive_in_the_order_they_were_set() {
             assert!(tail.is_empty());
         } else {
             assert_eq!(size, position(16));
-            assert!(
-                tail == [0; 24] || tail == [1; 24],
-                "the cut happened or did not"
-            );
+            assert!(tail == [0; 24] || tail == [1; 24], "a truncation is atomic");
         }
         let later = content.read(position(8), 1).first().copied();
         seen.insert((size, tail.first().copied(), later));

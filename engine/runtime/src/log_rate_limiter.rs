@@ -10,14 +10,15 @@ const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Limits a recurring log message to once a minute.
 #[derive(Debug, Default)]
-pub(crate) struct Throttle {
+pub struct LogRateLimiter {
     last: Cell<Option<Monotonic>>,
 }
 
-impl Throttle {
+impl LogRateLimiter {
     /// Returns whether the message should be logged now. After returning true, it returns false for
     /// a minute.
-    pub(crate) fn is_due(&self, now: Monotonic) -> bool {
+    pub fn is_due(&self) -> bool {
+        let now = crate::now();
         let last = self.last.get();
         let is_due = last.is_none_or(|last| now.since(last) >= INTERVAL);
         if is_due {

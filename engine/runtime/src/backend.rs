@@ -25,7 +25,7 @@ thread_local! {
 pub(crate) fn current() -> Kind {
     CURRENT
         .get()
-        .expect("the runtime is used from a shard or a simulated node")
+        .expect("the runtime must be used on a shard or a simulated node")
 }
 
 /// Sets the current thread's backend and returns the previous one.
@@ -37,28 +37,28 @@ pub(crate) fn replace(kind: Option<Kind>) -> Option<Kind> {
 ///
 /// The form `dispatch!(FileBackend => File::open(path, mode).await?)` also wraps the result in the
 /// matching variant of the named enum.
-macro_rules! ambient {
+macro_rules! dispatch {
     ($wrap:ident => $($call:tt)*) => {
-        match $crate::arm::current() {
+        match $crate::backend::current() {
             #[cfg(feature = "uring")]
-            $crate::arm::Kind::Uring => $wrap::Uring($crate::uring::$($call)*),
+            $crate::backend::Kind::Uring => $wrap::Uring($crate::uring::$($call)*),
             #[cfg(feature = "sim")]
-            $crate::arm::Kind::Sim => $wrap::Sim($crate::sim::$($call)*),
+            $crate::backend::Kind::Sim => $wrap::Sim($crate::sim::$($call)*),
         }
     };
     ($($call:tt)*) => {
-        match $crate::arm::current() {
+        match $crate::backend::current() {
             #[cfg(feature = "uring")]
-            $crate::arm::Kind::Uring => $crate::uring::$($call)*,
+            $crate::backend::Kind::Uring => $crate::uring::$($call)*,
             #[cfg(feature = "sim")]
-            $crate::arm::Kind::Sim => $crate::sim::$($call)*,
+            $crate::backend::Kind::Sim => $crate::sim::$($call)*,
         }
     };
 }
 
 /// Declares the private enum behind a public type. It has one variant per backend, which holds that
 /// backend's type of the given name.
-macro_rules! arms {
+macro_rules! backend_enum {
     ($(#[$meta:meta])* $visibility:vis $name:ident$(<$($generic:ident),+>)? of $type:ident) => {
         $(#[$meta])*
         $visibility enum $name$(<$($generic),+>)? {
@@ -72,7 +72,7 @@ macro_rules! arms {
 
 /// Evaluates the same expression for whichever backend's variant a value holds. With `as Enum`, the
 /// result is wrapped in the matching variant of that enum.
-macro_rules! on_arm {
+macro_rules! on_backend {
     ($value:expr, $enum:ident, $inner:ident => $call:expr) => {
         match $value {
             #[cfg(feature = "uring")]

@@ -16,17 +16,17 @@ use crate::task::offload;
 ///
 /// At most one job runs at a time, even if its caller has stopped waiting.
 #[derive(Clone)]
-pub struct LongWork(Rc<Inner>);
+pub struct BlockingWork(Rc<Inner>);
 
 struct Inner {
-    turn: Semaphore,
+    slot: Semaphore,
     tasks: TaskGroup,
 }
 
-impl LongWork {
+impl BlockingWork {
     pub fn new() -> Self {
         Self(Rc::new(Inner {
-            turn: Semaphore::new(1),
+            slot: Semaphore::new(1),
             tasks: TaskGroup::new(),
         }))
     }
@@ -37,26 +37,26 @@ impl LongWork {
     /// job that is still queued. A job that has started runs to completion before the next one
     /// starts.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let turn = self.0.turn.acquire(1).await;
+        let permit = self.0.slot.acquire(1).await;
         let (sender, receiver) = oneshot();
         self.0.tasks.spawn(Queue::Latency, async move {
             let result = offload(work).await;
-            drop(turn);
+            drop(permit);
             // The caller may have stopped waiting.
             sender.send(result).ok();
         });
-        receiver.await.expect("the group lives as long as this")
+        receiver.await.expect("the task group outlives this call")
     }
 }
 
-impl Default for LongWork {
+impl Default for BlockingWork {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl fmt::Debug for LongWork {
+impl fmt::Debug for BlockingWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "LongWork({:?})", self.0.tasks)
+        write!(f, "BlockingWork({:?})", self.0.tasks)
     }
 }

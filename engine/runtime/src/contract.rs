@@ -1,0 +1,276 @@
+//! The interface between the public API and the backends, and the plain types that both use.
+//!
+//! Each backend module (`crate::uring`, `crate::sim`) exports the following items at its root.
+//! Unless noted, an item has the same methods and signatures as the public item of that name. The
+//! public API only dispatches and never adds backend-specific behaviour.
+//!
+//! | item | signature |
+//! |---|---|
+//! | `spawn` | `fn<F: Future + 'static>(Queue, F) -> Task<F::Output>` |
+//! | `Task<T>` | `Future<Output = T> + Unpin` with `fn detach(self)`. Dropping it cancels the task. |
+//! | `yield_if_due` | `async fn()` |
+//! | `sleep_until` | `async fn(Monotonic)`. Returns immediately if the deadline has passed. |
+//! | `offload` | `async fn<T: Send + 'static>(impl FnOnce() -> T + Send + 'static) -> T` |
+//! | `now`, `coarse_now` | `fn() -> Monotonic` |
+//! | `wall_clock` | `fn() -> TimestampMs` |
+//! | `fill_random` | `fn(&mut [u8])` |
+//! | `take_buffer` | `fn(len: usize) -> AlignedBuffer`. The content is stale. The caller has checked the length. |
+//! | `AlignedBuffer` | `as_slice(&self)`, `as_mut_slice(&mut self)` |
+//! | `ReadBuffer` | `Clone`, `fn as_slice(&self) -> &[u8]` |
+//! | `File` | Like [`crate::File`], with the backend's own buffer and reader types. The only write method is `async fn write(&self, buffer, from: usize, position: u64, Synced) -> (AlignedBuffer, io::Result<usize>)`, which may be short. A failed `allocate` may leave a partial allocation. The caller has checked alignment. |
+//! | `FileReader` | `Clone + Send + Sync`, `async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>` |
+//! | `create_dir_all`, `sync_dir`, `list_dir`, `exists`, `remove_file`, `remove_dir_all`, `rename`, `disk_space`, `read_file`, `write_file_durably` | Like the public functions. |
+//! | `lock_file` | Returns the backend's `DirLock`, which has `fn path(&self) -> &Path` and unlocks on drop. |
+//! | `Listener` | `fn bind(SocketAddr) -> io::Result<Self>`, `local_addr(&self) -> SocketAddr`, `async accept(&self) -> io::Result<Accepted>` |
+//! | `Accepted` | `Send`, `peer_addr`, `local_addr`, `fn into_halves(self) -> io::Result<(ReadHalf, WriteHalf)>` and its inverse `async fn reunite(ReadHalf, WriteHalf)` |
+//! | `connect` | `async fn(SocketAddr) -> io::Result<Connected>`, with `Connected { peer, local, read: ReadHalf, write: WriteHalf }` |
+//! | `ReadHalf` | `fn poll_read(&mut self, &mut Context<'_>, &mut BytesMut) -> Poll<io::Result<usize>>` reads into the spare capacity, which is at least one byte, and never grows or moves the buffer. 0 means EOF. On `Pending`, the buffer is unchanged and no reference to it is kept. |
+//! | `WriteHalf` | `async fn send(&mut self, &mut SendQueue) -> io::Result<()>` drains the queue. It is cancel-safe, because it advances the queue as soon as the kernel accepts bytes. `async fn finish(self) -> io::Result<()>` shuts down writing and drops the half. |
+//! | both halves | They share the socket. Dropping the last one closes the connection if `finish` was called, and resets it otherwise. |
+//! | `Mesh<Q, R>`, `Reply<R>`, `Responder<R>` | Like the public types. |
+//! | `boot_id`, `next_signal`, `stalls`, `denied`, `find_denied` | Like the public functions. |
+//! | `shortages` | `fn() -> Rc<Shortages>` returns this shard's descriptor shortage state. Every open goes through `descriptors::retry_on_shortage`. |
+//! | `launch`, `allowed_cpus`, `preflight`, `check_data_dir`, `raise_limits`, `denied_below`, `block_signals`, `register_memory_barrier` | Like the public functions. Only `uring` has them. |
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use types::{ByteCount, ShardId};
+
+/// The scheduling class of a task, which determines its share of the shard's CPU time.
+///
+/// Shares only matter when the core is saturated. No queue starves another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Queue {
+    /// Work that a client is waiting for, such as connections and commit rounds.
+    Latency,
+    /// Bulk transfers, such as cold reads and replica catch-up.
+    Throughput,
+    /// Maintenance work, such as checkpoints and retention.
+    Background,
+}
+
+/// The target shard has stopped, or dropped the request without responding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the shard has stopped")]
+pub struct PeerGone;
+
+/// A signal that the process handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// SIGTERM, usually a stop request from a service manager.
+    Terminate,
+    /// SIGINT, usually Ctrl-C at a terminal.
+    Interrupt,
+    /// SIGHUP: the terminal was closed, or a configuration reload was requested.
+    HangUp,
+}
+
+/// A shard's stall statistics since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stalls {
+    /// The number of turns that exceeded the watchdog's stall threshold.
+    pub count: u64,
+    /// The duration of the longest stall.
+    pub longest: Duration,
+}
+
+/// A connection's byte counters since it was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Transferred {
+    /// Bytes received from the peer.
+    pub received: u64,
+    /// Bytes acknowledged by the peer. This shows progress sooner than writability, which only
+    /// returns once much of the send buffer has drained.
+    pub acknowledged: u64,
+}
+
+/// Options for [`crate::launch`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LaunchOptions {
+    /// The core of each shard, indexed by shard ID. One shard is started per entry.
+    pub cpus: Vec<usize>,
+    pub pinning: Pinning,
+    /// The memory for direct I/O that each shard registers with the kernel.
+    pub io_memory: ByteCount,
+    /// The TCP congestion control algorithm for accepted connections, or `None` for the system
+    /// default.
+    pub tcp_congestion: Option<String>,
+}
+
+/// Whether shards are pinned to their cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pinning {
+    /// Each shard runs only on its own core.
+    Pinned,
+    /// The kernel schedules shards freely. This suits tests and shared machines.
+    Unpinned,
+    /// Pinned only if there is a shard for every core in the process's affinity mask. With fewer
+    /// shards, every such process on the machine would pin itself to the same cores.
+    IfAllCores,
+}
+
+impl Default for LaunchOptions {
+    /// One unpinned shard with little memory, which is enough for a test.
+    fn default() -> Self {
+        Self {
+            cpus: vec![0],
+            pinning: Pinning::Unpinned,
+            io_memory: ByteCount::mib(10),
+            tcp_congestion: None,
+        }
+    }
+}
+
+/// An error from [`crate::launch`].
+#[derive(Debug, thiserror::Error)]
+pub enum LaunchError {
+    /// The shard count is zero or above the limit.
+    #[error("the number of shards is {count}; it must be from 1 to {count_max}")]
+    ShardCount { count: usize, count_max: u16 },
+    /// This build lacks the `uring` feature.
+    #[error("this build does not support io_uring")]
+    NotBuilt,
+    /// An executor could not be started.
+    #[error("shard {shard} cannot start")]
+    Start { shard: ShardId, source: io::Error },
+    /// A task panicked and stopped its shard. This only happens in builds where panics unwind.
+    #[error("shard {shard} panicked: {message}")]
+    Panicked { shard: ShardId, message: String },
+}
+
+/// The name prefix of the file that the direct I/O check writes. The process ID follows. A process
+/// that is killed during the check may leave the file behind.
+pub const PROBE_FILE_PREFIX: &str = ".preflight-";
+
+/// The result of one preflight check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    /// A short name for the requirement.
+    pub name: &'static str,
+    pub outcome: Outcome,
+}
+
+/// Whether the machine meets a requirement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The requirement is met.
+    Ok {
+        /// The observed value, short enough for a table cell.
+        detail: String,
+    },
+    /// The requirement is not met, so the node cannot start.
+    Failed {
+        /// A description of the problem.
+        what: String,
+        /// A one-line suggestion for fixing it.
+        fix: String,
+    },
+    /// The disk is too full to run the check. The node can still start, and resumes writing once
+    /// space is freed.
+    Full {
+        /// A description of the problem.
+        what: String,
+        /// A one-line suggestion for fixing it.
+        fix: String,
+    },
+}
+
+impl Check {
+    pub fn is_ok(&self) -> bool {
+        matches!(self.outcome, Outcome::Ok { .. })
+    }
+}
+
+/// The access and creation mode for opening a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenMode {
+    /// Read and write. The file must exist.
+    Existing,
+    /// Read and write. The file is created if it is missing.
+    Create,
+    /// Read and write. The file must not exist yet.
+    CreateNew,
+    /// Read only. The file must exist.
+    ReadOnly,
+}
+
+/// Whether a write is durable when it returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Synced {
+    /// A synced direct write, like [`crate::File::write_at_synced`].
+    Yes,
+    /// An unsynced direct write, like [`crate::File::write_at`].
+    No,
+    /// A write to the page cache. It survives a process crash, but is only durable after
+    /// [`crate::File::sync_data`].
+    ///
+    /// The data is copied on the calling thread, without waiting for the disk.
+    Cached,
+}
+
+/// The type of a directory entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    Directory,
+    /// A regular file, or anything else that is not a directory.
+    File,
+}
+
+/// An entry in a directory listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirEntry {
+    /// The file name, without the directory's path.
+    pub name: String,
+    pub kind: EntryKind,
+}
+
+impl DirEntry {
+    pub fn is_dir(&self) -> bool {
+        self.kind == EntryKind::Directory
+    }
+}
+
+/// The size and free space of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub total: ByteCount,
+    /// The space available to an unprivileged process.
+    pub free: ByteCount,
+}
+
+/// An error from [`crate::lock_file`].
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    /// Another process holds the lock.
+    #[error("held by process {pid}")]
+    HeldBy {
+        /// The process ID recorded in the lock file, or 0 if it could not be read.
+        pid: u32,
+    },
+    /// The file could not be opened, locked or written.
+    #[error("the lock file cannot be used")]
+    Io(#[from] io::Error),
+}
+
+/// A file or directory to which this process lacks read or write access.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} belongs to user {owner}, this process runs as user {user}")]
+pub struct Denied {
+    pub path: PathBuf,
+    /// The owner's user ID.
+    pub owner: u32,
+    /// The effective user ID of this process.
+    pub user: u32,
+    #[source]
+    pub source: io::Error,
+}
+
+/// Returns whether an error means that the disk is full or a disk quota is exceeded.
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
