@@ -11,12 +11,13 @@ use controller::request::{
     Registration,
 };
 use controller::{
-    Brokers, Heartbeat, HeartbeatReply, LogEnd, LogEnds, Reply, Request, raise_replication_factor,
+    BrokerLeases, Heartbeat, HeartbeatReply, LogEnd, LogEnds, Reply, Request,
+    raise_replication_factor,
 };
 use quorum::Change;
 use runtime::{Queue, TaskGroup};
 use types::{Monotonic, NodeId, TopicPartition, VoterId};
-use wire::cluster::calls::{Introduction, NotDone};
+use wire::cluster::calls::{CallRejection, Introduction};
 
 use super::dialer::Dialer;
 use super::introductions::Introductions;
@@ -47,7 +48,7 @@ pub struct Office {
     dialer: Rc<Dialer>,
     lease: Duration,
     /// `None` while another node leads.
-    brokers: RefCell<Option<Brokers>>,
+    brokers: RefCell<Option<BrokerLeases>>,
     /// How many connections each node has over which it asks.
     connections: RefCell<BTreeMap<NodeId, usize>>,
     /// How often leaders are moved to the preferred replicas, if they are.
@@ -106,7 +107,7 @@ impl Office {
     pub async fn run(self: Rc<Self>) {
         loop {
             self.controller.wait_to_lead().await;
-            let brokers = Brokers::new(self.lease, &self.controller.image(), runtime::now());
+            let brokers = BrokerLeases::new(self.lease, &self.controller.image(), runtime::now());
             *self.brokers.borrow_mut() = Some(brokers);
             *self.log_ends.borrow_mut() = LogEnds::default();
             self.checked_at.set(runtime::now());
@@ -213,7 +214,7 @@ impl Office {
         if delay >= LONG_STALL {
             brokers.allow_for_stall(delay, now);
         }
-        brokers.silent(&self.controller.image(), now)
+        brokers.fence_expired(&self.controller.image(), now)
     }
 
     fn deadline(&self) -> Option<Monotonic> {
@@ -246,55 +247,57 @@ impl Office {
     }
 
     /// Takes a heartbeat and answers it.
-    pub(super) async fn hear(&self, heartbeat: &Heartbeat) -> Result<HeartbeatReply, NotDone> {
+    pub(super) async fn hear(
+        &self,
+        heartbeat: &Heartbeat,
+    ) -> Result<HeartbeatReply, CallRejection> {
         let heard = {
             let image = self.controller.image();
             let mut brokers = self.brokers.borrow_mut();
-            let brokers = brokers.as_mut().ok_or(NotDone::NotController)?;
-            brokers.hear(&image, runtime::now(), heartbeat)
+            let brokers = brokers.as_mut().ok_or(CallRejection::NotController)?;
+            brokers.on_heartbeat(&image, runtime::now(), heartbeat)
         };
-        let request = heard.map_err(|error| NotDone::Refused(error.to_string()))?;
+        let request = heard.map_err(|error| CallRejection::Refused(error.to_string()))?;
         if let Some(request) = request {
             let done = self.controller.carry_out(&request).await;
-            done.map_err(|_| NotDone::NotController)?;
+            done.map_err(|_| CallRejection::NotController)?;
         }
         let image = self.controller.image();
         let brokers = self.brokers.borrow();
-        let brokers = brokers.as_ref().ok_or(NotDone::NotController)?;
-        Ok(brokers.answer(&image, heartbeat))
+        let brokers = brokers.as_ref().ok_or(CallRejection::NotController)?;
+        Ok(brokers.respond(&image, heartbeat))
     }
 
-    /// Returns the other brokers that restart together with one that registers ([`Brokers::hear_restart`]).
+    /// Returns the other brokers that restart together with one that registers ([`BrokerLeases::on_restart`]).
     ///
     /// *Errors*: the broker has to send its registration again.
     pub(super) fn hear_restart(
         &self,
         registration: &Registration,
-    ) -> Result<BTreeSet<NodeId>, NotDone> {
+    ) -> Result<BTreeSet<NodeId>, CallRejection> {
         let (image, node) = (self.controller.image(), registration.node);
         if !registration.may_be_restored(image.broker(node).filter(|it| it.is_active())) {
             return Ok(BTreeSet::new());
         }
         let mut brokers = self.brokers.borrow_mut();
-        let others =
-            (brokers.as_mut()).and_then(|it| it.hear_restart(&image, runtime::now(), node));
-        others.ok_or(NotDone::NotController)
+        let others = (brokers.as_mut()).and_then(|it| it.on_restart(&image, runtime::now(), node));
+        others.ok_or(CallRejection::NotController)
     }
 
     /// Takes the ends of logs whose partitions have no leader, and elects where enough of them are known.
     pub(super) async fn hear_log_ends(
         &self,
         ends: impl Iterator<Item = (TopicPartition, LogEnd)>,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), CallRejection> {
         if !self.controller.leads() {
-            return Err(NotDone::NotController);
+            return Err(CallRejection::NotController);
         }
         let known = {
             let image = self.controller.image();
             let mut known = self.log_ends.borrow_mut();
             known.retain_leaderless(&image);
             for (partition, end) in ends {
-                known.tell(&image, partition, end);
+                known.report(&image, partition, end);
             }
             known.clone()
         };

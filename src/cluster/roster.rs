@@ -85,7 +85,7 @@ impl Roster {
 }
 
 fn runs(member: &Replica) -> bool {
-    member.heard.is_some_and(|ago| ago <= RECENT_TICKS)
+    member.last_contact.is_some_and(|ago| ago <= RECENT_TICKS)
 }
 
 /// Finds the learner of a node, if it has the log.
@@ -154,7 +154,7 @@ mod tests {
         Replica {
             id: id(node),
             log_end: Some(1),
-            heard: Some(0),
+            last_contact: Some(0),
             caught_up: Some(0),
         }
     }
@@ -168,9 +168,9 @@ mod tests {
     }
 
     fn down(node: i32) -> Replica {
-        let heard = Some(RECENT_TICKS + 1);
+        let last_contact = Some(RECENT_TICKS + 1);
         Replica {
-            heard,
+            last_contact,
             ..behind(node)
         }
     }

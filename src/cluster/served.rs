@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use controller::image::{self, DirectoryId, LEVEL_CLUSTER, Run};
 use controller::request::{
-    FoundLogs, IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, Resignation,
+    IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, ReportedLogs, Resignation,
 };
 use controller::{Heartbeat, LogEnd, Reply, Request};
 use types::{
@@ -13,7 +13,7 @@ use types::{
     TopicPartition,
 };
 use wire::api::ApiKey;
-use wire::cluster::calls::{self, Forward, Forwarded, NotDone};
+use wire::cluster::calls::{self, CallRejection, Forward, Forwarded};
 
 use super::office::Office;
 use super::service::{NodeService, Served};
@@ -28,13 +28,13 @@ fn applied(office: &Office) -> calls::Applied {
 }
 
 /// Says why the controller did not do something.
-fn not_done(error: &ControlError) -> NotDone {
+fn not_done(error: &ControlError) -> CallRejection {
     match error {
-        ControlError::Refused(_) => NotDone::Refused(with_causes(error)),
+        ControlError::Refused(_) => CallRejection::Refused(with_causes(error)),
         ControlError::Quorum(_)
         | ControlError::Elsewhere
         | ControlError::TimedOut
-        | ControlError::Stopping => NotDone::NotController,
+        | ControlError::Stopping => CallRejection::NotController,
     }
 }
 
@@ -43,7 +43,7 @@ impl Served for calls::RegisterBroker {
         self,
         service: &NodeService,
         from: NodeId,
-    ) -> Result<calls::Registered, NotDone> {
+    ) -> Result<calls::Registered, CallRejection> {
         let office = service.office()?;
         let controller = office.controller();
         if controller.image().level() == LEVEL_CLUSTER - 1 {
@@ -67,7 +67,7 @@ impl Served for calls::RegisterBroker {
                     revision,
                 })
             }
-            Ok(_) => Err(NotDone::NotController),
+            Ok(_) => Err(CallRejection::NotController),
             Err(error) => Err(not_done(&error)),
         }
     }
@@ -102,7 +102,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
             .map(endpoint)
             .collect(),
         directories: message.directories.into_iter().map(DirectoryId).collect(),
-        logs: FoundLogs {
+        logs: ReportedLogs {
             listed: intact
                 .into_iter()
                 .chain(lost)
@@ -124,7 +124,7 @@ impl Served for calls::Heartbeat {
         self,
         service: &NodeService,
         from: NodeId,
-    ) -> Result<calls::HeartbeatAnswer, NotDone> {
+    ) -> Result<calls::HeartbeatResponse, CallRejection> {
         let session_timeout = u64::try_from(self.session_timeout_ms).ok();
         let heartbeat = Heartbeat {
             node: from,
@@ -141,7 +141,7 @@ impl Served for calls::Heartbeat {
             office.clocks.tell(&from, difference);
         }
         let reply = office.hear(&heartbeat).await?;
-        Ok(calls::HeartbeatAnswer {
+        Ok(calls::HeartbeatResponse {
             is_fenced: reply.is_fenced,
             should_shut_down: reply.should_shut_down,
             clock: runtime::wall_clock().0,
@@ -150,7 +150,7 @@ impl Served for calls::Heartbeat {
 }
 
 impl Served for calls::NodeStatus {
-    async fn serve(self, _service: &NodeService, _from: NodeId) -> Result<Self, NotDone> {
+    async fn serve(self, _service: &NodeService, _from: NodeId) -> Result<Self, CallRejection> {
         Ok(own_status())
     }
 }
@@ -180,7 +180,11 @@ pub fn clocks_differ(theirs: i64) -> Option<String> {
 }
 
 impl Served for calls::AlterPartitions {
-    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::Applied, CallRejection> {
         let proposals = self.proposals.into_iter().filter_map(proposal).collect();
         let request = Request::AlterPartitions {
             node: from,
@@ -196,7 +200,11 @@ impl Served for calls::AlterPartitions {
 }
 
 impl Served for calls::Resign {
-    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::Applied, CallRejection> {
         let resigned = |it: calls::ResignedPartition| {
             let resignation = if it.is_follower {
                 Resignation::Eligibility
@@ -219,8 +227,12 @@ impl Served for calls::Resign {
     }
 }
 
-impl Served for calls::TellLogEnds {
-    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::Applied, NotDone> {
+impl Served for calls::ReportLogEnds {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::Applied, CallRejection> {
         let broker_epoch = BrokerEpoch(self.broker_epoch);
         let end = |it: calls::LogEnd| {
             let log = LogEnd {
@@ -245,9 +257,9 @@ impl Served for calls::ReadBatches {
         self,
         service: &NodeService,
         _from: NodeId,
-    ) -> Result<calls::FoundBatches, NotDone> {
+    ) -> Result<calls::FoundBatches, CallRejection> {
         let read = service.worker()?.read_batches(self).await;
-        read.ok_or_else(|| NotDone::Refused("the records are not here".to_owned()))
+        read.ok_or_else(|| CallRejection::Refused("the records are not here".to_owned()))
     }
 }
 
@@ -256,18 +268,18 @@ impl Served for calls::ReadTimestamps {
         self,
         service: &NodeService,
         _from: NodeId,
-    ) -> Result<calls::FoundTimestamps, NotDone> {
+    ) -> Result<calls::FoundTimestamps, CallRejection> {
         let read = service.worker()?.read_timestamps(self).await;
-        read.ok_or_else(|| NotDone::Refused("the node is stopping".to_owned()))
+        read.ok_or_else(|| CallRejection::Refused("the node is stopping".to_owned()))
     }
 }
 
-impl Served for calls::TellLeader {
+impl Served for calls::QueryLeader {
     async fn serve(
         self,
         service: &NodeService,
         _from: NodeId,
-    ) -> Result<calls::KnownLeader, NotDone> {
+    ) -> Result<calls::KnownLeader, CallRejection> {
         let worker = service.worker()?;
         let partition = partition_id(self.topic_id, self.partition);
         let known = partition.and_then(|partition| worker.leader_epoch(partition));
@@ -294,7 +306,11 @@ fn proposal(message: calls::Proposal) -> Option<IsrProposal> {
 }
 
 impl Served for calls::TakeOffline {
-    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::Applied, CallRejection> {
         let logs = self.logs.into_iter();
         let logs: BTreeSet<Incarnation> = logs
             .filter_map(|log| u64::try_from(log).ok().map(Incarnation))
@@ -316,7 +332,7 @@ impl Served for calls::AllocateProducerIds {
         self,
         service: &NodeService,
         from: NodeId,
-    ) -> Result<calls::ProducerIds, NotDone> {
+    ) -> Result<calls::ProducerIds, CallRejection> {
         let request = Request::AllocateProducerIds(from);
         match service.office()?.controller().carry_out(&request).await {
             Ok(Reply::AllocateProducerIds(ProducerIdBlock { first, count })) => {
@@ -325,37 +341,41 @@ impl Served for calls::AllocateProducerIds {
                     count: i32::try_from(count).unwrap_or(i32::MAX),
                 })
             }
-            Ok(_) => Err(NotDone::NotController),
+            Ok(_) => Err(CallRejection::NotController),
             Err(error) => Err(not_done(&error)),
         }
     }
 }
 
 impl Served for Forward {
-    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<Forwarded, NotDone> {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<Forwarded, CallRejection> {
         if !service.office()?.controller().leads() {
-            return Err(NotDone::NotController);
+            return Err(CallRejection::NotController);
         }
         let answered = service.worker()?.carry_out(self).await;
-        answered.ok_or_else(|| NotDone::Refused("the request cannot be answered".to_owned()))
+        answered.ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))
     }
 }
 
-impl Served for calls::PassOn {
-    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::PassedOn, NotDone> {
+impl Served for calls::ForwardToLeader {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::ForwardedToLeader, CallRejection> {
         let passed_on = [ApiKey::Produce, ApiKey::ListOffsets];
         if !passed_on
             .iter()
             .any(|key| key.wire() == self.request.api_key)
         {
-            return Err(NotDone::Refused(
+            return Err(CallRejection::Refused(
                 "such a request is not passed on".to_owned(),
             ));
         }
         let answered = service.worker()?.carry_out(self.request).await;
         let answered = answered
-            .ok_or_else(|| NotDone::Refused("the request cannot be answered".to_owned()))?;
-        Ok(calls::PassedOn {
+            .ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))?;
+        Ok(calls::ForwardedToLeader {
             body: answered.body,
         })
     }

@@ -171,7 +171,7 @@ impl Kind {
             }
             Self::Boolean => Ok(Value::Boolean(boolean(text)?)),
             Self::Off { missing } if boolean(text)? => {
-                Err(ConfigRefusal::NotThere { missing }.into())
+                Err(ConfigRefusal::Unsupported { missing }.into())
             }
             Self::Off { .. } => Ok(Value::Boolean(false)),
             Self::Choice(allowed) => Ok(Value::Choice(word(text, allowed)?)),

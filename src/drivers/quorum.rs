@@ -14,7 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorum::{Change, Mark, Member, MessageError, Output, ProposeError, Role, Status, TICK};
+use quorum::{Change, Member, MessageError, Output, ProposeError, Role, Status, TICK, WriteId};
 use runtime::{LocalQueue, Queue, Sender, TaskGroup, Watch, oneshot, race};
 use storage::MetadataLog;
 use types::quorum::{EntryId, LogContent, Snapshot};
@@ -114,7 +114,7 @@ pub struct QuorumDriver<S> {
     state: S,
     outbox: Rc<Messages>,
     /// Up to where something waits for a sync.
-    unsynced: Cell<Option<Mark>>,
+    unsynced: Cell<Option<WriteId>>,
     /// Whether there is a sync to make, or a snapshot.
     has_work: Watch<bool>,
     /// A leader's snapshot that is to be written.
@@ -258,7 +258,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     /// Takes in members whose process has ended, for ever.
     pub async fn hear_ended(&self, ended: &LocalQueue<VoterId>) {
         while let Some(member) = ended.pop().await {
-            self.member.borrow_mut().refused(member);
+            self.member.borrow_mut().on_connection_refused(member);
             self.go_on();
         }
     }
@@ -284,7 +284,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     /// Makes sure that the log has room for an entry. What is begun on a full disk would stand in the way of
     /// the deletion that makes room.
     pub async fn make_room(&self, data: &[u8]) -> Result<(), QuorumError> {
-        Ok(self.log.make_room(ByteCount::of(data)).await?)
+        Ok(self.log.preallocate(ByteCount::of(data)).await?)
     }
 
     /// Proposes an entry that was decided on the present state; returns its index once it is committed and
@@ -339,12 +339,12 @@ impl<S: State + 'static> QuorumDriver<S> {
                 Output::Write(write) => {
                     self.log.write(write.hard_state, write.entries);
                     if write.needs_sync {
-                        self.sync_up_to(write.mark);
+                        self.sync_up_to(write.write_id);
                     }
                 }
-                Output::Install(mark, content) => {
+                Output::Install(write_id, content) => {
                     self.installing.replace(Some(content));
-                    self.sync_up_to(mark);
+                    self.sync_up_to(write_id);
                 }
                 Output::Send(to, message) => {
                     // One that finds no room is lost, as on any network.
@@ -368,7 +368,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         let leader = match member.role() {
             Role::Leader => Some(self.id.node()),
             Role::Follower { leader } => Some(leader.node()),
-            Role::Undecided => None,
+            Role::Leaderless => None,
         };
         if self.leader.replace(leader) != leader {
             self.state.follow(leader);
@@ -398,8 +398,8 @@ impl<S: State + 'static> QuorumDriver<S> {
         Ok(())
     }
 
-    fn sync_up_to(&self, mark: Mark) {
-        self.unsynced.set(self.unsynced.get().max(Some(mark)));
+    fn sync_up_to(&self, write_id: WriteId) {
+        self.unsynced.set(self.unsynced.get().max(Some(write_id)));
         self.has_work.set(true);
     }
 
@@ -417,20 +417,20 @@ impl<S: State + 'static> QuorumDriver<S> {
         while !self.has_left() {
             self.has_work.wait_until(|&has_work| has_work).await;
             self.has_work.set(false);
-            if let Some(mark) = self.unsynced.take() {
+            if let Some(write_id) = self.unsynced.take() {
                 self.syncing_since.set(Some(runtime::now()));
                 let synced = self.sync().await;
                 self.syncing_since.set(None);
                 match synced {
                     Ok(()) => {
-                        self.member.borrow_mut().persisted(mark);
+                        self.member.borrow_mut().persisted(write_id);
                         self.go_on();
                     }
                     Err(error) if error.is_disk_full() => {
                         if let Some(proposal) = &mut *self.proposal.borrow_mut() {
                             proposal.answer(Err(error.into()));
                         }
-                        self.sync_up_to(mark);
+                        self.sync_up_to(write_id);
                         // Or as soon as somebody asks for it.
                         race(runtime::sleep(RETRY_INTERVAL), self.has_work.changed()).await;
                     }

@@ -188,7 +188,7 @@ pub(super) fn decide_code(error: &DecideError) -> ErrorCode {
         DecideError::TopicIdTaken { .. }
         | DecideError::DuplicateItem { .. }
         | DecideError::DuplicateConfig { .. }
-        | DecideError::CountsBesideAssignments
+        | DecideError::CountsWithAssignments
         | DecideError::UnknownBroker { .. }
         | DecideError::BrokerRunning { .. }
         | DecideError::NotLeader { .. }
@@ -215,8 +215,8 @@ pub(super) fn filter_code(refusal: &FilterRefusal) -> ErrorCode {
         FilterRefusal::KindEmpty
         | FilterRefusal::Duplicate { .. }
         | FilterRefusal::NameMissing
-        | FilterRefusal::NameBesideDefault
-        | FilterRefusal::NameBesideAny
+        | FilterRefusal::NameWithDefault
+        | FilterRefusal::NameWithAny
         | FilterRefusal::UnknownMatchType { .. }
         | FilterRefusal::IpCombined => ErrorCode::InvalidRequest,
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use controller::request::{CreatedTopic, Mode, MorePartitions, NewTopic, TopicReference};
+use controller::request::{CreatedTopic, Mode, NewPartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
 use server::{Reply, Request};
 use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
@@ -310,8 +310,8 @@ pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> R
         )?;
         more_partitions(topic)
     };
-    let parsed: Vec<Result<MorePartitions, Failure>> = body.topics.iter().map(parse).collect();
-    let topics: Vec<MorePartitions> = parsed
+    let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
+    let topics: Vec<NewPartitions> = parsed
         .iter()
         .filter_map(|topic| topic.as_ref().ok())
         .cloned()
@@ -350,11 +350,11 @@ pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> R
     answer(&response, request.version, codes)
 }
 
-fn more_partitions(topic: &create_partitions::Topic) -> Result<MorePartitions, Failure> {
+fn more_partitions(topic: &create_partitions::Topic) -> Result<NewPartitions, Failure> {
     let nodes = |assignment: &create_partitions::Assignment| {
         assignment.broker_ids.iter().map(|&id| NodeId(id)).collect()
     };
-    Ok(MorePartitions {
+    Ok(NewPartitions {
         topic: topic
             .name
             .parse()

@@ -20,9 +20,9 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use controller::quota::{Allowance, QuotaKind};
+use controller::quota::{EffectiveQuota, QuotaKind};
 use server::quota::WINDOW;
-use server::{Answer, Reply, Response, Session};
+use server::{DeferredReply, Reply, Response, Session};
 use types::ByteCount;
 use types::limits::QUOTA_NAME_LENGTH_MAX;
 
@@ -39,9 +39,9 @@ pub struct Meter(Option<Rc<Metered>>);
 struct Metered {
     shard: Rc<Shard>,
     session: Rc<Session>,
-    produced: Option<Allowance>,
-    fetched: Option<Allowance>,
-    time: Option<Allowance>,
+    produced: Option<EffectiveQuota>,
+    fetched: Option<EffectiveQuota>,
+    time: Option<EffectiveQuota>,
     /// Time that the request has taken and that is not charged yet.
     busy: Cell<Duration>,
 }
@@ -57,10 +57,10 @@ impl Meter {
         }
         let client_id = session.client_id_raw();
         let client_id = &client_id[..client_id.floor_char_boundary(QUOTA_NAME_LENGTH_MAX)];
-        let allowance = |kind| image.allowance(ANONYMOUS, client_id, kind);
-        let produced = allowance(QuotaKind::ProducerByteRate);
-        let fetched = allowance(QuotaKind::ConsumerByteRate);
-        let time = allowance(QuotaKind::RequestPercentage);
+        let quota = |kind| image.effective_quota(ANONYMOUS, client_id, kind);
+        let produced = quota(QuotaKind::ProducerByteRate);
+        let fetched = quota(QuotaKind::ConsumerByteRate);
+        let time = quota(QuotaKind::RequestPercentage);
         if produced.is_none() && fetched.is_none() && time.is_none() {
             return Self(None);
         }
@@ -99,8 +99,8 @@ impl Meter {
     ///
     /// *Source*: Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
     pub fn fetch_size_max(&self) -> Option<ByteCount> {
-        let allowance = self.0.as_ref()?.fetched.as_ref()?;
-        let bytes = allowance.value.get() * WINDOW.as_secs_f64();
+        let quota = self.0.as_ref()?.fetched.as_ref()?;
+        let bytes = quota.value.get() * WINDOW.as_secs_f64();
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -147,7 +147,9 @@ impl Meter {
                 let answer = meter.timed(answer).await;
                 let wait = meter.time().await;
                 match answer {
-                    Answer::Response(response) => Answer::Response(told(response, wait)),
+                    DeferredReply::Response(response) => {
+                        DeferredReply::Response(told(response, wait))
+                    }
                     answer => answer,
                 }
             }),
@@ -162,24 +164,24 @@ impl Meter {
 
 fn told(mut response: Response, wait: Duration) -> Response {
     if wait > Duration::ZERO {
-        response.tell_throttle(throttle_ms(wait));
+        response.set_throttle_time(throttle_ms(wait));
     }
     response
 }
 
 impl Metered {
     /// Counts at the holder's shard, and mutes the connection if it must wait.
-    async fn charge(&self, allowance: Option<&Allowance>, amount: f64) -> Duration {
-        let Some(allowance) = allowance else {
+    async fn charge(&self, quota: Option<&EffectiveQuota>, amount: f64) -> Duration {
+        let Some(quota) = quota else {
             return Duration::ZERO;
         };
         let charge = Charge {
-            kind: allowance.kind,
-            holder: allowance.holder.clone(),
-            rate: rate(allowance),
+            kind: quota.kind,
+            entity: quota.entity.clone(),
+            rate: rate(quota),
             amount,
         };
-        let keeper = self.shard.router.keeper(&charge.holder);
+        let keeper = self.shard.router.keeper(&charge.entity);
         let wait = if keeper == self.shard.id() {
             self.shard.usage.charge(charge)
         } else {
@@ -202,10 +204,10 @@ impl Metered {
 }
 
 /// How much a second: bytes, or seconds of a shard.
-fn rate(allowance: &Allowance) -> f64 {
-    match allowance.kind {
-        QuotaKind::RequestPercentage => allowance.value.get() / 100.0,
-        _ => allowance.value.get(),
+fn rate(quota: &EffectiveQuota) -> f64 {
+    match quota.kind {
+        QuotaKind::RequestPercentage => quota.value.get() / 100.0,
+        _ => quota.value.get(),
     }
 }
 

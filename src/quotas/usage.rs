@@ -13,7 +13,7 @@ use types::limits::QUOTA_BUCKETS_MAX;
 #[derive(Debug)]
 pub struct Charge {
     pub kind: QuotaKind,
-    pub holder: QuotaEntity,
+    pub entity: QuotaEntity,
     /// How much it may use a second.
     pub rate: f64,
     /// How much it has used now.
@@ -40,13 +40,13 @@ impl Usage {
     pub fn charge(&self, charge: Charge) -> Duration {
         let Charge {
             kind,
-            holder,
+            entity,
             rate,
             amount,
         } = charge;
         let now = runtime::now();
         let mut buckets = self.buckets.borrow_mut();
-        let wait = buckets.charge(now, (kind, holder), rate, amount);
+        let wait = buckets.charge(now, (kind, entity), rate, amount);
         if wait > Duration::ZERO {
             let mut waits = self.waits.borrow_mut();
             waits.entry(kind).or_default().record(wait);

@@ -42,8 +42,8 @@ impl Router {
     }
 
     /// Returns the shard that counts what the holder of a quota uses.
-    pub fn keeper(self, holder: &QuotaEntity) -> ShardId {
-        let names = holder
+    pub fn keeper(self, entity: &QuotaEntity) -> ShardId {
+        let names = entity
             .parts()
             .filter_map(|(_, name)| EntityName::as_named(name));
         let sum = names

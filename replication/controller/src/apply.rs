@@ -147,7 +147,10 @@ impl Image {
         }
         let count = have.saturating_add(assignments.len());
         let fits = i32::try_from(count).is_ok_and(|count| count <= TOPIC_PARTITIONS_MAX);
-        if !fits || assignments.is_empty() || !assignments.iter().all(|nodes| is_placed(nodes)) {
+        if !fits
+            || assignments.is_empty()
+            || !assignments.iter().all(|nodes| is_valid_assignment(nodes))
+        {
             return Err(ApplyError::Assignments { count });
         }
         let added = assignments.iter().map(|nodes| replicas(nodes)).sum();
@@ -181,8 +184,8 @@ impl Image {
         if changes.is_empty() || !changes.is_sorted_by(|(left, _), (right, _)| left < right) {
             return Err(ApplyError::QuotaOrder);
         }
-        let present = self.quotas_of(&record.entity);
-        let is_set = |kind| present.is_some_and(|quotas| quotas.contains_key(kind));
+        let current = self.quotas_of(&record.entity);
+        let is_set = |kind| current.is_some_and(|quotas| quotas.contains_key(kind));
         let follows = changes
             .iter()
             .all(|(kind, value)| value.is_some() || is_set(kind));
@@ -276,7 +279,7 @@ fn replicas(nodes: &[NodeId]) -> u64 {
 }
 
 /// Returns whether an assignment has between 1 and `BROKERS_MAX` brokers, all distinct.
-fn is_placed(nodes: &[NodeId]) -> bool {
+fn is_valid_assignment(nodes: &[NodeId]) -> bool {
     let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
     (1..=BROKERS_MAX).contains(&nodes.len()) && distinct.len() == nodes.len()
 }

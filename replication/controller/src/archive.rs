@@ -17,7 +17,7 @@ use crate::quota::{EntityName, EntityParts, QuotaEntity, QuotaKind, QuotaValue};
 
 /// A stored field has an invalid value, because of corruption or a bug in the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("field {field} has an impossible value")]
+#[error("field {field} has an invalid value")]
 pub struct FieldError {
     pub field: &'static str,
 }
@@ -27,7 +27,7 @@ pub(crate) fn write<T>(value: &T) -> AlignedVec
 where
     T: for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, Error>>,
 {
-    rkyv::to_bytes::<Error>(value).expect("an archive in memory has no writer that fails")
+    rkyv::to_bytes::<Error>(value).expect("writing to memory cannot fail")
 }
 
 /// Validates and deserializes an archive. The bytes are copied once to align them.

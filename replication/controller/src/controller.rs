@@ -57,7 +57,7 @@ impl Controller {
             }
             Request::DeleteTopics(topics) => Ok(decide::topics::delete(&context, topics)),
             Request::CreatePartitions { topics, mode } => {
-                decide::partitions::create(&context, topics, *mode)
+                decide::topics::create_partitions(&context, topics, *mode)
             }
             Request::AlterConfigs { resources, mode } => {
                 Ok(decide::configs::alter(&context, resources, *mode))
@@ -65,7 +65,9 @@ impl Controller {
             Request::AlterQuotas { alterations, mode } => {
                 Ok(decide::quotas::alter(&context, alterations, *mode))
             }
-            Request::AllocateProducerIds(node) => decide::producer_ids::allocate(&context, *node),
+            Request::AllocateProducerIds(node) => {
+                decide::brokers::allocate_producer_ids(&context, *node)
+            }
             Request::RegisterBroker(registration) => {
                 decide::brokers::register(&context, registration)
             }
@@ -80,7 +82,7 @@ impl Controller {
                 node,
                 epoch,
                 proposals,
-            } => decide::in_sync::alter(&context, (*node, *epoch), proposals),
+            } => decide::isr::alter(&context, (*node, *epoch), proposals),
             Request::Resign {
                 node,
                 epoch,
@@ -105,7 +107,7 @@ impl Controller {
                 *allow_replication_factor_change,
             ),
             Request::UpdateFeatures { level, mode } => {
-                decide::features::update(&context, *level, *mode)
+                decide::brokers::update_level(&context, *level, *mode)
             }
         }
     }

@@ -64,7 +64,7 @@ pub enum DecideError {
     #[error(
         "with a manual replica assignment, the number of partitions and the replication factor must be -1"
     )]
-    CountsBesideAssignments,
+    CountsWithAssignments,
     #[error("assigned partitions must be numbered from 0 without gaps")]
     AssignmentsNotConsecutive,
     #[error("{want} partition(s) are added, but replicas are assigned for {got}")]
@@ -93,21 +93,23 @@ pub enum DecideError {
     #[error("broker {node} is running")]
     BrokerRunning { node: NodeId },
     /// The request refers to a registration other than the current one.
-    #[error("broker {node} has another epoch now")]
+    #[error("the epoch of broker {node} is stale")]
     StaleBrokerEpoch {
         node: NodeId,
         /// The epoch of the current registration, if any.
-        present: Option<BrokerEpoch>,
+        current: Option<BrokerEpoch>,
     },
     /// An unfenced broker with different data directories has the same ID.
     #[error("another broker with ID {node} is running")]
     DuplicateBroker { node: NodeId },
     /// Clusters with several brokers require a higher metadata level.
-    #[error("this needs metadata version {want}, but {have} is in force; raise it first")]
+    #[error(
+        "this needs metadata version {want}, but the current version is {have}; raise it first"
+    )]
     LevelTooLow { have: u16, want: u16 },
     #[error("metadata version {level} is not supported; the newest supported version is {newest}")]
     LevelUnsupported { level: i16, newest: u16 },
-    #[error("metadata version {have} is in force and cannot be lowered to {level}")]
+    #[error("the metadata version is {have} and cannot be lowered to {level}")]
     LevelLowered { have: u16, level: i16 },
     #[error("broker {node} supports metadata versions up to {newest} only")]
     LevelUnsupportedByBroker { node: NodeId, newest: u16 },
@@ -129,12 +131,12 @@ pub enum DecideError {
     #[error("this controller is behind the leader of the partition")]
     ControllerBehind,
     /// The proposed ISR has duplicates, includes a broker without a replica, or omits the leader.
-    #[error("the in-sync set is not one of replicas that includes the leader")]
+    #[error("the ISR must consist of distinct replicas and include the leader")]
     InvalidIsr,
     /// The broker is not active, or has registered again since it caught up.
-    #[error("broker {node} cannot be in the in-sync set")]
+    #[error("broker {node} is not eligible for the ISR")]
     IneligibleReplica { node: NodeId },
-    #[error("the partition has the leader that it should have")]
+    #[error("the partition does not need a leader election")]
     ElectionNotNeeded,
     #[error("the preferred leader is not in sync")]
     PreferredLeaderNotAvailable,
@@ -142,7 +144,7 @@ pub enum DecideError {
     #[error("no replica can lead the partition")]
     EligibleLeadersNotAvailable,
     /// An election must compare the logs of all candidates, and this one has not been reported.
-    #[error("broker {node} has not yet told where its log ends")]
+    #[error("broker {node} has not reported its log end offset yet")]
     LogEndUnknown { node: NodeId },
     #[error("no reassignment is in progress")]
     NoReassignmentInProgress,
@@ -156,7 +158,7 @@ pub enum DecideError {
     #[error("the partition has {have} replica(s), and the request does not allow {want}")]
     ReplicationFactorChanged { have: usize, want: usize },
     /// A listener name, host or rack is too long.
-    #[error("a text of the registration has {length} bytes; the maximum is {max}")]
+    #[error("a string in the registration has {length} bytes; the maximum is {max}")]
     RegistrationTextTooLong { length: usize, max: usize },
     #[error("config '{name}' occurs more than once")]
     DuplicateConfig { name: String },

@@ -14,7 +14,6 @@
 //! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
 
 mod broker;
-mod load;
 mod partition;
 pub(crate) mod shared_map;
 
@@ -28,7 +27,6 @@ use types::{
 };
 
 use crate::quota::{QuotaEntity, Quotas};
-use load::Loads;
 use shared_map::SharedMap;
 
 pub use broker::{Broker, DirectoryId, Endpoint, Run};
@@ -52,7 +50,8 @@ pub const LEVEL_EPOCHS: u16 = 3;
 
 /// The highest initial leader epoch of a partition. It is half the range of an epoch, to leave room
 /// for elections.
-pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch = LeaderEpoch::new(1 << 30).expect("it is positive");
+pub const FIRST_LEADER_EPOCH_MAX: LeaderEpoch =
+    LeaderEpoch::new(1 << 30).expect("the epoch is positive");
 
 /// The config that [`Image::min_insync_replicas`] reads.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -283,4 +282,50 @@ pub(crate) fn collision_key(name: &TopicName) -> Option<String> {
     name.as_str()
         .contains(['.', '_'])
         .then(|| name.as_str().replace('.', "_"))
+}
+
+/// The replica counts of one broker, across all topics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) replicas: usize,
+    /// The number of partitions with this broker as preferred leader.
+    pub(crate) leaders: usize,
+}
+
+/// The load of every broker that has a replica. The image maintains these counts so that placing a
+/// partition does not have to visit all others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Loads(BTreeMap<NodeId, Load>);
+
+impl Loads {
+    pub(crate) fn of(&self, node: NodeId) -> Load {
+        self.0.get(&node).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn replica_count(&self) -> usize {
+        self.0.values().map(|load| load.replicas).sum()
+    }
+
+    pub(crate) fn add(&mut self, partition: &Partition) {
+        for (index, replica) in partition.replicas.iter().enumerate() {
+            let load = self.0.entry(replica.node).or_default();
+            load.replicas += 1;
+            load.leaders += usize::from(index == 0);
+        }
+    }
+
+    /// Panics if the partition was not added before.
+    pub(crate) fn remove(&mut self, partition: &Partition) {
+        for (index, replica) in partition.replicas.iter().enumerate() {
+            let load = self
+                .0
+                .get_mut(&replica.node)
+                .expect("the partition was added");
+            load.replicas -= 1;
+            load.leaders -= usize::from(index == 0);
+            if load.replicas == 0 {
+                self.0.remove(&replica.node);
+            }
+        }
+    }
 }

@@ -47,11 +47,11 @@
 
 mod apply;
 mod archive;
-mod brokers;
 mod controller;
 mod decide;
 mod error;
 pub mod image;
+mod leases;
 mod log_ends;
 pub mod mutants;
 pub mod quota;
@@ -64,11 +64,11 @@ pub mod snapshot;
 
 pub use apply::ApplyError;
 pub use archive::FieldError;
-pub use brokers::{Brokers, Heartbeat, HeartbeatReply};
 pub use controller::Controller;
 pub use decide::reassignments::raise_replication_factor;
 pub use error::DecideError;
 pub use image::Image;
+pub use leases::{BrokerLeases, Heartbeat, HeartbeatReply};
 pub use log_ends::{LogEnd, LogEnds};
 pub use record::Record;
 pub use recovery::RecoveryTime;

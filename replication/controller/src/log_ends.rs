@@ -30,7 +30,7 @@ pub struct LogEnd {
 /// again to a new controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogEnds {
-    told: BTreeMap<TopicPartition, BTreeMap<Incarnation, LogEnd>>,
+    reported: BTreeMap<TopicPartition, BTreeMap<Incarnation, LogEnd>>,
 }
 
 impl LogEnds {
@@ -38,30 +38,30 @@ impl LogEnds {
     ///
     /// Returns `false` and ignores the report if the partition has a leader or a different epoch,
     /// if the broker has registered again, or if the log does not belong to an online replica.
-    pub fn tell(&mut self, image: &Image, id: TopicPartition, end: LogEnd) -> bool {
-        let counts = counts(image, id, &end);
-        if counts {
-            let told = self.told.entry(id).or_default();
-            told.retain(|&log, _| is_replica(image, id, log));
-            told.insert(end.incarnation, end);
+    pub fn report(&mut self, image: &Image, id: TopicPartition, end: LogEnd) -> bool {
+        let is_valid = is_valid(image, id, &end);
+        if is_valid {
+            let ends = self.reported.entry(id).or_default();
+            ends.retain(|&log, _| is_replica(image, id, log));
+            ends.insert(end.incarnation, end);
         }
-        counts
+        is_valid
     }
 
     /// Drops the reports for partitions that have a leader or were deleted.
     pub fn retain_leaderless(&mut self, image: &Image) {
         let is_leaderless = |id| image.partition(id).is_some_and(|it| it.leader.is_none());
-        self.told.retain(|&id, _| is_leaderless(id));
+        self.reported.retain(|&id, _| is_leaderless(id));
     }
 
     /// Returns the partitions with at least one report.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.told.keys().copied()
+        self.reported.keys().copied()
     }
 
     /// Returns [`LogEnd::is_synced`] for a replica, if it has been reported.
     pub(crate) fn is_synced(&self, id: TopicPartition, replica: &Replica) -> Option<bool> {
-        self.told.get(&id)?.get(&replica.incarnation)?.is_synced
+        self.reported.get(&id)?.get(&replica.incarnation)?.is_synced
     }
 
     /// Returns the end of a replica's log if its report is still valid. A greater value means that
@@ -72,8 +72,8 @@ impl LogEnds {
         id: TopicPartition,
         replica: &Replica,
     ) -> Option<(LeaderEpoch, Offset)> {
-        let end = self.told.get(&id)?.get(&replica.incarnation)?;
-        counts(image, id, end).then_some((end.last_epoch, end.end))
+        let end = self.reported.get(&id)?.get(&replica.incarnation)?;
+        is_valid(image, id, end).then_some((end.last_epoch, end.end))
     }
 }
 
@@ -82,7 +82,7 @@ fn is_replica(image: &Image, id: TopicPartition, log: Incarnation) -> bool {
     replicas.any(|replica| replica.incarnation == log)
 }
 
-fn counts(image: &Image, id: TopicPartition, end: &LogEnd) -> bool {
+fn is_valid(image: &Image, id: TopicPartition, end: &LogEnd) -> bool {
     let Some(partition) = image.partition(id) else {
         return false;
     };
@@ -91,9 +91,9 @@ fn counts(image: &Image, id: TopicPartition, end: &LogEnd) -> bool {
         return false;
     };
     let broker = image.broker(replica.node);
-    let is_present = broker.is_some_and(|broker| broker.epoch == end.broker_epoch)
+    let is_current = broker.is_some_and(|broker| broker.epoch == end.broker_epoch)
         || mutants::is_on(Mutant::OldLogEndCounts);
-    is_present
+    is_current
         && !replica.is_offline
         && partition.leader.is_none()
         && partition.leader_epoch == end.leader_epoch

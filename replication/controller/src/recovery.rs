@@ -129,8 +129,8 @@ fn await_longest_log(
     // may give them up.
     let has_complete_survivor = survivors.any(|it| it.state >= ReplicaState::Eligible);
     for replica in &mut partition.replicas {
-        let is_missed = !has_complete_survivor && replica.state != ReplicaState::OutOfSync;
-        replica.state = if survives(replica) || (is_missed && may_return(replica)) {
+        let is_needed = !has_complete_survivor && replica.state != ReplicaState::OutOfSync;
+        replica.state = if survives(replica) || (is_needed && may_return(replica)) {
             ReplicaState::LastKnownEligible
         } else {
             ReplicaState::OutOfSync

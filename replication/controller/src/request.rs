@@ -16,8 +16,8 @@ use crate::quota::EntityParts;
 use crate::record::Record;
 
 pub use cluster::{
-    BrokerStep, Election, FoundLogs, IsrProposal, LogCondition, PartitionName, Registration,
-    ReplicaAssignment, Resignation,
+    BrokerStep, Election, IsrProposal, LogCondition, PartitionName, Registration,
+    ReplicaAssignment, ReportedLogs, Resignation,
 };
 
 /// Whether to execute a request or only validate it.
@@ -40,7 +40,7 @@ pub enum Request {
     },
     DeleteTopics(Vec<TopicReference>),
     CreatePartitions {
-        topics: Vec<MorePartitions>,
+        topics: Vec<NewPartitions>,
         mode: Mode,
     },
     /// Alters configs. The changes to one resource are atomic.
@@ -190,7 +190,7 @@ pub struct DeletedTopic {
 
 /// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MorePartitions {
+pub struct NewPartitions {
     pub topic: TopicName,
     /// The new total number of partitions.
     pub partition_count: i32,

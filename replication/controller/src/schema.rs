@@ -75,7 +75,7 @@ pub enum ConfigRefusal {
     NotABoolean,
     /// The value would enable a feature that riverrun does not have.
     #[error("riverrun does not support {missing}")]
-    NotThere { missing: &'static str },
+    Unsupported { missing: &'static str },
     #[error("the value must be * or a list of replicas: partition:broker,partition:broker")]
     NotReplicas,
     #[error("the value must be one of: {}", .allowed.join(", "))]

@@ -29,9 +29,9 @@ const VERSION: u32 = 5;
 const VERSION_CLUSTER: u32 = 4;
 /// The snapshot version for metadata level 1. Versions 1 (no quotas) and 2 (no skipped
 /// incarnations) can still be read.
-const VERSION_ALONE: u32 = 3;
+const VERSION_SINGLE_BROKER: u32 = 3;
 /// The size of the header, which is a multiple of the archive's alignment.
-const HEAD_SIZE: usize = 16;
+const HEADER_SIZE: usize = 16;
 
 /// The reason why a snapshot cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,10 @@ pub enum SnapshotError {
 pub fn encode(image: &Image) -> Vec<u8> {
     let stored = ImageV4::from(image);
     let (version, archived) = if image.level < LEVEL_CLUSTER {
-        (VERSION_ALONE, archive::write(&ImageV3::from(stored)))
+        (
+            VERSION_SINGLE_BROKER,
+            archive::write(&ImageV3::from(stored)),
+        )
     } else if image.level < LEVEL_EPOCHS {
         (VERSION_CLUSTER, archive::write(&stored))
     } else {
@@ -66,7 +69,7 @@ pub fn encode(image: &Image) -> Vec<u8> {
         };
         (VERSION, archive::write(&stored))
     };
-    let mut bytes = Vec::with_capacity(HEAD_SIZE + archived.len());
+    let mut bytes = Vec::with_capacity(HEADER_SIZE + archived.len());
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&[0; 4]);
@@ -79,10 +82,10 @@ pub fn encode(image: &Image) -> Vec<u8> {
 /// An unknown version or metadata level means that a newer release is required. All other errors
 /// indicate corruption.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
-    let (head, bytes) = bytes
-        .split_first_chunk::<HEAD_SIZE>()
+    let (header, bytes) = bytes
+        .split_first_chunk::<HEADER_SIZE>()
         .ok_or(SnapshotError::NotASnapshot)?;
-    let &[m0, m1, m2, m3, m4, m5, m6, m7, v0, v1, v2, v3, ..] = head;
+    let &[m0, m1, m2, m3, m4, m5, m6, m7, v0, v1, v2, v3, ..] = header;
     if [m0, m1, m2, m3, m4, m5, m6, m7] != MAGIC {
         return Err(SnapshotError::NotASnapshot);
     }
@@ -90,7 +93,7 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     let stored = match version {
         1 => archive::read::<ImageV1>(bytes).map(|base| ImageV3::from(ImageV2::from(base))),
         2 => archive::read::<ImageV2>(bytes).map(ImageV3::from),
-        VERSION_ALONE => archive::read::<ImageV3>(bytes),
+        VERSION_SINGLE_BROKER => archive::read::<ImageV3>(bytes),
         VERSION => {
             let stored = archive::read::<ImageV5>(bytes).map_err(SnapshotError::Damaged)?;
             return image_with_epoch(stored);
@@ -137,8 +140,8 @@ fn pairs(configs: &Configs) -> Vec<(String, String)> {
 }
 
 fn configs(stored: Vec<(String, String)>) -> Result<Configs, FieldError> {
-    let rises = stored.is_sorted_by(|(left, _), (right, _)| left < right);
-    if rises {
+    let is_sorted = stored.is_sorted_by(|(left, _), (right, _)| left < right);
+    if is_sorted {
         Ok(stored.into_iter().collect())
     } else {
         Err(FieldError { field: "configs" })

@@ -23,7 +23,7 @@ pub enum Change {
 /// must remain.
 pub(crate) fn is_allowed(membership: &Membership, changes: &[Change]) -> bool {
     let (mut voters, mut learners) = (membership.voters.clone(), membership.learners.clone());
-    let is_each_possible = changes.iter().all(|change| match change {
+    let is_each_valid = changes.iter().all(|change| match change {
         Change::AddVoter(member) => learners.remove(member) && voters.insert(*member),
         Change::AddLearner(member) => {
             voters.remove(member);
@@ -32,8 +32,8 @@ pub(crate) fn is_allowed(membership: &Membership, changes: &[Change]) -> bool {
         Change::Remove(member) => voters.remove(member) || learners.remove(member),
     });
     let count = voters.len() + learners.len();
-    let is_any = !changes.is_empty() && changes.len() <= QUORUM_MEMBERS_MAX;
-    is_any && is_each_possible && !voters.is_empty() && count <= QUORUM_MEMBERS_MAX
+    let has_valid_length = !changes.is_empty() && changes.len() <= QUORUM_MEMBERS_MAX;
+    has_valid_length && is_each_valid && !voters.is_empty() && count <= QUORUM_MEMBERS_MAX
 }
 
 /// Returns the voters after the last entry of a log, committed or not.

@@ -7,7 +7,7 @@ use types::quorum::{Entry, EntryId, EntryKind, HardState, Membership};
 use crate::change::{Change, decode_changes};
 
 /// The ID that raft-rs uses for an absent leader or vote.
-pub(crate) const NOBODY: u64 = 0;
+pub(crate) const NO_MEMBER: u64 = 0;
 
 pub(crate) fn entry_id(entry: &eraftpb::Entry) -> EntryId {
     EntryId {
@@ -32,7 +32,7 @@ pub(crate) fn entry_kind(entry: &eraftpb::Entry) -> EntryKind {
     }
 }
 
-pub(crate) fn entry_from_library(entry: &eraftpb::Entry) -> Entry {
+pub(crate) fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {
     Entry {
         id: entry_id(entry),
         kind: entry_kind(entry),
@@ -42,7 +42,7 @@ pub(crate) fn entry_from_library(entry: &eraftpb::Entry) -> Entry {
 
 /// Builds a raft-rs entry. The data of a membership change can stay empty, because raft-rs reads it
 /// only when the change is proposed.
-pub(crate) fn entry_to_library(id: EntryId, kind: EntryKind, data: Vec<u8>) -> eraftpb::Entry {
+pub(crate) fn entry_to_raft(id: EntryId, kind: EntryKind, data: Vec<u8>) -> eraftpb::Entry {
     let mut entry = eraftpb::Entry {
         term: id.term,
         index: id.index,
@@ -59,7 +59,7 @@ pub(crate) fn entry_to_library(id: EntryId, kind: EntryKind, data: Vec<u8>) -> e
 }
 
 /// Builds a raft-rs configuration change. An empty one leaves the joint configuration.
-pub(crate) fn change_to_library(changes: &[Change]) -> ConfChangeV2 {
+pub(crate) fn change_to_raft(changes: &[Change]) -> ConfChangeV2 {
     let single = |change: &Change| {
         let (kind, member) = match *change {
             Change::AddVoter(member) => (ConfChangeType::AddNode, member),
@@ -82,19 +82,19 @@ pub(crate) fn change_to_library(changes: &[Change]) -> ConfChangeV2 {
 
 /// Decodes the membership change in a committed entry. Returns `None` if it is malformed.
 pub(crate) fn change_of(entry: &eraftpb::Entry) -> Option<ConfChangeV2> {
-    decode_changes(&entry.context).map(|changes| change_to_library(&changes))
+    decode_changes(&entry.context).map(|changes| change_to_raft(&changes))
 }
 
-pub(crate) fn hard_state_to_library(state: &HardState) -> eraftpb::HardState {
+pub(crate) fn hard_state_to_raft(state: &HardState) -> eraftpb::HardState {
     eraftpb::HardState {
         term: state.term,
-        vote: state.vote.map_or(NOBODY, VoterId::get),
+        vote: state.vote.map_or(NO_MEMBER, VoterId::get),
         commit: state.commit,
         ..Default::default()
     }
 }
 
-pub(crate) fn hard_state_from_library(state: &eraftpb::HardState) -> HardState {
+pub(crate) fn hard_state_from_raft(state: &eraftpb::HardState) -> HardState {
     HardState {
         term: state.term,
         vote: VoterId::from_number(state.vote),
@@ -102,7 +102,7 @@ pub(crate) fn hard_state_from_library(state: &eraftpb::HardState) -> HardState {
     }
 }
 
-pub(crate) fn membership_to_library(membership: &Membership) -> ConfState {
+pub(crate) fn membership_to_raft(membership: &Membership) -> ConfState {
     let numbers = |members: &std::collections::BTreeSet<VoterId>| {
         members.iter().map(|member| member.get()).collect()
     };
@@ -117,7 +117,7 @@ pub(crate) fn membership_to_library(membership: &Membership) -> ConfState {
     }
 }
 
-pub(crate) fn membership_from_library(state: &ConfState) -> Membership {
+pub(crate) fn membership_from_raft(state: &ConfState) -> Membership {
     let members = |numbers: &[u64]| {
         let members = numbers.iter().copied().filter_map(VoterId::from_number);
         members.collect()

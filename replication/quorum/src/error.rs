@@ -10,13 +10,13 @@ pub enum MessageError {
     TooLarge { size: usize },
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    #[error("message has version {found}, which is not known")]
+    #[error("message version {found} is not supported")]
     UnknownVersion { found: u8 },
     /// The message may be for a data directory that this member's directory has replaced.
-    #[error("message is for {wanted}, and this is {found}")]
+    #[error("message is addressed to {wanted}, but this member is {found}")]
     Misdirected { wanted: VoterId, found: VoterId },
-    #[error("message does not fit the log: {0}")]
-    Implausible(&'static str),
+    #[error("invalid message: {0}")]
+    Invalid(&'static str),
     /// The log is an older copy, or its end is corrupt. The member catches up after the next
     /// election.
     #[error("the log lacks entries up to index {committed}, which this member had acknowledged")]
@@ -30,14 +30,14 @@ pub enum MessageError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// This member is not the leader, or has not yet applied all entries from previous terms.
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
     #[error("entry of {size} bytes is larger than {size_max}")]
     TooLarge { size: usize, size_max: ByteCount },
     /// Too much data is uncommitted, or a leadership transfer or another membership change is in
     /// progress.
-    #[error("the quorum takes no proposal at the moment")]
+    #[error("the quorum cannot accept a proposal at the moment")]
     Busy,
-    #[error("such members cannot be")]
+    #[error("the membership change is invalid")]
     InvalidMembership,
 }

@@ -21,15 +21,12 @@
 mod change;
 mod convert;
 mod error;
+mod leader;
 mod log;
 mod member;
 mod message;
 pub mod mutants;
 mod output;
-mod plausible;
-mod reads;
-mod snapshots;
-mod status;
 mod timing;
 mod vote_guard;
 
@@ -37,6 +34,5 @@ pub use change::{Change, last_voters};
 pub use error::{MessageError, ProposeError};
 pub use member::Member;
 pub use message::MESSAGE_SIZE_MAX;
-pub use output::{Mark, Output, ReadId, Write};
-pub use status::{Replica, Role, Status};
+pub use output::{Output, ReadId, Replica, Role, Status, Write, WriteId};
 pub use timing::TICK;

@@ -12,7 +12,7 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 use types::quorum::{EntryId, LogContent};
 
 use crate::convert::{
-    entry_from_library, entry_id, entry_to_library, hard_state_to_library, membership_to_library,
+    entry_from_raft, entry_id, entry_to_raft, hard_state_to_raft, membership_to_raft,
 };
 
 /// The number of entries retained below a snapshot, so that slightly lagging members do not need
@@ -35,11 +35,11 @@ impl Log {
     pub(crate) fn new(content: LogContent) -> Self {
         let entries = content.entries.into_iter();
         Self {
-            hard_state: hard_state_to_library(&content.hard_state),
-            membership: membership_to_library(&content.snapshot.membership),
+            hard_state: hard_state_to_raft(&content.hard_state),
+            membership: membership_to_raft(&content.snapshot.membership),
             base: content.snapshot.last,
             entries: entries
-                .map(|entry| entry_to_library(entry.id, entry.kind, entry.data))
+                .map(|entry| entry_to_raft(entry.id, entry.kind, entry.data))
                 .collect(),
             snapshot: None,
             is_snapshot_wanted: Cell::new(false),
@@ -57,20 +57,20 @@ impl Log {
     /// Appends entries, replacing existing ones at the same and higher indexes.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first() {
-            self.entries.truncate(self.place(first.index));
+            self.entries.truncate(self.position(first.index));
             self.entries.extend(entries.iter().cloned());
         }
     }
 
     /// Discards all entries and restarts the log after a snapshot that ends at `last`.
-    pub(crate) fn begin_behind(&mut self, last: EntryId) {
+    pub(crate) fn reset_to_snapshot(&mut self, last: EntryId) {
         self.base = last;
         self.entries.clear();
         self.snapshot = None;
     }
 
     /// Discards the entries covered by a snapshot that ends at `last`, except for the newest ones.
-    pub(crate) fn forget_below(&mut self, last: EntryId) {
+    pub(crate) fn compact(&mut self, last: EntryId) {
         let kept_from = last.index.saturating_sub(KEPT_BELOW_SNAPSHOT);
         while let Some(first) = self.entries.pop_front_if(|entry| entry.index <= kept_from) {
             self.base = entry_id(&first);
@@ -78,9 +78,9 @@ impl Log {
     }
 
     /// Returns the entries after `index`.
-    pub(crate) fn entries_behind(&self, index: u64) -> Vec<types::quorum::Entry> {
-        let entries = self.entries.range(self.place(index + 1)..);
-        entries.map(entry_from_library).collect()
+    pub(crate) fn entries_after(&self, index: u64) -> Vec<types::quorum::Entry> {
+        let entries = self.entries.range(self.position(index + 1)..);
+        entries.map(entry_from_raft).collect()
     }
 
     /// Returns whether another member needs a snapshot and no suitable one is available.
@@ -94,15 +94,15 @@ impl Log {
         self.is_snapshot_wanted.set(false);
     }
 
-    pub(crate) fn forget_snapshot(&mut self) {
+    pub(crate) fn drop_snapshot(&mut self) {
         self.snapshot = None;
     }
 
     /// Converts a log index to a position in `entries`. Panics if the index is not above `base`.
-    fn place(&self, index: u64) -> usize {
-        let place = index.checked_sub(self.base.index + 1);
-        let place = place.expect("committed entries are not written again");
-        usize::try_from(place).expect("the log is in memory")
+    fn position(&self, index: u64) -> usize {
+        let position = index.checked_sub(self.base.index + 1);
+        let position = position.expect("committed entries are not written again");
+        usize::try_from(position).expect("the log is in memory")
     }
 }
 
@@ -127,7 +127,7 @@ impl Storage for Log {
         if high > self.last_index()? + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
-        let entries = self.entries.range(self.place(low)..self.place(high));
+        let entries = self.entries.range(self.position(low)..self.position(high));
         let mut entries = entries.cloned().collect();
         limit_size(&mut entries, max_size.into());
         Ok(entries)
@@ -140,7 +140,7 @@ impl Storage for Log {
         if index == self.base.index {
             return Ok(self.base.term);
         }
-        let entry = self.entries.get(self.place(index));
+        let entry = self.entries.get(self.position(index));
         entry
             .map(|entry| entry.term)
             .ok_or(Error::Store(StorageError::Unavailable))
@@ -158,15 +158,15 @@ impl Storage for Log {
     /// Returns the stored snapshot if it is usable, and otherwise requests a fresh one. A receiver
     /// drops a snapshot whose membership does not include it, and a snapshot older than the
     /// retained entries would have to be followed by another.
-    fn snapshot(&self, least_index: u64, to: u64) -> Result<Snapshot> {
-        let is_of_use = |snapshot: &&Snapshot| {
+    fn snapshot(&self, min_index: u64, to: u64) -> Result<Snapshot> {
+        let is_usable = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();
             let members = metadata.get_conf_state();
             let named = [&members.voters, &members.learners, &members.voters_outgoing];
-            metadata.index >= least_index.max(self.base.index)
+            metadata.index >= min_index.max(self.base.index)
                 && named.iter().any(|members| members.contains(&to))
         };
-        let snapshot = self.snapshot.as_ref().filter(is_of_use);
+        let snapshot = self.snapshot.as_ref().filter(is_usable);
         snapshot.cloned().ok_or_else(|| {
             self.is_snapshot_wanted.set(true);
             Error::Store(StorageError::SnapshotTemporarilyUnavailable)

@@ -11,17 +11,14 @@ use types::{ByteCount, VoterId};
 
 use crate::change::{Change, encode_changes, is_allowed};
 use crate::convert::{
-    NOBODY, change_to_library, entry_kind, hard_state_from_library, membership_to_library,
+    NO_MEMBER, change_to_raft, entry_kind, hard_state_from_raft, membership_to_raft,
 };
 use crate::error::{MessageError, ProposeError};
+use crate::leader::{Contact, Contacts, Reads, Snapshots};
 use crate::log::Log;
 use crate::message;
 use crate::mutants::{Mutant, is_on};
-use crate::output::{Mark, Output, ReadId};
-use crate::plausible;
-use crate::reads::Reads;
-use crate::snapshots::Snapshots;
-use crate::status::{Contact, Contacts, Replica, Role, Status};
+use crate::output::{Output, ReadId, Replica, Role, Status, WriteId};
 use crate::timing::{
     EARLY_ELECTIONS, ELECTION_MAX, ELECTION_MIN, HEARTBEAT, LEASE, STARTUP_WAIT, election_timeout,
 };
@@ -38,7 +35,7 @@ const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
 /// An unsynced write and the messages that are held back until it is synced.
 struct Unsynced {
-    mark: Mark,
+    write_id: WriteId,
     /// Whether the write changes the term or the vote.
     is_vote: bool,
     /// The last entry of the leader's snapshot, if the write installs one.
@@ -70,7 +67,7 @@ pub struct Member {
     early_elections_until: u64,
     /// The last log index at the time of a membership change, until a majority is known to have
     /// seen the change.
-    members_told_behind: Option<u64>,
+    unreported_change: Option<u64>,
 }
 
 impl Member {
@@ -126,7 +123,7 @@ impl Member {
             votes: VoteGuard::new(),
             early_election: None,
             early_elections_until: 0,
-            members_told_behind: Some(0),
+            unreported_change: Some(0),
         }
     }
 
@@ -144,20 +141,20 @@ impl Member {
         if self.leads_unsynced() || !self.membership.is_sole_voter(self.id) {
             // Override the random timeout of raft-rs, so that the same inputs produce the same
             // outputs.
-            let timeout = election_timeout(self.number());
+            let timeout = election_timeout(self.jitter());
             self.raw.raft.set_randomized_election_timeout(timeout);
             self.raw.tick();
         }
         if self.early_election.is_some_and(|due| due <= self.now) {
-            self.stand_early();
+            self.campaign_early();
         }
-        for member in self.snapshots.take_lost(self.now) {
+        for member in self.snapshots.take_timed_out(self.now) {
             if !is_on(Mutant::LostSnapshotNotNoticed) {
                 self.raw.report_snapshot(member, SnapshotStatus::Failure);
             }
         }
-        if self.snapshots.is_forgotten(self.now) {
-            self.raw.mut_store().forget_snapshot();
+        if self.snapshots.is_expired(self.now) {
+            self.raw.mut_store().drop_snapshot();
         }
     }
 
@@ -168,29 +165,29 @@ impl Member {
     pub fn receive(&mut self, from: VoterId, message: &[u8]) -> Result<(), MessageError> {
         let message = message::decode(from, self.id, message)?;
         let kind = message.get_msg_type();
-        let is_handover = kind == MessageType::MsgTimeoutNow;
+        let is_transfer = kind == MessageType::MsgTimeoutNow;
         if self.is_installing()
-            || (is_handover
+            || (is_transfer
                 && (message.from != self.raw.raft.leader_id
                     || self.membership.is_sole_voter(self.id)))
         {
             return Ok(());
         }
-        plausible::check(&self.raw.raft, &message, !self.unsynced.is_empty())?;
+        message::validate(&self.raw.raft, &message, !self.unsynced.is_empty())?;
         self.check_history(&message)?;
         self.votes.observe(&message);
         if let Some(message) = self.guard_vote(message) {
             let _stale = self.raw.step(message);
         }
-        let is_answer = matches!(
+        let is_response = matches!(
             kind,
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
         );
-        if is_answer && self.leads_unsynced() {
+        if is_response && self.leads_unsynced() {
             let matched = self.raw.raft.prs().get(from.get());
             let last = self.raw.raft.raft_log.last_index();
-            let has_all = matched.is_some_and(|progress| progress.matched >= last);
-            self.contacts.note(from, self.now, has_all);
+            let is_caught_up = matched.is_some_and(|progress| progress.matched >= last);
+            self.contacts.record(from, self.now, is_caught_up);
         }
         Ok(())
     }
@@ -206,7 +203,7 @@ impl Member {
         }
         // A follower would forward the proposal, and it would be applied to a state that it was not
         // based on.
-        if !self.has_applied_former_terms() {
+        if !self.has_applied_previous_terms() {
             return Err(ProposeError::NotLeader);
         }
         let proposed = self.raw.propose(Vec::new(), data);
@@ -228,7 +225,7 @@ impl Member {
     /// Proposes a membership change, using joint consensus if it has several steps.
     /// [`Output::Members`] reports when it is complete and removed members may shut down.
     pub fn change(&mut self, changes: &[Change]) -> Result<(), ProposeError> {
-        if !self.has_applied_former_terms() {
+        if !self.has_applied_previous_terms() {
             return Err(ProposeError::NotLeader);
         }
         if !is_allowed(&self.membership, changes) {
@@ -236,16 +233,16 @@ impl Member {
         }
         let changed = self
             .raw
-            .propose_conf_change(encode_changes(changes), change_to_library(changes));
+            .propose_conf_change(encode_changes(changes), change_to_raft(changes));
         changed.map_err(|_| ProposeError::Busy)?;
         // raft-rs rejects a change by replacing it with an empty normal entry.
         let entry = self.raw.raft.raft_log.unstable_entries().last();
-        let is_taken = entry.is_some_and(|entry| entry_kind(entry) == EntryKind::Membership);
-        is_taken.then_some(()).ok_or(ProposeError::Busy)
+        let is_accepted = entry.is_some_and(|entry| entry_kind(entry) == EntryKind::Membership);
+        is_accepted.then_some(()).ok_or(ProposeError::Busy)
     }
 
     /// Transfers leadership to a voter, provided that it catches up in time.
-    pub fn hand_over(&mut self, to: VoterId) {
+    pub fn transfer_leadership(&mut self, to: VoterId) {
         if self.leads() {
             self.raw.transfer_leader(to.get());
         }
@@ -254,21 +251,24 @@ impl Member {
     /// Reports that a member's host refused a connection. If that member is the leader, an election
     /// starts without waiting for the timeout. A false alarm is harmless, because members that are
     /// still in contact with the leader refuse to vote.
-    pub fn refused(&mut self, member: VoterId) {
+    pub fn on_connection_refused(&mut self, member: VoterId) {
         let raft = &mut self.raw.raft;
         // A learner must not campaign, because raft-rs would let it win.
         if raft.leader_id == member.get() && raft.promotable() && !self.is_installing() {
             let term = self.raw.raft.term;
-            self.raw.raft.become_follower(term, NOBODY);
-            self.early_election = Some(self.now + 1 + self.number() % 4);
+            self.raw.raft.become_follower(term, NO_MEMBER);
+            self.early_election = Some(self.now + 1 + self.jitter() % 4);
             self.early_elections_until = self.now + EARLY_ELECTIONS;
         }
     }
 
     /// Reports that all writes up to and including `write_id` are durable.
-    pub fn persisted(&mut self, mark: Mark) {
-        self.raw.on_persist_ready(mark.0);
-        while let Some(done) = self.unsynced.pop_front_if(|write| write.mark <= mark) {
+    pub fn persisted(&mut self, write_id: WriteId) {
+        self.raw.on_persist_ready(write_id.0);
+        while let Some(done) = self
+            .unsynced
+            .pop_front_if(|write| write.write_id <= write_id)
+        {
             if let Some(last) = done.installs {
                 self.raw.advance_apply_to(last.index);
             }
@@ -279,21 +279,21 @@ impl Member {
     /// Returns the actions that result from the inputs since the last call. They must be executed
     /// in order.
     pub fn outputs(&mut self) -> Vec<Output> {
-        while self.raw.has_ready() || self.elect_itself() || self.confirm_members() {
+        while self.raw.has_ready() || self.elect_itself() || self.confirm_membership() {
             let ready = self.raw.ready();
-            self.take(ready);
+            self.process_ready(ready);
         }
-        if self.raw.raft.leader_id != NOBODY {
+        if self.raw.raft.leader_id != NO_MEMBER {
             self.votes.end_startup();
         }
         if self.leads_unsynced() {
-            self.tell_members();
+            self.report_membership();
             let applied = self.raw.raft.raft_log.applied;
             self.reads.finish(applied, self.now, &mut self.outputs);
         } else {
             self.reads.fail(&mut self.outputs);
-            self.contacts.forget();
-            self.members_told_behind = self.members_told_behind.map(|_| 0);
+            self.contacts.clear();
+            self.unreported_change = self.unreported_change.map(|_| 0);
         }
         mem::take(&mut self.outputs)
     }
@@ -308,7 +308,7 @@ impl Member {
     ///
     /// Panics while a leader's snapshot is being installed.
     pub fn snapshot(&mut self, state: Vec<u8>) -> LogContent {
-        assert!(!self.is_installing(), "the state is about to be replaced");
+        assert!(!self.is_installing(), "a snapshot is being installed");
         let last = self.applied();
         if self.is_snapshot_wanted() {
             let mut snapshot = eraftpb::Snapshot {
@@ -317,20 +317,20 @@ impl Member {
             };
             let metadata = snapshot.mut_metadata();
             (metadata.term, metadata.index) = (last.term, last.index);
-            metadata.set_conf_state(membership_to_library(&self.membership));
+            metadata.set_conf_state(membership_to_raft(&self.membership));
             self.raw.mut_store().offer(snapshot);
-            self.snapshots.note_offered(self.now);
+            self.snapshots.record_offered(self.now);
         }
         let log = self.raw.mut_store();
-        log.forget_below(last);
+        log.compact(last);
         LogContent {
-            hard_state: hard_state_from_library(log.hard_state()),
+            hard_state: hard_state_from_raft(log.hard_state()),
             snapshot: Snapshot {
                 last,
                 membership: self.membership.clone(),
                 state,
             },
-            entries: log.entries_behind(last.index),
+            entries: log.entries_after(last.index),
         }
     }
 
@@ -343,12 +343,12 @@ impl Member {
         let is_member = !self.membership.voters.is_empty();
         // Previously applied entries are in the log, although the stored commit index may not cover
         // them. Each leader starts its term with an entry that follows all committed ones.
-        let is_told = is_member
-            && self.raw.raft.leader_id != NOBODY
+        let is_caught_up = is_member
+            && self.raw.raft.leader_id != NO_MEMBER
             && log.applied == log.last_index()
             && log.applied >= self.leader_commit()
             && log.last_term() == self.raw.raft.term;
-        self.has_applied_former_terms() || (is_told && !self.leads_unsynced())
+        self.has_applied_previous_terms() || (is_caught_up && !self.leads_unsynced())
     }
 
     /// Returns the highest commit index that the current leader has sent. The local log may not
@@ -360,7 +360,7 @@ impl Member {
     /// Returns whether this member can commit on its own, and still can after applying its pending
     /// entries.
     pub fn is_self_sufficient(&self) -> bool {
-        let pending = self.raw.store().entries_behind(self.applied().index);
+        let pending = self.raw.store().entries_after(self.applied().index);
         self.membership.is_sole_voter(self.id)
             && pending.iter().all(|entry| entry.kind == EntryKind::Data)
     }
@@ -375,7 +375,7 @@ impl Member {
         match VoterId::from_number(self.raw.raft.leader_id) {
             Some(leader) if leader != self.id => Role::Follower { leader },
             Some(_) if self.leads() => Role::Leader,
-            _ => Role::Undecided,
+            _ => Role::Leaderless,
         }
     }
 
@@ -385,7 +385,7 @@ impl Member {
 
     pub fn status(&self) -> Status {
         let own = Contact {
-            heard: self.now,
+            last_contact: self.now,
             caught_up: Some(self.now),
         };
         let replica = |&id: &VoterId| {
@@ -400,14 +400,14 @@ impl Member {
             Replica {
                 id,
                 log_end: contact.and(log_end),
-                heard: contact.map(|contact| since(contact.heard)),
+                last_contact: contact.map(|contact| since(contact.last_contact)),
                 caught_up: contact.and_then(|contact| contact.caught_up).map(since),
             }
         };
         let leader = match self.role() {
             Role::Leader => Some(self.id),
             Role::Follower { leader } => Some(leader),
-            Role::Undecided => None,
+            Role::Leaderless => None,
         };
         // Until a change is complete, the quorum still needs a majority of the outgoing voters.
         let Membership {
@@ -416,17 +416,17 @@ impl Member {
             learners,
             ..
         } = &self.membership;
-        let present = if outgoing.is_empty() {
+        let current = if outgoing.is_empty() {
             voters
         } else {
             outgoing
         };
-        let observers = learners.iter().chain(voters.difference(present));
+        let observers = learners.iter().chain(voters.difference(current));
         Status {
             leader,
             term: self.raw.raft.term,
             high_watermark: self.raw.raft.raft_log.committed,
-            voters: present.iter().map(replica).collect(),
+            voters: current.iter().map(replica).collect(),
             observers: observers.map(replica).collect(),
         }
     }

@@ -11,6 +11,7 @@
 //! The protobuf codec of raft-rs is never used on the wire.
 
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
+use raft::{Raft, StateRole};
 use types::limits::FRAME_SIZE_MAX;
 use types::quorum::{EntryId, EntryKind, Membership};
 use types::{ByteCount, VoterId};
@@ -19,9 +20,10 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::change::decode_changes;
 use crate::convert::{
-    entry_data, entry_kind, entry_to_library, membership_from_library, membership_to_library,
+    entry_data, entry_kind, entry_to_raft, membership_from_raft, membership_to_raft,
 };
 use crate::error::MessageError;
+use crate::log::Log;
 
 /// The maximum message size, chosen so that a message fits in one frame between nodes.
 pub const MESSAGE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
@@ -118,7 +120,7 @@ pub(crate) fn encode(message: &Message) -> Option<Vec<u8>> {
             let metadata = snapshot.get_metadata();
             raw.log_term = metadata.term.into();
             raw.index = metadata.index.into();
-            let membership = membership_from_library(metadata.get_conf_state()).encode();
+            let membership = membership_from_raft(metadata.get_conf_state()).encode();
             bytes.extend_from_slice(raw.as_bytes());
             bytes.extend(ByteCount::of(&membership).0.to_le_bytes());
             bytes.extend(membership);
@@ -197,7 +199,7 @@ pub(crate) fn decode(from: VoterId, to: VoterId, bytes: &[u8]) -> Result<Message
 
 fn decode_kind(from: VoterId, raw: &RawMessage, body: &[u8]) -> Result<Message, MessageError> {
     let kind = usize::from(raw.kind).checked_sub(1);
-    let kind = kind.and_then(|place| KINDS.get(place));
+    let kind = kind.and_then(|position| KINDS.get(position));
     let kind = *kind.ok_or(MessageError::Malformed("kind"))?;
     let mut message = Message {
         from: from.get(),
@@ -260,7 +262,7 @@ fn decode_entries(raw: &RawMessage, mut body: &[u8]) -> Result<Vec<Entry>, Messa
             return Err(malformed);
         }
         last = id;
-        entries.push(entry_to_library(id, kind, data.to_vec()));
+        entries.push(entry_to_raft(id, kind, data.to_vec()));
     }
     Ok(entries)
 }
@@ -282,8 +284,52 @@ fn decode_snapshot(raw: &RawMessage, body: &[u8]) -> Result<Snapshot, MessageErr
     };
     let metadata = snapshot.mut_metadata();
     (metadata.term, metadata.index) = (term, index);
-    metadata.set_conf_state(membership_to_library(&membership));
+    metadata.set_conf_state(membership_to_raft(&membership));
     Ok(snapshot)
+}
+
+/// The furthest that a message's term may be ahead. This keeps a single message from exhausting the
+/// terms.
+const TERMS_AHEAD_MAX: u64 = 1 << 32;
+
+/// Rejects messages that no correct member sends and that would make raft-rs panic.
+///
+/// Members trust each other. A malicious one can corrupt the log, but cannot crash the others.
+pub(crate) fn validate(
+    raft: &Raft<Log>,
+    message: &Message,
+    has_unsynced: bool,
+) -> Result<(), MessageError> {
+    if message.term > raft.term + TERMS_AHEAD_MAX {
+        return Err(MessageError::Invalid("the term is too far ahead"));
+    }
+    // A message from an earlier term is stale, and raft-rs ignores its content.
+    if message.term < raft.term {
+        return Ok(());
+    }
+    let last = raft.raft_log.last_index();
+    let reason = match message.get_msg_type() {
+        MessageType::MsgAppend if (message.index == 0) != (message.log_term == 0) => {
+            "the append has an invalid previous entry"
+        }
+        MessageType::MsgAppendResponse
+            if leads(raft, message) && message.index.max(message.reject_hint) > last =>
+        {
+            "the response is beyond the end of the log"
+        }
+        // Votes are requested only after everything is synced.
+        MessageType::MsgRequestVoteResponse
+            if raft.state == StateRole::Candidate && message.term == raft.term && has_unsynced =>
+        {
+            "the vote was not requested"
+        }
+        _ => return Ok(()),
+    };
+    Err(MessageError::Invalid(reason))
+}
+
+fn leads(raft: &Raft<Log>, message: &Message) -> bool {
+    raft.state == StateRole::Leader && raft.term == message.term
 }
 
 #[cfg(test)]
@@ -309,9 +355,9 @@ mod tests {
                 let change = encode_changes(&[Change::AddLearner(voter(3))]);
                 let id = |term, index| EntryId { term, index };
                 message.entries = vec![
-                    entry_to_library(id(7, 21), EntryKind::Data, b"a topic".to_vec()),
-                    entry_to_library(id(9, 22), EntryKind::Membership, change),
-                    entry_to_library(id(9, 23), EntryKind::Data, Vec::new()),
+                    entry_to_raft(id(7, 21), EntryKind::Data, b"a topic".to_vec()),
+                    entry_to_raft(id(9, 22), EntryKind::Membership, change),
+                    entry_to_raft(id(9, 23), EntryKind::Data, Vec::new()),
                 ]
                 .into();
             }
@@ -335,7 +381,7 @@ mod tests {
                     outgoing: [voter(1)].into(),
                     ..Membership::default()
                 };
-                metadata.set_conf_state(membership_to_library(&membership));
+                metadata.set_conf_state(membership_to_raft(&membership));
                 message.set_snapshot(snapshot);
             }
             _ => {
@@ -350,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_read_as_it_was_sent() {
+    fn every_message_type_round_trips() {
         for kind in KINDS {
             let sent = message(kind);
             let bytes = encode(&sent).unwrap();
@@ -359,14 +405,14 @@ mod tests {
     }
 
     #[test]
-    fn what_the_library_passes_on_stays_here() {
+    fn forwarded_requests_are_not_encoded() {
         for kind in [MessageType::MsgPropose, MessageType::MsgReadIndex] {
             assert_eq!(encode(&message(kind)), None);
         }
     }
 
     #[test]
-    fn entries_of_falling_terms_and_memberships_that_cannot_be_are_refused() {
+    fn decreasing_terms_and_invalid_memberships_are_rejected() {
         let refused = |sent: &Message| {
             let bytes = encode(sent).unwrap();
             decode(voter(1), voter(2), &bytes).unwrap_err()

@@ -25,8 +25,8 @@ pub(crate) const ELECTION_MAX: usize = ELECTION[ELECTION.len() - 1] + 1;
 
 /// Selects an election timeout with a pseudo-random number.
 pub(crate) fn election_timeout(number: u64) -> usize {
-    let place = usize::from(number.to_le_bytes()[0]);
-    ELECTION[place % ELECTION.len()]
+    let position = usize::from(number.to_le_bytes()[0]);
+    ELECTION[position % ELECTION.len()]
 }
 
 /// Early elections are retried for this long. The retries come faster than votes arrive over a slow
@@ -37,7 +37,7 @@ pub(crate) const EARLY_ELECTIONS: u64 = 12;
 pub(crate) const STARTUP_WAIT: u64 = 60;
 
 /// After this long, an in-flight snapshot is considered lost and an unused one is dropped.
-pub(crate) const SNAPSHOT_PATIENCE: u64 = 48;
+pub(crate) const SNAPSHOT_TIMEOUT: u64 = 48;
 
 /// A read fails if it is not confirmed within this time.
-pub(crate) const READ_PATIENCE: u64 = 12;
+pub(crate) const READ_TIMEOUT: u64 = 12;

@@ -37,7 +37,7 @@ impl VoteGuard {
             term,
             index: message.commit,
         };
-        self.note_committed(at(message.commit_term));
+        self.record_committed(at(message.commit_term));
         match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat => {
                 self.leader_commit = self.leader_commit.max(at(message.term));
@@ -51,7 +51,7 @@ impl VoteGuard {
         }
     }
 
-    pub(crate) fn note_committed(&mut self, entry: EntryId) {
+    pub(crate) fn record_committed(&mut self, entry: EntryId) {
         if entry.term > 0 {
             self.committed = self.committed.max(entry);
         }

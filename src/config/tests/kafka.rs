@@ -135,6 +135,6 @@ fn a_record_is_not_compacted_later_than_at_the_latest() {
 fn tiered_storage_cannot_be_switched_on() {
     let check = |value| schema().check(ResourceKind::Topic, "remote.storage.enable", value);
     let missing = "tiered storage";
-    assert_eq!(check("true"), Err(ConfigRefusal::NotThere { missing }));
+    assert_eq!(check("true"), Err(ConfigRefusal::Unsupported { missing }));
     assert_eq!(check("false").as_deref(), Ok("false"));
 }

@@ -301,7 +301,7 @@ fn quorum(shard: &Shard, status: &Status, version: i16) -> describe_quorum::Part
             replica_id: replica.id.node().0,
             replica_directory_id: directory(replica),
             log_end_offset: replica.log_end.map_or(-1, offset),
-            last_fetch_timestamp: time(replica.heard),
+            last_fetch_timestamp: time(replica.last_contact),
             last_caught_up_timestamp: time(replica.caught_up),
         };
         replicas.iter().map(replica).collect()

@@ -50,15 +50,15 @@ impl Image {
         }
         let mut next = self.next_incarnation;
         for &PartitionChanged { id, ref partition } in changes {
-            let present = self.partition(id);
-            let present = present.ok_or(ApplyError::UnknownPartition { id })?;
-            if !epochs_follow(present, partition) {
+            let current = self.partition(id);
+            let current = current.ok_or(ApplyError::UnknownPartition { id })?;
+            if !epochs_follow(current, partition) {
                 return Err(ApplyError::PartitionEpochs { id });
             }
             if !partition.check() {
                 return Err(ApplyError::PartitionInconsistent { id });
             }
-            next = check_placements(present, partition, next)?;
+            next = check_incarnations(current, partition, next)?;
         }
         Ok(())
     }
@@ -66,37 +66,37 @@ impl Image {
     pub(super) fn change_partitions(&mut self, changes: &[PartitionChanged]) {
         for PartitionChanged { id, partition } in changes {
             let topic = self.topics.get_mut(&id.topic).expect("checked to be there");
-            let present = &mut Arc::make_mut(topic).partitions[id.partition.index()];
-            let placed = partition.replicas.iter();
-            let placed = placed.filter(|replica| replica.incarnation.0 >= self.next_incarnation);
-            let last = placed.map(|replica| replica.incarnation.0).max();
+            let current = &mut Arc::make_mut(topic).partitions[id.partition.index()];
+            let added = partition.replicas.iter();
+            let added = added.filter(|replica| replica.incarnation.0 >= self.next_incarnation);
+            let last = added.map(|replica| replica.incarnation.0).max();
             self.next_incarnation = last.map_or(self.next_incarnation, |last| last + 1);
-            self.loads.remove(present);
+            self.loads.remove(current);
             self.loads.add(partition);
-            present.clone_from(partition);
+            current.clone_from(partition);
         }
     }
 }
 
 /// Returns whether the epochs advance correctly. The partition epoch must increase by one. The
 /// leader epoch may increase by one, and must do so if the leader changes.
-fn epochs_follow(present: &Partition, next: &Partition) -> bool {
-    let (before, after) = (present.leader_epoch.get(), next.leader_epoch.get());
+fn epochs_follow(current: &Partition, next: &Partition) -> bool {
+    let (before, after) = (current.leader_epoch.get(), next.leader_epoch.get());
     let is_new = before.checked_add(1) == Some(after);
-    let stays = before == after && present.leader == next.leader;
-    let count = present.partition_epoch.0.checked_add(1);
-    count == Some(next.partition_epoch.0) && (is_new || stays)
+    let is_unchanged = before == after && current.leader == next.leader;
+    let count = current.partition_epoch.0.checked_add(1);
+    count == Some(next.partition_epoch.0) && (is_new || is_unchanged)
 }
 
 /// Checks that existing replicas keep their incarnations and that new replicas take consecutive
 /// ones, starting at `free`. Returns the next unused incarnation.
-fn check_placements(
-    present: &Partition,
+fn check_incarnations(
+    current: &Partition,
     next: &Partition,
     mut free: u64,
 ) -> Result<u64, ApplyError> {
     for replica in &next.replicas {
-        let known = present.replica(replica.node).map(|known| known.incarnation);
+        let known = current.replica(replica.node).map(|known| known.incarnation);
         let (want, got) = (known.unwrap_or(Incarnation(free)), replica.incarnation);
         if want != got {
             return Err(ApplyError::IncarnationOrder { want, got });

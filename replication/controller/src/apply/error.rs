@@ -14,7 +14,7 @@ pub enum ApplyError {
     #[error("metadata version {level} is not higher than {have}")]
     LevelNotRaised { have: u16, level: u16 },
     /// The record requires a higher metadata level than the current one.
-    #[error("a record needs metadata version {want}, but {have} is in force")]
+    #[error("a record needs metadata version {want}, but the current version is {have}")]
     LevelTooLow { have: u16, want: u16 },
     /// The log does not start with a `LevelRaised` record.
     #[error("a record precedes the first metadata version")]
@@ -39,7 +39,7 @@ pub enum ApplyError {
     #[error("there is no broker {node}")]
     UnknownBroker { node: NodeId },
     /// The record refers to an outdated registration of the broker.
-    #[error("broker {node} has another epoch than {epoch}")]
+    #[error("broker {node} does not have epoch {epoch}")]
     BrokerEpoch { node: NodeId, epoch: BrokerEpoch },
     #[error("there is no partition {id}")]
     UnknownPartition { id: TopicPartition },
@@ -47,7 +47,7 @@ pub enum ApplyError {
     #[error("changed partitions are not in order")]
     PartitionsOrder,
     /// The leader epoch or the partition epoch does not advance correctly.
-    #[error("the epochs of partition {id} do not follow the present ones")]
+    #[error("the epochs of partition {id} do not follow the current ones")]
     PartitionEpochs { id: TopicPartition },
     /// The partition would violate an invariant of the image.
     #[error("partition {id} would be inconsistent")]
@@ -77,9 +77,9 @@ pub enum ApplyError {
     #[error("expected producer ID {want}, found {got}")]
     ProducerIdOrder { want: ProducerId, got: ProducerId },
     /// The list of quota changes is empty, unsorted or has duplicates.
-    #[error("kinds of quotas are not in order")]
+    #[error("quota types are not in order")]
     QuotaOrder,
-    #[error("a quota that is not set is removed")]
+    #[error("cannot remove a quota that is not set")]
     QuotaMissing,
     /// A counter would overflow.
     #[error("a counter of the image is exhausted")]

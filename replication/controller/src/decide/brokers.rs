@@ -4,16 +4,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use types::limits::{BROKER_ENDPOINTS_MAX, BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX, DATA_DIRS_MAX};
+use types::limits::{
+    BROKER_ENDPOINTS_MAX, BROKERS_MAX, CONFIG_VALUE_LENGTH_MAX, DATA_DIRS_MAX,
+    PRODUCER_ID_BLOCK_LENGTH,
+};
 use types::{Incarnation, NodeId};
 
 use crate::decide::changes::Changes;
+use crate::decide::configs::check_broker;
 use crate::decide::draft::{Context, Draft};
 use crate::error::DecideError;
 use crate::image::{Broker, BrokerEpoch, COUNTER_MAX, Image, LEVEL_CLUSTER, LEVEL_NEWEST};
 use crate::mutants::{self, Mutant};
-use crate::record::{BrokerChanged, Record};
-use crate::request::{BrokerStep, Decision, FoundLogs, LogCondition, Mode, Registration, Reply};
+use crate::record::{BrokerChanged, ProducerIdsAllocated, Record};
+use crate::request::{
+    BrokerStep, Decision, LogCondition, Mode, ProducerIdBlock, Registration, Reply, ReportedLogs,
+};
 
 /// Registers a broker with the next broker epoch. The cluster's first registration also sets the
 /// metadata level.
@@ -27,14 +33,14 @@ pub(crate) fn register(
     let image = context.image;
     let node = registration.node;
     check_size(image, registration)?;
-    let present = image.broker(node);
-    if let Some(broker) = present.filter(|broker| is_repeated(broker, registration)) {
+    let current = image.broker(node);
+    if let Some(broker) = current.filter(|broker| is_retry(broker, registration)) {
         return Ok(Decision {
             records: Vec::new(),
             reply: Reply::RegisterBroker(broker.epoch),
         });
     }
-    check_succession(present, registration)?;
+    check_replacement(current, registration)?;
     let mut draft = Draft::new(context);
     if image.level() == 0 {
         let level = LEVEL_NEWEST.min(registration.level_max);
@@ -66,7 +72,7 @@ pub(crate) fn register(
     } else {
         let mut records = restart(image, registration).into_records();
         records.push(registered(node, broker));
-        draft.push_apart(records);
+        draft.push_independent(records);
     }
     let next = registration.newest_log.and_then(|it| it.0.checked_add(1));
     let next = next.filter(|next| (image.next_incarnation + 1..COUNTER_MAX).contains(next));
@@ -88,9 +94,9 @@ fn check_size(image: &Image, registration: &Registration) -> Result<(), DecideEr
     if endpoints.iter().any(|it| it.len() > BROKER_ENDPOINTS_MAX) {
         return too_large(BROKER_ENDPOINTS_MAX);
     }
-    let texts = endpoints.into_iter().flatten();
-    let texts = texts.flat_map(|it| [&it.listener, &it.host]);
-    let longest = texts.chain(&registration.rack).map(String::len).max();
+    let strings = endpoints.into_iter().flatten();
+    let strings = strings.flat_map(|it| [&it.listener, &it.host]);
+    let longest = strings.chain(&registration.rack).map(String::len).max();
     let max = CONFIG_VALUE_LENGTH_MAX;
     if let Some(length) = longest.filter(|&length| length > max) {
         return Err(DecideError::RegistrationTextTooLong { length, max });
@@ -113,38 +119,38 @@ fn check_level(level: u16, registration: &Registration) -> Result<(), DecideErro
 }
 
 /// Returns whether the same process is retrying a registration whose response was lost.
-fn is_repeated(present: &Broker, registration: &Registration) -> bool {
-    present.level_max >= LEVEL_CLUSTER && present.run == registration.run
+fn is_retry(current: &Broker, registration: &Registration) -> bool {
+    current.level_max >= LEVEL_CLUSTER && current.run == registration.run
 }
 
 /// Checks that a registration may replace the current one. A later process on the same disk always
 /// may. A process on a different disk must wait until the current broker is fenced.
-fn check_succession(
-    present: Option<&Broker>,
+fn check_replacement(
+    current: Option<&Broker>,
     registration: &Registration,
 ) -> Result<(), DecideError> {
     let node = registration.node;
-    let epoch = present.map(|broker| broker.epoch);
+    let epoch = current.map(|broker| broker.epoch);
     let stale = DecideError::StaleBrokerEpoch {
         node,
-        present: epoch,
+        current: epoch,
     };
     if registration.replaces != epoch && !mutants::is_on(Mutant::RegistrationReplacesAny) {
         return Err(stale);
     }
     // A level 1 registration does not identify the process.
-    let Some(present) = present.filter(|broker| broker.level_max >= LEVEL_CLUSTER) else {
+    let Some(current) = current.filter(|broker| broker.level_max >= LEVEL_CLUSTER) else {
         return Ok(());
     };
-    let (before, after) = (&present.directories, &registration.directories);
+    let (before, after) = (&current.directories, &registration.directories);
     if !before.is_empty() && before.first() != after.first() {
-        return if present.is_fenced {
+        return if current.is_fenced {
             Ok(())
         } else {
             Err(DecideError::DuplicateBroker { node })
         };
     }
-    let is_later = registration.run.generation > present.run.generation;
+    let is_later = registration.run.generation > current.run.generation;
     if is_later || mutants::is_on(Mutant::OlderRunRegisters) {
         Ok(())
     } else {
@@ -162,15 +168,15 @@ fn restart<'a>(image: &'a Image, registration: &Registration) -> Changes<'a> {
         // If these brokers stayed in the ISR, they would be assumed to keep committing records, and
         // this replica would lose its eligibility.
         for &other in &registration.restarting {
-            change.distrust(other);
+            change.mark_unverified(other);
         }
-        change.found(node, conditions.of(replica.incarnation));
+        change.set_log_condition(node, conditions.of(replica.incarnation));
     })
 }
 
 /// The log conditions that a starting broker reports, checked against its previous registration.
 struct Conditions<'a> {
-    found: &'a FoundLogs,
+    reported: &'a ReportedLogs,
     others: LogCondition,
     /// Whether all of the previous data directories are gone.
     is_replaced: bool,
@@ -179,27 +185,27 @@ struct Conditions<'a> {
 }
 
 impl<'a> Conditions<'a> {
-    fn new(present: Option<&Broker>, registration: &'a Registration) -> Self {
-        let before: BTreeSet<_> = present.iter().flat_map(|it| &it.directories).collect();
+    fn new(current: Option<&Broker>, registration: &'a Registration) -> Self {
+        let before: BTreeSet<_> = current.iter().flat_map(|it| &it.directories).collect();
         let after: BTreeSet<_> = registration.directories.iter().collect();
         // There is nothing to compare if the previous registration listed no directories.
         let is_known = !before.is_empty() && !mutants::is_on(Mutant::ReplacedDirectoryCounts);
-        let found = &registration.logs;
-        let others = match found.others {
+        let reported = &registration.logs;
+        let others = match reported.others {
             LogCondition::Intact if is_known && before != after => LogCondition::Lost,
             others => others,
         };
         Self {
-            found,
+            reported,
             others,
             is_replaced: is_known && before.is_disjoint(&after),
-            may_be_restored: registration.may_be_restored(present),
+            may_be_restored: registration.may_be_restored(current),
             recent: &registration.recent_logs,
         }
     }
 
     fn of(&self, log: Incarnation) -> LogCondition {
-        let listed = self.found.listed.get(&log);
+        let listed = self.reported.listed.get(&log);
         match listed.copied().unwrap_or(self.others) {
             LogCondition::Intact | LogCondition::Unsynced if self.is_replaced => LogCondition::Lost,
             LogCondition::Intact if self.may_be_restored && !self.recent.contains(&log) => {
@@ -219,8 +225,8 @@ pub(crate) fn check_epoch(
     let broker = image.broker(node);
     let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;
     if broker.epoch != epoch {
-        let present = Some(broker.epoch);
-        return Err(DecideError::StaleBrokerEpoch { node, present });
+        let current = Some(broker.epoch);
+        return Err(DecideError::StaleBrokerEpoch { node, current });
     }
     Ok(broker)
 }
@@ -250,7 +256,7 @@ pub(crate) fn change(
         let changes = Changes::of_broker(context.image, (node, is_active), |_, _| {});
         let mut records = changes.into_records();
         records.push(Record::BrokerChanged(next));
-        draft.push_apart(records);
+        draft.push_independent(records);
     }
     Ok(draft.finish(Mode::Commit, Reply::ChangeBroker))
 }
@@ -267,12 +273,12 @@ pub(crate) fn take_offline(
         (node, broker.is_active()),
         |change, replica| {
             if logs.contains(&replica.incarnation) {
-                change.found(node, LogCondition::Offline);
+                change.set_log_condition(node, LogCondition::Offline);
             }
         },
     );
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     Ok(draft.finish(Mode::Commit, Reply::TakeOffline))
 }
 
@@ -285,12 +291,61 @@ pub(crate) fn unregister(context: &Context<'_>, node: NodeId) -> Result<Decision
         return Err(DecideError::BrokerRunning { node });
     }
     let changes = Changes::of_broker(context.image, (node, false), |change, _| {
-        change.found(node, LogCondition::Lost);
+        change.set_log_condition(node, LogCondition::Lost);
     });
     let epoch = broker.epoch;
     let mut draft = Draft::new(context);
     let mut records = changes.into_records();
     records.push(Record::BrokerUnregistered { node, epoch });
-    draft.push_apart(records);
+    draft.push_independent(records);
     Ok(draft.finish(Mode::Commit, Reply::UnregisterBroker))
+}
+
+/// Allocates the next block of producer IDs. The record is durable before the broker sees the
+/// block, so a crash may waste a block but never reuses one.
+pub(crate) fn allocate_producer_ids(
+    context: &Context<'_>,
+    node: NodeId,
+) -> Result<Decision, DecideError> {
+    check_broker(context.image, node)?;
+    let first = context.image.next_producer_id();
+    let count = PRODUCER_ID_BLOCK_LENGTH;
+    if first.0.checked_add(i64::from(count)).is_none() {
+        return Err(DecideError::ProducerIdsExhausted { next: first });
+    }
+    let mut draft = Draft::new(context);
+    draft.push(Record::ProducerIdsAllocated(ProducerIdsAllocated {
+        node,
+        first,
+        count,
+    }));
+    let block = ProducerIdBlock { first, count };
+    Ok(draft.finish(Mode::Commit, Reply::AllocateProducerIds(block)))
+}
+
+/// Raises the metadata level if all registered brokers support it. Requesting the current level is
+/// a no-op.
+pub(crate) fn update_level(
+    context: &Context<'_>,
+    level: i16,
+    mode: Mode,
+) -> Result<Decision, DecideError> {
+    let (have, newest) = (context.image.level(), LEVEL_NEWEST);
+    let wanted = u16::try_from(level).ok().filter(|&it| it <= newest);
+    let wanted = wanted.ok_or(DecideError::LevelUnsupported { level, newest })?;
+    if wanted < have {
+        return Err(DecideError::LevelLowered { have, level });
+    }
+    let mut draft = Draft::new(context);
+    if wanted > have {
+        // At level 1 the broker does not record which levels it supports, but it is this same
+        // process.
+        let mut brokers = context.image.brokers().filter(|_| have >= LEVEL_CLUSTER);
+        if let Some((node, broker)) = brokers.find(|(_, broker)| broker.level_max < wanted) {
+            let newest = broker.level_max;
+            return Err(DecideError::LevelUnsupportedByBroker { node, newest });
+        }
+        draft.push(Record::LevelRaised { level: wanted });
+    }
+    Ok(draft.finish(mode, Reply::UpdateFeatures))
 }

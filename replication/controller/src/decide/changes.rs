@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::limits::{BROKERS_MAX, METADATA_RECORD_SIZE_MAX};
 use types::{Incarnation, NodeId, PartitionIndex, TopicPartition};
 
-use crate::decide::settle::{ActiveBrokers, Change};
+use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::image::{Image, Partition, Replica, Topic};
 use crate::record::{PartitionChanged, Record};
 
@@ -20,7 +20,7 @@ const _: () = assert!(
 const UNASSIGNED: Incarnation = Incarnation(u64::MAX);
 
 /// Creates a replica whose incarnation is allocated later, by [`Changes::into_records`].
-pub(crate) fn place(node: NodeId) -> Replica {
+pub(crate) fn new_replica(node: NodeId) -> Replica {
     Replica::placed(node, UNASSIGNED)
 }
 
@@ -51,7 +51,7 @@ impl<'a> Changes<'a> {
                 if let Some(&replica) = partition.replica(node) {
                     let mut change = Change::of(partition);
                     mark(&mut change, replica);
-                    changes.put(id, change.settle(brokers, min_isr));
+                    changes.put(id, change.reconcile(brokers, min_isr));
                 }
             }
         }
@@ -65,7 +65,7 @@ impl<'a> Changes<'a> {
             let min_isr = image.min_insync_replicas(topic);
             for (id, partition) in partitions(topic) {
                 let change = Change::of(partition);
-                changes.put(id, change.settle(ActiveBrokers::of(image), min_isr));
+                changes.put(id, change.reconcile(ActiveBrokers::of(image), min_isr));
             }
         }
         changes
@@ -94,9 +94,9 @@ impl<'a> Changes<'a> {
             changed.push(PartitionChanged { id, partition });
         }
         let mut records = Vec::new();
-        let mut left = changed.into_iter().peekable();
-        while left.peek().is_some() {
-            let chunk = left.by_ref().take(RECORD_PARTITIONS_MAX);
+        let mut remaining = changed.into_iter().peekable();
+        while remaining.peek().is_some() {
+            let chunk = remaining.by_ref().take(RECORD_PARTITIONS_MAX);
             records.push(Record::PartitionsChanged(chunk.collect()));
         }
         records

@@ -36,11 +36,11 @@ pub(crate) fn for_creation(
 }
 
 pub(crate) fn alter(context: &Context<'_>, resources: &[ConfigAlteration], mode: Mode) -> Decision {
-    let twice = duplicates(resources.iter().map(|item| &item.resource));
+    let repeated = duplicates(resources.iter().map(|item| &item.resource));
     let mut draft = Draft::new(context);
     let mut results = Vec::with_capacity(resources.len());
     for item in resources {
-        let result = if twice.contains(&item.resource) {
+        let result = if repeated.contains(&item.resource) {
             let name = match &item.resource {
                 ConfigResource::Topic(name) => name.to_string(),
                 ConfigResource::Broker(node) => format!("broker {node}"),
@@ -55,7 +55,7 @@ pub(crate) fn alter(context: &Context<'_>, resources: &[ConfigAlteration], mode:
                 let scope = min_isr_scope(&record);
                 draft.push(Record::ConfigsChanged(record));
                 if let Some(scope) = scope {
-                    settle(&mut draft, scope);
+                    reconcile(&mut draft, scope);
                 }
             }
         }));
@@ -73,7 +73,7 @@ fn min_isr_scope(record: &ConfigsChanged) -> Option<ConfigScope> {
 
 /// Reconciles partitions after a change of `min.insync.replicas`. The ISR may already satisfy a
 /// lower minimum, in which case eligible replicas can miss records committed from now on.
-fn settle(draft: &mut Draft<'_>, scope: ConfigScope) {
+fn reconcile(draft: &mut Draft<'_>, scope: ConfigScope) {
     let image = draft.image();
     let changes = match scope {
         ConfigScope::Topic(id) => Changes::of_topics(image, image.topic(id).into_iter()),
@@ -81,7 +81,7 @@ fn settle(draft: &mut Draft<'_>, scope: ConfigScope) {
         ConfigScope::Broker(_) => return,
     };
     let records = changes.into_records();
-    draft.push_apart(records);
+    draft.push_independent(records);
 }
 
 /// Validates the changes to one resource. The resources of a request are distinct, so each is
@@ -93,12 +93,12 @@ fn alter_one(
     let resource = resolve(context.image, &item.resource);
     if resource.is_err() && matches!(item.resource, ConfigResource::Topic(_)) {
         // Like Kafka, report an invalid config in preference to an unknown topic.
-        let nobody = Resource {
+        let placeholder = Resource {
             kind: ResourceKind::Topic,
             scope: ConfigScope::Topic(TopicId::ZERO),
-            configs: &NOTHING_SET,
+            configs: &NO_CONFIGS,
         };
-        planned(context, &nobody, &item.change)?;
+        planned(context, &placeholder, &item.change)?;
     }
     let resource = resource?;
     let mut changes = planned(context, &resource, &item.change)?;
@@ -139,7 +139,7 @@ fn planned(
     }
 }
 
-static NOTHING_SET: Configs = Configs::new();
+static NO_CONFIGS: Configs = Configs::new();
 
 /// An existing resource and its current configs.
 struct Resource<'a> {
@@ -166,7 +166,7 @@ fn resolve<'a>(image: &'a Image, wanted: &ConfigResource) -> Result<Resource<'a>
             Ok(Resource {
                 kind: ResourceKind::Broker,
                 scope: ConfigScope::Broker(node),
-                configs: image.broker_configs(node).unwrap_or(&NOTHING_SET),
+                configs: image.broker_configs(node).unwrap_or(&NO_CONFIGS),
             })
         }
         ConfigResource::AllBrokers => Ok(Resource {
@@ -188,9 +188,9 @@ fn replace(
     configs: &[(String, String)],
 ) -> Result<Vec<Change>, DecideError> {
     let set = for_creation(context, resource.kind, configs)?;
-    let gone = resource.configs.keys();
-    let gone = gone.filter(|&name| !set.contains_key(name));
-    let mut changes: Vec<Change> = gone.map(|name| (name.clone(), None)).collect();
+    let removed = resource.configs.keys();
+    let removed = removed.filter(|&name| !set.contains_key(name));
+    let mut changes: Vec<Change> = removed.map(|name| (name.clone(), None)).collect();
     changes.extend(set.into_iter().map(|(name, value)| (name, Some(value))));
     Ok(changes)
 }
@@ -207,7 +207,7 @@ fn edit(
             ConfigOperation::Set(value) => Some(value.clone()),
             ConfigOperation::Delete => None,
             ConfigOperation::Append(items) => {
-                let mut list = present_list(context, resource, name)?;
+                let mut list = current_list(context, resource, name)?;
                 check_length(name, items)?;
                 for item in split(items) {
                     if !list.contains(&item) {
@@ -217,10 +217,10 @@ fn edit(
                 Some(list.join(","))
             }
             ConfigOperation::Subtract(items) => {
-                let mut list = present_list(context, resource, name)?;
+                let mut list = current_list(context, resource, name)?;
                 check_length(name, items)?;
-                let gone: Vec<_> = split(items).collect();
-                list.retain(|item| !gone.contains(item));
+                let removed: Vec<_> = split(items).collect();
+                list.retain(|item| !removed.contains(item));
                 Some(list.join(","))
             }
         };
@@ -228,22 +228,22 @@ fn edit(
     }
     // Like Kafka, validate values only after computing all of them, so that `NotAList` is reported
     // first.
-    let mut together = resource.configs.clone();
+    let mut merged = resource.configs.clone();
     for (name, value) in &mut changes {
         match value {
             Some(value) => {
                 *value = check_value(context, resource.kind, name, value)?;
-                together.insert(name.clone(), value.clone());
+                merged.insert(name.clone(), value.clone());
             }
-            None => drop(together.remove(name)),
+            None => drop(merged.remove(name)),
         }
     }
-    check_together(context, resource.kind, &together)?;
+    check_together(context, resource.kind, &merged)?;
     Ok(changes)
 }
 
 /// Returns the items of a list config, using its default if it is not set.
-fn present_list<'a>(
+fn current_list<'a>(
     context: &Context<'a>,
     resource: &Resource<'a>,
     name: &str,

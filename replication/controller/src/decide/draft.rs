@@ -22,7 +22,7 @@ pub(crate) struct Context<'a> {
 
 /// The records decided so far and the resulting image.
 pub(crate) struct Draft<'a> {
-    present: &'a Image,
+    current: &'a Image,
     image: Cow<'a, Image>,
     records: Vec<Record>,
     /// The number of records applied to `image`. They are applied lazily, so that a request with a
@@ -33,7 +33,7 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(context: &Context<'a>) -> Self {
         Self {
-            present: context.image,
+            current: context.image,
             image: Cow::Borrowed(context.image),
             records: Vec::new(),
             applied: 0,
@@ -41,8 +41,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the image that the decision started from.
-    pub(crate) fn present(&self) -> &'a Image {
-        self.present
+    pub(crate) fn current(&self) -> &'a Image {
+        self.current
     }
 
     /// Returns the image with all records so far applied.
@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
     /// where it would prevent every later start (invariant 4 of the crate).
     pub(crate) fn push(&mut self, record: Record) {
         let checked = self.image().check(&record);
-        checked.expect("a decided record follows from its image");
+        checked.expect("a decided record must be valid for its image");
         self.records.push(record);
     }
 
@@ -69,11 +69,11 @@ impl<'a> Draft<'a> {
     /// image, which avoids copying it.
     ///
     /// Panics under the same condition as [`Self::push`].
-    pub(crate) fn push_apart(&mut self, records: Vec<Record>) {
+    pub(crate) fn push_independent(&mut self, records: Vec<Record>) {
         let image = self.image();
         for record in &records {
             let checked = image.check(record);
-            checked.expect("a decided record follows from its image");
+            checked.expect("a decided record must be valid for its image");
         }
         self.records.extend(records);
     }

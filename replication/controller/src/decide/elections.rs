@@ -5,7 +5,7 @@ use types::{NodeId, PartitionIndex, TopicPartition};
 use crate::decide::brokers::check_epoch;
 use crate::decide::changes::{Changes, partitions};
 use crate::decide::draft::{Context, Draft};
-use crate::decide::settle::{ActiveBrokers, Change};
+use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, Replica, ReplicaState, Topic};
 use crate::log_ends::LogEnds;
@@ -43,7 +43,7 @@ pub(crate) fn elect(
         }
     }
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     draft.finish(Mode::Commit, Reply::ElectLeaders(results))
 }
 
@@ -76,15 +76,15 @@ fn elect_one(
     id: TopicPartition,
     election: &Election,
 ) -> Result<(), DecideError> {
-    let present = image.partition(id).expect("found by its name");
+    let current = image.partition(id).expect("found by its name");
     let next = match election {
-        Election::Preferred => prefer(image, topic, present)?,
+        Election::Preferred => elect_preferred(image, topic, current)?,
         Election::Unclean(ends) => {
-            if present.leader.is_some() {
+            if current.leader.is_some() {
                 return Err(DecideError::ElectionNotNeeded);
             }
-            let leader = greatest_log(image, id, present, ends)?;
-            led_uncleanly_by(image, topic, present, leader)
+            let leader = longest_log(image, id, current, ends)?;
+            with_unclean_leader(image, topic, current, leader)
         }
     };
     changes.put(id, next);
@@ -92,37 +92,37 @@ fn elect_one(
 }
 
 /// Elects the preferred leader, which is the first replica.
-fn prefer(
+fn elect_preferred(
     image: &Image,
     topic: &Topic,
-    present: &Partition,
+    current: &Partition,
 ) -> Result<Option<Partition>, DecideError> {
-    let preferred = present.replicas.first();
+    let preferred = current.replicas.first();
     let preferred = preferred.ok_or(DecideError::PreferredLeaderNotAvailable)?;
-    if present.leader == Some(preferred.node) {
+    if current.leader == Some(preferred.node) {
         return Err(DecideError::ElectionNotNeeded);
     }
     if preferred.state != ReplicaState::InSync {
         return Err(DecideError::PreferredLeaderNotAvailable);
     }
-    Ok(led_by(image, topic, present, preferred.node))
+    Ok(with_leader(image, topic, current, preferred.node))
 }
 
 /// Returns the broker with the longest log among the replicas that can lead. Ties go to the first.
-fn greatest_log(
+fn longest_log(
     image: &Image,
     id: TopicPartition,
-    present: &Partition,
+    current: &Partition,
     ends: &LogEnds,
 ) -> Result<NodeId, DecideError> {
     let brokers = ActiveBrokers::of(image);
-    let candidates = present.replicas.iter().filter(|it| brokers.can_lead(it));
-    greatest_of(image, id, &candidates.collect::<Vec<_>>(), ends)
+    let candidates = current.replicas.iter().filter(|it| brokers.can_lead(it));
+    longest_of(image, id, &candidates.collect::<Vec<_>>(), ends)
 }
 
 /// Returns the candidate with the longest log, comparing epochs before offsets. Ties go to the
 /// first.
-fn greatest_of(
+fn longest_of(
     image: &Image,
     id: TopicPartition,
     candidates: &[&Replica],
@@ -132,29 +132,29 @@ fn greatest_of(
     if let [only] = candidates {
         return Ok(only.node);
     }
-    let mut greatest = None;
+    let mut longest = None;
     for replica in candidates {
         let node = replica.node;
         let end = ends.get(image, id, replica);
         let end = end.ok_or(DecideError::LogEndUnknown { node })?;
-        if greatest.is_none_or(|(most, _)| end > most) {
-            greatest = Some((end, node));
+        if longest.is_none_or(|(most, _)| end > most) {
+            longest = Some((end, node));
         }
     }
-    let greatest = greatest.ok_or(DecideError::EligibleLeadersNotAvailable)?;
-    Ok(greatest.1)
+    let longest = longest.ok_or(DecideError::EligibleLeadersNotAvailable)?;
+    Ok(longest.1)
 }
 
 /// Returns the partition after an unclean election of `node`, which may lack committed records.
-fn led_uncleanly_by(
+fn with_unclean_leader(
     image: &Image,
     topic: &Topic,
-    present: &Partition,
+    current: &Partition,
     node: NodeId,
 ) -> Option<Partition> {
-    let mut change = Change::of(present);
+    let mut change = Change::of(current);
     change.elect_unclean(node);
-    change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
+    change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
 pub(crate) fn resign(
@@ -166,73 +166,78 @@ pub(crate) fn resign(
     check_epoch(image, node, epoch)?;
     let mut changes = Changes::new(image);
     for &(id, resignation) in partitions {
-        let Some((topic, present)) = image.topic(id.topic).zip(image.partition(id)) else {
+        let Some((topic, current)) = image.topic(id.topic).zip(image.partition(id)) else {
             continue;
         };
         let next = match resignation {
             Resignation::Leadership { successor } => {
-                handed_over(image, topic, present, node, successor)
+                hand_over(image, topic, current, node, successor)
             }
-            Resignation::Eligibility => not_eligible(image, topic, present, node),
+            Resignation::Eligibility => revoke_eligibility(image, topic, current, node),
         };
         changes.put(id, next);
     }
     let count = changes.len();
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     Ok(draft.finish(Mode::Commit, Reply::Resign(count)))
 }
 
 /// Transfers leadership to the next in-sync replica in assignment order, so that repeated
 /// resignations rotate through the ISR. If there is no other in-sync replica, an eligible
 /// `successor` swaps roles with the leader.
-fn handed_over(
+fn hand_over(
     image: &Image,
     topic: &Topic,
-    present: &Partition,
+    current: &Partition,
     leader: NodeId,
     successor: Option<NodeId>,
 ) -> Option<Partition> {
-    let place = present.replicas.iter().position(|it| it.node == leader);
-    let place = place.filter(|_| present.leader == Some(leader))?;
-    let (before, behind) = present.replicas.split_at(place);
-    let mut others = behind.iter().chain(before).filter(|it| it.node != leader);
+    let position = current.replicas.iter().position(|it| it.node == leader);
+    let position = position.filter(|_| current.leader == Some(leader))?;
+    let (before, after) = current.replicas.split_at(position);
+    let mut others = after.iter().chain(before).filter(|it| it.node != leader);
     if let Some(next) = others.find(|it| it.state == ReplicaState::InSync) {
-        return led_by(image, topic, present, next.node);
+        return with_leader(image, topic, current, next.node);
     }
     let brokers = ActiveBrokers::of(image);
-    let next = present.replica(successor?)?;
+    let next = current.replica(successor?)?;
     if next.state == ReplicaState::OutOfSync || !brokers.can_lead(next) {
         return None;
     }
-    let mut change = Change::of(present);
+    let mut change = Change::of(current);
     change.set_state(leader, ReplicaState::Eligible);
     change.set_state(next.node, ReplicaState::InSync);
     change.next.leader = Some(next.node);
-    change.settle(brokers, image.min_insync_replicas(topic))
+    change.reconcile(brokers, image.min_insync_replicas(topic))
 }
 
 /// Returns the partition with a follower's eligibility revoked. This is allowed only while the
 /// partition has a leader, which has all committed records.
-fn not_eligible(
+fn revoke_eligibility(
     image: &Image,
     topic: &Topic,
-    present: &Partition,
+    current: &Partition,
     node: NodeId,
 ) -> Option<Partition> {
-    if present.leader.is_none() || present.replica(node)?.state == ReplicaState::InSync {
+    if current.leader.is_none() || current.replica(node)?.state == ReplicaState::InSync {
         return None;
     }
-    let mut change = Change::of(present);
+    let mut change = Change::of(current);
     change.set_state(node, ReplicaState::OutOfSync);
-    change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
+    change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
 /// Returns the partition with the in-sync replica on `node` as its leader.
-fn led_by(image: &Image, topic: &Topic, present: &Partition, node: NodeId) -> Option<Partition> {
-    let mut change = Change::of(present);
+fn with_leader(
+    image: &Image,
+    topic: &Topic,
+    current: &Partition,
+    node: NodeId,
+) -> Option<Partition> {
+    let mut change = Change::of(current);
     change.next.leader = Some(node);
-    change.settle(ActiveBrokers::of(image), image.min_insync_replicas(topic))
+    change.reconcile(ActiveBrokers::of(image), image.min_insync_replicas(topic))
 }
 
 /// Elects every preferred leader that is in sync but not currently leading.
@@ -243,7 +248,7 @@ pub(crate) fn balance(context: &Context<'_>) -> Decision {
         .topics()
         .flat_map(|topic| partitions(topic).map(move |it| (topic, it)));
     for (topic, (id, partition)) in all {
-        if let Ok(next) = prefer(image, topic, partition) {
+        if let Ok(next) = elect_preferred(image, topic, partition) {
             changes.put(id, next);
             if changes.len() == BALANCE_ELECTIONS_MAX {
                 break;
@@ -252,7 +257,7 @@ pub(crate) fn balance(context: &Context<'_>) -> Decision {
     }
     let more = changes.len() == BALANCE_ELECTIONS_MAX;
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     draft.finish(Mode::Commit, Reply::BalanceLeaders { more })
 }
 
@@ -262,16 +267,16 @@ pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
     let image = context.image;
     let mut changes = Changes::new(image);
     for id in ends.partitions() {
-        let Some((topic, present)) = image.topic(id.topic).zip(image.partition(id)) else {
+        let Some((topic, current)) = image.topic(id.topic).zip(image.partition(id)) else {
             continue;
         };
-        if present.leader.is_none() {
-            changes.put(id, recovered(context, topic, (id, present), ends));
+        if current.leader.is_none() {
+            changes.put(id, recovered(context, topic, (id, current), ends));
         }
     }
     let count = changes.len();
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     draft.finish(Mode::Commit, Reply::RecoverPartitions(count))
 }
 
@@ -280,13 +285,13 @@ pub(crate) fn recover(context: &Context<'_>, ends: &LogEnds) -> Decision {
 fn recovered(
     context: &Context<'_>,
     topic: &Topic,
-    (id, present): (TopicPartition, &Partition),
+    (id, current): (TopicPartition, &Partition),
     ends: &LogEnds,
 ) -> Option<Partition> {
     let image = context.image;
     let brokers = ActiveBrokers::of(image);
     let has_reported = |it: &&Replica| brokers.can_lead(it) && ends.get(image, id, it).is_some();
-    let replicas = present.replicas.iter();
+    let replicas = current.replicas.iter();
     let mut all: Vec<&Replica> = replicas
         .filter(|it| image.broker(it.node).is_some())
         .collect();
@@ -294,38 +299,38 @@ fn recovered(
     // deletion.
     all.sort_by_key(|it| it.state == ReplicaState::OutOfSync);
     // These replicas had every committed record when their brokers last ran.
-    let holders = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
-    let holders: Vec<&Replica> = holders.copied().collect();
-    let witnesses: Vec<&Replica> = holders.iter().copied().filter(has_reported).collect();
+    let complete = all.iter().filter(|it| it.state != ReplicaState::OutOfSync);
+    let complete: Vec<&Replica> = complete.copied().collect();
+    let reported: Vec<&Replica> = complete.iter().copied().filter(has_reported).collect();
     let by_default = || context.schema.survives_power_loss(image, topic);
     let syncs = |it: &&Replica| ends.is_synced(id, it).unwrap_or_else(by_default);
-    let is_synced = witnesses.iter().all(syncs);
-    let has_every_holder = !holders.is_empty() && witnesses.len() == holders.len();
-    if present.unclean_epoch == Some(present.leader_epoch) {
+    let is_synced = reported.iter().all(syncs);
+    let all_complete_reported = !complete.is_empty() && reported.len() == complete.len();
+    if current.unclean_epoch == Some(current.leader_epoch) {
         // The quorum was recovered, so the replica states may be outdated. The operator has
         // accepted data loss.
-        let leader = greatest_log(image, id, present, ends).ok();
-        let leader = leader.filter(|_| has_every_holder)?;
-        return led_uncleanly_by(image, topic, present, leader);
+        let leader = longest_log(image, id, current, ends).ok();
+        let leader = leader.filter(|_| all_complete_reported)?;
+        return with_unclean_leader(image, topic, current, leader);
     }
     // At most one disk is assumed to be an older copy, so two synced logs are enough. A power
     // failure may have truncated any number of unsynced logs.
-    let candidates = if witnesses.len() >= 2 && (is_synced || has_every_holder) {
-        &witnesses
+    let candidates = if reported.len() >= 2 && (is_synced || all_complete_reported) {
+        &reported
     } else if all.iter().all(has_reported) {
         &all
     } else {
         return None;
     };
-    let leader = greatest_of(image, id, candidates, ends).ok()?;
-    if holders.is_empty() {
+    let leader = longest_of(image, id, candidates, ends).ok()?;
+    if complete.is_empty() {
         // Committed records may be lost. If the topic syncs its records, an operator must request
         // this election.
         return (!all.iter().any(syncs))
-            .then(|| led_uncleanly_by(image, topic, present, leader))?;
+            .then(|| with_unclean_leader(image, topic, current, leader))?;
     }
-    let mut change = Change::of(present);
+    let mut change = Change::of(current);
     change.set_state(leader, ReplicaState::InSync);
     change.next.leader = Some(leader);
-    change.settle(brokers, image.min_insync_replicas(topic))
+    change.reconcile(brokers, image.min_insync_replicas(topic))
 }

@@ -9,17 +9,14 @@ mod changes;
 pub(crate) mod configs;
 mod draft;
 pub(crate) mod elections;
-pub(crate) mod features;
-pub(crate) mod in_sync;
-pub(crate) mod partitions;
+pub(crate) mod isr;
 mod placement;
 mod placer;
-pub(crate) mod producer_ids;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
-mod settle;
-pub(crate) mod topics;
+mod reconcile;
 #[cfg(test)]
-mod work;
+mod scaling;
+pub(crate) mod topics;
 
 pub(crate) use draft::Context;

@@ -6,7 +6,7 @@ use types::{NodeId, TopicId};
 
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft};
-use crate::decide::settle::ActiveBrokers;
+use crate::decide::reconcile::ActiveBrokers;
 use crate::error::DecideError;
 use crate::image::Image;
 
@@ -17,8 +17,8 @@ pub(crate) fn assigned_from_zero(
 ) -> Result<Vec<Vec<NodeId>>, DecideError> {
     let mut sorted: Vec<_> = assignments.iter().collect();
     sorted.sort_by_key(|(index, _)| *index);
-    for (place, (index, _)) in sorted.iter().enumerate() {
-        if usize::try_from(*index) != Ok(place) {
+    for (position, (index, _)) in sorted.iter().enumerate() {
+        if usize::try_from(*index) != Ok(position) {
             return Err(DecideError::AssignmentsNotConsecutive);
         }
     }
@@ -61,7 +61,7 @@ pub(crate) fn check(
 }
 
 /// Checks that `add` more replicas would not exceed the cluster's limit.
-pub(crate) fn check_room(
+pub(crate) fn check_capacity(
     context: &Context<'_>,
     image: &Image,
     add: usize,
@@ -74,13 +74,13 @@ pub(crate) fn check_room(
 }
 
 /// Removes replicas on inactive brokers from the ISRs of new partitions.
-pub(crate) fn settle(draft: &mut Draft<'_>, topic: TopicId, assignments: &[Vec<NodeId>]) {
-    let image = draft.present();
+pub(crate) fn reconcile(draft: &mut Draft<'_>, topic: TopicId, assignments: &[Vec<NodeId>]) {
+    let image = draft.current();
     let mut nodes = assignments.iter().flatten();
     if nodes.any(|&node| !ActiveBrokers::of(image).is_active(node)) {
         let image = draft.image();
         let changes = Changes::of_topics(image, image.topic(topic).into_iter());
         let records = changes.into_records();
-        draft.push_apart(records);
+        draft.push_independent(records);
     }
 }

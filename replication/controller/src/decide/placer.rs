@@ -122,8 +122,8 @@ impl Placer {
             let leader = active
                 .filter(|&(_, &it)| self.brokers[it].is_active)
                 .min_by_key(work);
-            let (place, &leader) = leader.expect("an active broker is chosen first");
-            members[..=place].rotate_right(1);
+            let (position, &leader) = leader.expect("an active broker is chosen first");
+            members[..=position].rotate_right(1);
             spread.leaders[leader] += 1;
             placed.push(members);
         }
@@ -147,15 +147,15 @@ impl Placer {
         for member in self.members(partition) {
             group.add(self, spread, member);
         }
-        let mut further = Vec::with_capacity(count);
-        while further.len() < count
+        let mut additional = Vec::with_capacity(count);
+        while additional.len() < count
             && let Some(next) = self.choose(spread, &group)
         {
             group.add(self, spread, next);
             self.add(spread, next, &group.members);
-            further.push(self.brokers[next].node);
+            additional.push(self.brokers[next].node);
         }
-        further
+        additional
     }
 
     /// Chooses the next member of a group. Prefers active brokers, then the least used rack, then
@@ -241,10 +241,10 @@ fn balance_leaders(brokers: &[Candidate], placed: &mut [Vec<usize>], leaders: &m
         };
         for (partition, leader) in chain {
             let members = &mut placed[partition];
-            let place = members.iter().position(|&it| it == leader);
+            let position = members.iter().position(|&it| it == leader);
             leaders[members[0]] -= 1;
             leaders[leader] += 1;
-            members.swap(0, place.expect("the new leader holds the partition"));
+            members.swap(0, position.expect("the new leader holds the partition"));
         }
     }
 }
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_and_leaders_differ_by_one_at_most_and_racks_too() {
+    fn replica_leader_and_rack_counts_differ_by_at_most_one() {
         for (racks, of) in (1..=5).flat_map(|racks| (1..=4).map(move |of| (racks, of))) {
             for factor in 1..=(racks * of).min(6) {
                 let mut placer = placer(racks, of);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn many_small_topics_are_spread_as_one_large_one() {
+    fn many_small_topics_are_spread_like_one_large_topic() {
         let mut placer = placer(1, 5);
         for _ in 0..123 {
             let mut spread = placer.spread(&[]);
@@ -345,7 +345,7 @@ mod tests {
 
     /// This spreads the leaderships of a failed broker over as many others as possible.
     #[test]
-    fn partitions_have_different_pairs_of_brokers() {
+    fn broker_pairs_share_partitions_evenly() {
         let mut placer = placer(1, 6);
         let mut spread = placer.spread(&[]);
         placer.place(&mut spread, 60, 3).unwrap();

@@ -49,11 +49,11 @@ fn alter_one(
         return Err(duplicate(&alteration.entity));
     }
     let entity = QuotaEntity::parse(&alteration.entity)?;
-    let present = image.quotas_of(&entity);
-    let is_address = entity.part(EntityKind::Ip).is_some();
+    let current = image.quotas_of(&entity);
+    let is_ip = entity.part(EntityKind::Ip).is_some();
     let mut changes = BTreeMap::new();
     for (name, number) in &alteration.changes {
-        let kind = QuotaKind::named(name).filter(|kind| kind.is_of_addresses() == is_address);
+        let kind = QuotaKind::named(name).filter(|kind| kind.is_ip_quota() == is_ip);
         let Some(kind) = kind else {
             if number.is_none() {
                 continue; // Removing an unknown quota is a no-op.
@@ -63,13 +63,13 @@ fn alter_one(
         };
         let value = number.map(|number| QuotaValue::new(kind, number));
         let value = value.transpose()?;
-        if present.and_then(|quotas| quotas.get(&kind)).copied() != value {
+        if current.and_then(|quotas| quotas.get(&kind)).copied() != value {
             changes.insert(kind, value);
         }
     }
     // An entity without quotas has nothing to remove, so any change creates a new entity.
     let max = context.settings.quota_entities_max;
-    if present.is_none() && !changes.is_empty() && image.quotas().len() >= max {
+    if current.is_none() && !changes.is_empty() && image.quotas().len() >= max {
         return Err(DecideError::TooManyQuotaEntities { max });
     }
     Ok(QuotasChanged {

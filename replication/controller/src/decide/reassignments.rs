@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use types::limits::BROKERS_MAX;
 use types::{NodeId, TopicPartition};
 
-use crate::decide::changes::{Changes, place};
+use crate::decide::changes::{Changes, new_replica};
 use crate::decide::draft::{Context, Draft, duplicates};
 use crate::decide::elections::find;
-use crate::decide::placement::check_room;
+use crate::decide::placement::check_capacity;
 use crate::decide::placer::{Placer, candidates};
-use crate::decide::settle::{ActiveBrokers, Change};
+use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{Image, Partition, Reassignment, Replica, ReplicaState, Topic};
 use crate::request::{Decision, Mode, PartitionName, ReplicaAssignment, Reply, Request};
@@ -33,12 +33,12 @@ pub fn raise_replication_factor(image: &Image, topic: &Topic, factor: usize) -> 
     let mut spread = placer.spread(&topic.partitions);
     let short = (0..).zip(&topic.partitions).filter(|(_, it)| is_short(it));
     let assignments = short.map(|(index, partition)| {
-        let further = placer.extend(&mut spread, partition, factor - partition.replicas.len());
-        let present = partition.replicas.iter().map(|it| it.node);
+        let additional = placer.extend(&mut spread, partition, factor - partition.replicas.len());
+        let current = partition.replicas.iter().map(|it| it.node);
         let topic = topic.name.clone();
         ReplicaAssignment {
             partition: PartitionName { topic, index },
-            replicas: Some(present.chain(further).collect()),
+            replicas: Some(current.chain(additional).collect()),
         }
     });
     Some(Request::AlterPartitionReassignments {
@@ -56,12 +56,12 @@ pub(crate) fn alter(
     if want > max {
         return Err(DecideError::RequestTooLarge { want, max });
     }
-    let twice = duplicates(assignments.iter().map(|item| &item.partition));
+    let repeated = duplicates(assignments.iter().map(|item| &item.partition));
     let mut changes = Changes::new(context.image);
     let mut added = 0;
     let mut results = Vec::with_capacity(assignments.len());
     for item in assignments {
-        results.push(if twice.contains(&item.partition) {
+        results.push(if repeated.contains(&item.partition) {
             let PartitionName { topic, index } = &item.partition;
             let name = format!("{topic}-{index}");
             Err(DecideError::DuplicateItem { name })
@@ -91,25 +91,25 @@ fn alter_one(
 ) -> Result<(TopicPartition, Option<Partition>, usize), DecideError> {
     let image = context.image;
     let (topic, id) = find(image, &item.partition)?;
-    let present = image.partition(id).expect("found by its name");
+    let current = image.partition(id).expect("found by its name");
     let replicas = match &item.replicas {
-        None => cancelled(present)?,
+        None => cancelled(current)?,
         Some(nodes) => {
             check(image, nodes)?;
-            let removing = present.reassigned(Reassignment::Removing).count();
-            let (have, want) = (present.replicas.len() - removing, nodes.len());
+            let removing = current.reassigned(Reassignment::Removing).count();
+            let (have, want) = (current.replicas.len() - removing, nodes.len());
             if have != want && !allow_replication_factor_change {
                 return Err(DecideError::ReplicationFactorChanged { have, want });
             }
-            reassigned(present, nodes)
+            reassigned(current, nodes)
         }
     };
-    let more = replicas.len().saturating_sub(present.replicas.len());
-    check_room(context, image, added + more)?;
-    let mut change = Change::of(present);
+    let more = replicas.len().saturating_sub(current.replicas.len());
+    check_capacity(context, image, added + more)?;
+    let mut change = Change::of(current);
     change.next.replicas = replicas;
     let min_isr = image.min_insync_replicas(topic);
-    let next = keeping_records(present, change, ActiveBrokers::of(image), min_isr)?;
+    let next = reconcile_without_loss(current, change, ActiveBrokers::of(image), min_isr)?;
     Ok((id, next, more))
 }
 
@@ -117,8 +117,8 @@ fn alter_one(
 /// complete copies by dropping some, or if the old and new replicas together exceed the limit.
 ///
 /// A replica that is being added counts towards acknowledgements as soon as it is in sync.
-fn keeping_records(
-    present: &Partition,
+fn reconcile_without_loss(
+    current: &Partition,
     change: Change<'_>,
     brokers: ActiveBrokers<'_>,
     min_isr: usize,
@@ -133,12 +133,12 @@ fn keeping_records(
             .filter(|&state| state >= ReplicaState::Eligible)
             .count()
     };
-    let want = change.next.min_isr(min_isr).min(copies(present));
+    let want = change.next.min_isr(min_isr).min(copies(current));
     let have = copies(&change.next);
     if have < want {
         return Err(DecideError::ReassignmentLosesRecords { have, want });
     }
-    Ok(change.settle(brokers, min_isr))
+    Ok(change.reconcile(brokers, min_isr))
 }
 
 fn check(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
@@ -158,16 +158,16 @@ fn check(image: &Image, nodes: &[NodeId]) -> Result<(), DecideError> {
 }
 
 /// Returns the replicas as they were before the ongoing reassignment.
-fn cancelled(present: &Partition) -> Result<Vec<Replica>, DecideError> {
-    if !present.is_being_reassigned() {
+fn cancelled(current: &Partition) -> Result<Vec<Replica>, DecideError> {
+    if !current.is_being_reassigned() {
         return Err(DecideError::NoReassignmentInProgress);
     }
-    Ok(original(present).collect())
+    Ok(original(current).collect())
 }
 
 /// Returns the replicas that the ongoing reassignment did not add.
-fn original(present: &Partition) -> impl Iterator<Item = Replica> {
-    let replicas = present.replicas.iter();
+fn original(current: &Partition) -> impl Iterator<Item = Replica> {
+    let replicas = current.replicas.iter();
     let replicas = replicas.filter(|it| it.reassignment != Some(Reassignment::Adding));
     replicas.map(|&replica| Replica {
         reassignment: None,
@@ -178,18 +178,18 @@ fn original(present: &Partition) -> impl Iterator<Item = Replica> {
 /// Returns the replica list for the duration of a reassignment: the target replicas in the
 /// requested order, followed by those being removed. A replica that an earlier reassignment was
 /// adding keeps catching up if it is still a target, and is otherwise dropped immediately.
-fn reassigned(present: &Partition, nodes: &[NodeId]) -> Vec<Replica> {
+fn reassigned(current: &Partition, nodes: &[NodeId]) -> Vec<Replica> {
     let wanted = nodes.iter().map(|&node| {
-        let known = original(present).find(|replica| replica.node == node);
+        let known = original(current).find(|replica| replica.node == node);
         known.unwrap_or_else(|| Replica {
             reassignment: Some(Reassignment::Adding),
-            ..present
+            ..current
                 .replica(node)
                 .copied()
-                .unwrap_or_else(|| place(node))
+                .unwrap_or_else(|| new_replica(node))
         })
     });
-    let leaving = original(present).filter(|replica| !nodes.contains(&replica.node));
+    let leaving = original(current).filter(|replica| !nodes.contains(&replica.node));
     let leaving = leaving.map(|replica| Replica {
         reassignment: Some(Reassignment::Removing),
         ..replica

@@ -13,8 +13,10 @@ use crate::decide::placer::Placer;
 use crate::error::DecideError;
 use crate::image::{FIRST_LEADER_EPOCH_MAX, Image, LEVEL_EPOCHS, Topic};
 use crate::mutants::{self, Mutant};
-use crate::record::{Record, TopicCreated};
-use crate::request::{CreatedTopic, Decision, DeletedTopic, Mode, NewTopic, Reply, TopicReference};
+use crate::record::{PartitionsAdded, Record, TopicCreated};
+use crate::request::{
+    CreatedTopic, Decision, DeletedTopic, Mode, NewPartitions, NewTopic, Reply, TopicReference,
+};
 use crate::schema::ResourceKind;
 
 pub(crate) fn create(
@@ -23,12 +25,12 @@ pub(crate) fn create(
     mode: Mode,
 ) -> Result<Decision, DecideError> {
     check_request_size(context, topics)?;
-    let twice = duplicates(topics.iter().map(|topic| &topic.name));
+    let repeated = duplicates(topics.iter().map(|topic| &topic.name));
     let mut placer = Placer::new(context.image);
     let mut draft = Draft::new(context);
     let mut results = Vec::with_capacity(topics.len());
     for topic in topics {
-        let result = if twice.contains(&topic.name) {
+        let result = if repeated.contains(&topic.name) {
             let name = topic.name.to_string();
             Err(DecideError::DuplicateItem { name })
         } else {
@@ -42,7 +44,7 @@ pub(crate) fn create(
             };
             let (topic, assignments) = (record.topic, record.assignments.clone());
             draft.push(Record::TopicCreated(record));
-            placement::settle(&mut draft, topic, &assignments);
+            placement::reconcile(&mut draft, topic, &assignments);
             created
         }));
     }
@@ -82,13 +84,13 @@ fn create_one(
         place(context, placer, topic)?
     } else {
         if topic.partition_count != -1 || topic.replication_factor != -1 {
-            return Err(DecideError::CountsBesideAssignments);
+            return Err(DecideError::CountsWithAssignments);
         }
         placement::assigned_from_zero(image, &topic.assignments)?
     };
-    check_room(context, image, 0, assignments.len())?;
+    check_capacity(context, image, 0, assignments.len())?;
     let replicas = assignments.iter().map(Vec::len).sum();
-    placement::check_room(context, image, replicas)?;
+    placement::check_capacity(context, image, replicas)?;
     let max = context.settings.topics_max;
     if image.topic_count() >= max {
         return Err(DecideError::TooManyTopics { max });
@@ -141,7 +143,7 @@ fn place(
 
 /// Checks that `add` more partitions would exceed neither the limit of a topic with `have`
 /// partitions nor that of the cluster.
-pub(crate) fn check_room(
+pub(crate) fn check_capacity(
     context: &Context<'_>,
     image: &Image,
     have: usize,
@@ -164,14 +166,14 @@ pub(crate) fn delete(context: &Context<'_>, topics: &[TopicReference]) -> Decisi
         .iter()
         .map(|item| find(context.image, item))
         .collect();
-    let twice = duplicates(named.iter().flatten().map(|topic| topic.id));
+    let repeated = duplicates(named.iter().flatten().map(|topic| topic.id));
     let mut draft = Draft::new(context);
     let mut results = Vec::with_capacity(topics.len());
     let mut last_epoch = None;
     for topic in named {
         results.push(topic.and_then(|topic| {
             let (id, name) = (topic.id, topic.name.clone());
-            if twice.contains(&id) {
+            if repeated.contains(&id) {
                 let name = name.to_string();
                 return Err(DecideError::DuplicateItem { name });
             }
@@ -209,4 +211,91 @@ fn find<'a>(image: &'a Image, topic: &TopicReference) -> Result<&'a Topic, Decid
         }
         &TopicReference::Id(id) => image.topic(id).ok_or(DecideError::UnknownTopicId { id }),
     }
+}
+
+pub(crate) fn create_partitions(
+    context: &Context<'_>,
+    topics: &[NewPartitions],
+    mode: Mode,
+) -> Result<Decision, DecideError> {
+    check_added_partitions(context, topics)?;
+    let repeated = duplicates(topics.iter().map(|item| &item.topic));
+    let mut placer = Placer::new(context.image);
+    let mut draft = Draft::new(context);
+    let mut results = Vec::with_capacity(topics.len());
+    for item in topics {
+        let result = if repeated.contains(&item.topic) {
+            let name = item.topic.to_string();
+            Err(DecideError::DuplicateItem { name })
+        } else {
+            add_partitions(context, draft.image(), &mut placer, item)
+        };
+        results.push(result.map(|record| {
+            let (topic, assignments) = (record.topic, record.assignments.clone());
+            draft.push(Record::PartitionsAdded(record));
+            placement::reconcile(&mut draft, topic, &assignments);
+        }));
+    }
+    Ok(draft.finish(mode, Reply::CreatePartitions(results)))
+}
+
+/// Limits the number of partitions that one request adds. Unknown topics are not counted.
+fn check_added_partitions(
+    context: &Context<'_>,
+    topics: &[NewPartitions],
+) -> Result<(), DecideError> {
+    let added = |item: &NewPartitions| {
+        let topic = context.image.topic_named(item.topic.as_str())?;
+        let want = usize::try_from(item.partition_count).ok()?;
+        want.checked_sub(topic.partitions.len())
+    };
+    let want = topics.iter().filter_map(added);
+    let want = want.fold(0, usize::saturating_add);
+    let max = context.settings.request_partitions_max;
+    if want > max {
+        return Err(DecideError::RequestTooLarge { want, max });
+    }
+    Ok(())
+}
+
+fn add_partitions(
+    context: &Context<'_>,
+    image: &Image,
+    placer: &mut Placer,
+    item: &NewPartitions,
+) -> Result<PartitionsAdded, DecideError> {
+    let name = item.topic.clone();
+    let Some(topic) = image.topic_named(name.as_str()) else {
+        return Err(DecideError::UnknownTopicName { name });
+    };
+    let (have, want) = (topic.partitions.len(), item.partition_count);
+    let added = usize::try_from(want).ok();
+    let added = added.and_then(|want| want.checked_sub(have));
+    let Some(count) = added.filter(|&added| added > 0) else {
+        return Err(DecideError::NotAnIncrease { name, have, want });
+    };
+    check_capacity(context, image, have, count)?;
+    let factor = topic.replication_factor();
+    let assignments = match &item.assignments {
+        None => {
+            let mut spread = placer.spread(&topic.partitions);
+            placer.place(&mut spread, count, factor)?
+        }
+        Some(assigned) => {
+            if assigned.len() != count {
+                let (want, got) = (count, assigned.len());
+                return Err(DecideError::AssignmentCount { want, got });
+            }
+            placement::check(image, assigned, factor)?;
+            assigned.clone()
+        }
+    };
+    let replicas = assignments.iter().map(Vec::len).sum();
+    placement::check_capacity(context, image, replicas)?;
+    Ok(PartitionsAdded {
+        topic: topic.id,
+        first_partition: u32::try_from(have).expect("a topic's partitions are bounded"),
+        first_incarnation: image.next_incarnation(),
+        assignments,
+    })
 }

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_behaves_like_a_btree_map() {
+    fn behaves_like_a_btree_map() {
         let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
         assert_eq!(map.iter_from(&0).count(), 0);
         for step in 0..20_000_u32 {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_a_clone_copies_one_chunk_and_leaves_the_original() {
+    fn changing_a_clone_copies_one_chunk_and_keeps_the_original() {
         let mut original = SharedMap::default();
         for key in 0..10_000 {
             original.insert(key, 0);

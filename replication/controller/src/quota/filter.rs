@@ -42,9 +42,9 @@ pub enum FilterRefusal {
     #[error("Request specified MATCH_TYPE_EXACT, but set match string to null.")]
     NameMissing,
     #[error("Request specified MATCH_TYPE_DEFAULT, but also specified a match string.")]
-    NameBesideDefault,
+    NameWithDefault,
     #[error("Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.")]
-    NameBesideAny,
+    NameWithAny,
     #[error("Unknown match type {match_type}")]
     UnknownMatchType { match_type: i8 },
     #[error(
@@ -94,9 +94,9 @@ fn want(component: &FilterComponent) -> Result<Want, FilterRefusal> {
         (0, Some(name)) => Ok(Want::This(EntityName::Named(name.clone()))),
         (0, None) => Err(FilterRefusal::NameMissing),
         (1, None) => Ok(Want::This(EntityName::Default)),
-        (1, Some(_)) => Err(FilterRefusal::NameBesideDefault),
+        (1, Some(_)) => Err(FilterRefusal::NameWithDefault),
         (2, None) => Ok(Want::Any),
-        (2, Some(_)) => Err(FilterRefusal::NameBesideAny),
+        (2, Some(_)) => Err(FilterRefusal::NameWithAny),
         (match_type, _) => Err(FilterRefusal::UnknownMatchType { match_type }),
     }
 }

@@ -49,7 +49,7 @@ impl QuotaKind {
     }
 
     /// Returns whether the quota applies to IP addresses rather than to users and client IDs.
-    pub fn is_of_addresses(self) -> bool {
+    pub fn is_ip_quota(self) -> bool {
         self == Self::ConnectionCreationRate
     }
 

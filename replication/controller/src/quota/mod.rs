@@ -2,14 +2,14 @@
 //!
 //! Quotas are altered in `decide` and enforced by the broker.
 
-mod allowance;
+mod effective;
 mod entity;
 mod filter;
 mod kind;
 
 use std::collections::BTreeMap;
 
-pub use allowance::Allowance;
+pub use effective::EffectiveQuota;
 pub use entity::{EntityKind, EntityName, EntityParts, EntityRefusal, QuotaEntity};
 pub use filter::{FilterComponent, FilterRefusal, QuotaFilter};
 pub use kind::{QuotaKind, QuotaValue, ValueRefusal};

@@ -16,7 +16,7 @@ const ENVELOPE_SIZE: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The record is shorter than the envelope or longer than the maximum size.
-    #[error("a metadata record of {length} bytes")]
+    #[error("a metadata record has an invalid length of {length} bytes")]
     Length { length: usize },
     /// The record was written by a newer release of riverrun.
     #[error("metadata record kind {kind} version {version} is not supported")]
@@ -132,12 +132,12 @@ impl Record {
     /// indicate corruption.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let length = bytes.len();
-        let too_short = DecodeError::Length { length };
+        let bad_length = DecodeError::Length { length };
         let Some((&[k0, k1, v0, v1], archive)) = bytes.split_first_chunk::<ENVELOPE_SIZE>() else {
-            return Err(too_short);
+            return Err(bad_length);
         };
         if length > METADATA_RECORD_SIZE_MAX.as_usize() {
-            return Err(too_short);
+            return Err(bad_length);
         }
         let kind = u16::from_le_bytes([k0, k1]);
         let version = u16::from_le_bytes([v0, v1]);

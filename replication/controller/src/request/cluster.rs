@@ -23,7 +23,7 @@ pub struct Registration {
     pub internal_endpoints: Vec<Endpoint>,
     /// The data directories that are present, in configured order.
     pub directories: Vec<DirectoryId>,
-    pub logs: FoundLogs,
+    pub logs: ReportedLogs,
     /// For each data directory, the ID of the run that shut it down cleanly, or zeros if none did.
     /// Empty for releases that do not record it.
     pub stopped_runs: Vec<[u8; 16]>,
@@ -54,7 +54,7 @@ impl Registration {
             endpoints: Vec::new(),
             internal_endpoints: Vec::new(),
             directories: Vec::new(),
-            logs: FoundLogs::ALL_INTACT,
+            logs: ReportedLogs::ALL_INTACT,
             stopped_runs: Vec::new(),
             recent_logs: BTreeSet::new(),
             restarting: BTreeSet::new(),
@@ -67,8 +67,8 @@ impl Registration {
     /// Returns whether a data directory may be an older copy, because the last registered run did
     /// not shut it down cleanly. A copy taken from a running node is indistinguishable from a disk
     /// after a crash.
-    pub fn may_be_restored(&self, present: Option<&Broker>) -> bool {
-        present.is_some_and(|present| self.stopped_runs.iter().any(|run| *run != present.run.id))
+    pub fn may_be_restored(&self, current: Option<&Broker>) -> bool {
+        current.is_some_and(|current| self.stopped_runs.iter().any(|run| *run != current.run.id))
     }
 }
 
@@ -77,14 +77,14 @@ impl Registration {
 /// A log is intact only if it is in a directory of that registration, is not corrupt, and reaches
 /// its persisted high watermark. With `durability=os`, the machine must also not have lost power.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundLogs {
+pub struct ReportedLogs {
     pub listed: BTreeMap<Incarnation, LogCondition>,
     /// The condition of all unlisted logs. `Intact` is accepted only if the broker's data
     /// directories have not changed.
     pub others: LogCondition,
 }
 
-impl FoundLogs {
+impl ReportedLogs {
     pub const ALL_INTACT: Self = Self {
         listed: BTreeMap::new(),
         others: LogCondition::Intact,

@@ -5,7 +5,7 @@ use controller::request::{BrokerStep, ConfigOperation, ConfigResource, IsrPropos
 use controller::{DecideError, Reply, Request, Settings};
 use types::{NodeId, PartitionIndex, TopicId, TopicPartition};
 
-use crate::support::{Machine, id, name, registration, topic};
+use crate::support::{Harness, id, name, registration, topic};
 
 /// The partition of the topic `t0`.
 pub(crate) const P0: TopicPartition = TopicPartition {
@@ -22,24 +22,24 @@ pub(crate) fn partition(number: u8) -> TopicPartition {
 }
 
 /// Creates active brokers 1 to `count`, and a single-partition topic for each replica list.
-pub(crate) fn cluster(count: i32, assignments: &[&[i32]]) -> Machine {
+pub(crate) fn cluster(count: i32, assignments: &[&[i32]]) -> Harness {
     let nodes: Vec<i32> = (1..=count).collect();
-    let mut machine = Machine::with_brokers(Settings::default(), &nodes);
+    let mut harness = Harness::with_brokers(Settings::default(), &nodes);
     for (number, replicas) in (0..).zip(assignments) {
         let replicas = replicas.iter().map(|&node| NodeId(node));
         let new = NewTopic {
             assignments: vec![(0, replicas.collect())],
             ..topic(number + 1, &format!("t{number}"))
         };
-        machine.create(new).unwrap();
+        harness.create(new).unwrap();
     }
-    machine
+    harness
 }
 
 /// Formats a partition as its leader and leader epoch, followed by its replicas. Each replica shows
 /// its state (`i` in sync, `e` eligible, `k` last known eligible, `o` out of sync), `!` if it is
 /// offline, and `+` or `-` if it is being added or removed.
-pub(crate) fn shown(partition: &Partition) -> String {
+pub(crate) fn summary(partition: &Partition) -> String {
     let replica = |replica: &Replica| {
         let state = match replica.state {
             ReplicaState::InSync => "i",
@@ -62,13 +62,13 @@ pub(crate) fn shown(partition: &Partition) -> String {
     format!("{leader}@{} {}", partition.leader_epoch, replicas.join(" "))
 }
 
-impl Machine {
+impl Harness {
     pub(crate) fn partition(&self, id: TopicPartition) -> &Partition {
         self.image().partition(id).unwrap()
     }
 
-    pub(crate) fn shown(&self, number: u8) -> String {
-        shown(self.partition(partition(number)))
+    pub(crate) fn summary(&self, number: u8) -> String {
+        summary(self.partition(partition(number)))
     }
 
     pub(crate) fn epoch(&self, node: i32) -> BrokerEpoch {
@@ -98,11 +98,11 @@ impl Machine {
 
     /// Builds an ISR proposal based on the partition's current epochs.
     pub(crate) fn proposal(&self, number: u8, isr: &[i32]) -> IsrProposal {
-        let present = self.partition(partition(number));
+        let current = self.partition(partition(number));
         IsrProposal {
             partition: partition(number),
-            leader_epoch: present.leader_epoch,
-            partition_epoch: present.partition_epoch,
+            leader_epoch: current.leader_epoch,
+            partition_epoch: current.partition_epoch,
             isr: isr
                 .iter()
                 .map(|&node| (NodeId(node), self.epoch(node)))
@@ -119,7 +119,7 @@ impl Machine {
             proposals: vec![proposal],
         };
         match self.commit(&request)? {
-            Reply::AlterPartitions(mut results) => results.pop().unwrap().map(|it| shown(&it)),
+            Reply::AlterPartitions(mut results) => results.pop().unwrap().map(|it| summary(&it)),
             other => unreachable!("{other:?}"),
         }
     }

@@ -5,12 +5,12 @@ use controller::{ConfigRefusal, DecideError, Reply, Request};
 use types::NodeId;
 use types::limits::CONFIG_VALUE_LENGTH_MAX;
 
-use crate::support::{Machine, NODE, NOW, name, topic};
+use crate::support::{Harness, NODE, NOW, name, topic};
 
-fn machine() -> Machine {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a")).unwrap();
-    machine
+fn harness() -> Harness {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a")).unwrap();
+    harness
 }
 
 fn on_topic() -> ConfigResource {
@@ -21,47 +21,47 @@ fn set(value: &str) -> ConfigOperation {
     ConfigOperation::Set(value.to_owned())
 }
 
-fn value(machine: &Machine, config: &str) -> Option<String> {
-    let topic = machine.image().topic_named("a").unwrap();
+fn value(harness: &Harness, config: &str) -> Option<String> {
+    let topic = harness.image().topic_named("a").unwrap();
     topic.configs.get(config).cloned()
 }
 
 #[test]
 fn an_edit_leaves_the_other_configs_alone() {
-    let mut machine = machine();
-    machine.edit(on_topic(), "retention.ms", set("5")).unwrap();
-    machine
+    let mut harness = harness();
+    harness.edit(on_topic(), "retention.ms", set("5")).unwrap();
+    harness
         .edit(on_topic(), "cleanup.policy", set("compact"))
         .unwrap();
-    assert_eq!(value(&machine, "retention.ms").as_deref(), Some("5"));
-    machine
+    assert_eq!(value(&harness, "retention.ms").as_deref(), Some("5"));
+    harness
         .edit(on_topic(), "retention.ms", ConfigOperation::Delete)
         .unwrap();
-    assert_eq!(value(&machine, "retention.ms"), None);
+    assert_eq!(value(&harness, "retention.ms"), None);
     assert_eq!(
-        value(&machine, "cleanup.policy").as_deref(),
+        value(&harness, "cleanup.policy").as_deref(),
         Some("compact")
     );
 }
 
 #[test]
-fn a_replacement_resets_what_it_does_not_name() {
-    let mut machine = machine();
-    machine.edit(on_topic(), "retention.ms", set("5")).unwrap();
+fn a_replacement_resets_unlisted_configs() {
+    let mut harness = harness();
+    harness.edit(on_topic(), "retention.ms", set("5")).unwrap();
     let new = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
-    machine
+    harness
         .alter(on_topic(), ConfigChanges::Replace(new))
         .unwrap();
-    assert_eq!(value(&machine, "retention.ms"), None);
+    assert_eq!(value(&harness, "retention.ms"), None);
     assert_eq!(
-        value(&machine, "cleanup.policy").as_deref(),
+        value(&harness, "cleanup.policy").as_deref(),
         Some("compact")
     );
 }
 
 #[test]
-fn lists_grow_and_shrink_item_by_item_from_the_default() {
-    let mut machine = machine();
+fn append_and_subtract_start_from_the_default_list() {
+    let mut harness = harness();
     let append = |items: &str| ConfigOperation::Append(items.to_owned());
     let subtract = |items: &str| ConfigOperation::Subtract(items.to_owned());
     let steps = [
@@ -72,19 +72,19 @@ fn lists_grow_and_shrink_item_by_item_from_the_default() {
         (append("delete"), "delete"),
     ];
     for (operation, want) in steps {
-        machine
+        harness
             .edit(on_topic(), "cleanup.policy", operation)
             .unwrap();
-        assert_eq!(value(&machine, "cleanup.policy").as_deref(), Some(want));
+        assert_eq!(value(&harness, "cleanup.policy").as_deref(), Some(want));
     }
     assert_eq!(
-        machine.edit(on_topic(), "retention.ms", append("5")),
+        harness.edit(on_topic(), "retention.ms", append("5")),
         Err(DecideError::NotAList {
             name: "retention.ms".to_owned()
         })
     );
     assert_eq!(
-        machine.edit(on_topic(), "cleanup.policy", append("archive")),
+        harness.edit(on_topic(), "cleanup.policy", append("archive")),
         Err(DecideError::ConfigRefused {
             name: "cleanup.policy".to_owned(),
             refusal: ConfigRefusal::NotOneOf {
@@ -100,7 +100,7 @@ fn lists_grow_and_shrink_item_by_item_from_the_default() {
             max: CONFIG_VALUE_LENGTH_MAX,
         };
         assert_eq!(
-            machine.edit(on_topic(), "cleanup.policy", operation),
+            harness.edit(on_topic(), "cleanup.policy", operation),
             Err(DecideError::ConfigRefused {
                 name: "cleanup.policy".to_owned(),
                 refusal,
@@ -110,21 +110,21 @@ fn lists_grow_and_shrink_item_by_item_from_the_default() {
 }
 
 #[test]
-fn the_schemas_text_is_kept_and_not_what_was_sent() {
-    let mut machine = machine();
-    machine
+fn values_are_stored_as_normalized_by_the_schema() {
+    let mut harness = harness();
+    harness
         .edit(on_topic(), "retention.ms", set(" 5 "))
         .unwrap();
-    assert_eq!(value(&machine, "retention.ms").as_deref(), Some("5"));
+    assert_eq!(value(&harness, "retention.ms").as_deref(), Some("5"));
     let mut created = topic(2, "b");
     created.configs = vec![("retention.ms".to_owned(), " 6 ".to_owned())];
-    machine.create(created).unwrap();
-    let configs = &machine.image().topic_named("b").unwrap().configs;
+    harness.create(created).unwrap();
+    let configs = &harness.image().topic_named("b").unwrap().configs;
     assert_eq!(configs["retention.ms"], "6");
 }
 
 #[test]
-fn what_does_not_go_together_is_refused_however_it_comes_about() {
+fn conflicting_configs_are_rejected_by_every_operation() {
     let refused = |result: Result<_, DecideError>| {
         let name = "retention.ms".to_owned();
         let refusal = ConfigRefusal::Empty;
@@ -135,32 +135,32 @@ fn what_does_not_go_together_is_refused_however_it_comes_about() {
     };
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let both = vec![pair("cleanup.policy", "delete"), pair("retention.ms", "0")];
-    let mut machine = machine();
-    refused(machine.alter(on_topic(), ConfigChanges::Replace(both.clone())));
-    machine.edit(on_topic(), "retention.ms", set("0")).unwrap();
-    refused(machine.edit(on_topic(), "cleanup.policy", set("delete")));
-    assert_eq!(value(&machine, "cleanup.policy"), None);
+    let mut harness = harness();
+    refused(harness.alter(on_topic(), ConfigChanges::Replace(both.clone())));
+    harness.edit(on_topic(), "retention.ms", set("0")).unwrap();
+    refused(harness.edit(on_topic(), "cleanup.policy", set("delete")));
+    assert_eq!(value(&harness, "cleanup.policy"), None);
     let mut created = topic(2, "b");
     created.configs = both;
-    refused(machine.create(created));
+    refused(harness.create(created));
 }
 
 #[test]
-fn all_changes_of_a_resource_are_made_or_none() {
-    let mut machine = machine();
+fn changes_to_a_resource_are_atomic() {
+    let mut harness = harness();
     let change = ConfigChanges::Edit(vec![
         ("retention.ms".to_owned(), set("5")),
         ("no.such".to_owned(), set("1")),
     ]);
-    let refused = machine.alter(on_topic(), change);
+    let refused = harness.alter(on_topic(), change);
     assert!(matches!(refused, Err(DecideError::ConfigRefused { .. })));
-    assert_eq!(value(&machine, "retention.ms"), None);
+    assert_eq!(value(&harness, "retention.ms"), None);
     let change = ConfigChanges::Edit(vec![
         ("retention.ms".to_owned(), set("5")),
         ("retention.ms".to_owned(), set("6")),
     ]);
     assert_eq!(
-        machine.alter(on_topic(), change),
+        harness.alter(on_topic(), change),
         Err(DecideError::DuplicateConfig {
             name: "retention.ms".to_owned()
         })
@@ -168,48 +168,48 @@ fn all_changes_of_a_resource_are_made_or_none() {
 }
 
 #[test]
-fn changes_that_change_nothing_write_nothing() {
-    let mut machine = machine();
-    machine.edit(on_topic(), "retention.ms", set("5")).unwrap();
-    let written = machine.log.len();
-    machine.edit(on_topic(), "retention.ms", set("5")).unwrap();
+fn no_op_changes_write_no_records() {
+    let mut harness = harness();
+    harness.edit(on_topic(), "retention.ms", set("5")).unwrap();
+    let written = harness.log.len();
+    harness.edit(on_topic(), "retention.ms", set("5")).unwrap();
     let delete = ConfigOperation::Delete;
-    machine
+    harness
         .edit(on_topic(), "cleanup.policy", delete.clone())
         .unwrap();
-    machine.edit(on_topic(), "no.such", delete).unwrap();
+    harness.edit(on_topic(), "no.such", delete).unwrap();
     let same = vec![("retention.ms".to_owned(), "5".to_owned())];
-    machine
+    harness
         .alter(on_topic(), ConfigChanges::Replace(same))
         .unwrap();
-    assert_eq!(machine.log.len(), written);
+    assert_eq!(harness.log.len(), written);
 }
 
 #[test]
-fn brokers_have_configs_one_by_one_and_all_together() {
-    let mut machine = machine();
+fn broker_configs_are_set_per_broker_and_cluster_wide() {
+    let mut harness = harness();
     let one = ConfigResource::Broker(NODE);
-    machine
+    harness
         .edit(one.clone(), "log.retention.ms", set("7"))
         .unwrap();
-    machine
+    harness
         .edit(ConfigResource::AllBrokers, "log.retention.ms", set("8"))
         .unwrap();
-    let image = machine.image();
+    let image = harness.image();
     let own = image.broker_configs(NODE).unwrap();
     assert_eq!(own["log.retention.ms"], "7");
     assert_eq!(image.all_brokers_configs()["log.retention.ms"], "8");
-    machine
+    harness
         .edit(one, "log.retention.ms", ConfigOperation::Delete)
         .unwrap();
-    assert_eq!(machine.image().broker_configs(NODE), None);
+    assert_eq!(harness.image().broker_configs(NODE), None);
 }
 
 #[test]
-fn resources_that_do_not_exist_or_repeat_are_refused() {
-    let mut machine = machine();
+fn unknown_and_duplicate_resources_are_rejected() {
+    let mut harness = harness();
     assert_eq!(
-        machine.edit(
+        harness.edit(
             ConfigResource::Topic(name("nope")),
             "retention.ms",
             set("1")
@@ -217,7 +217,7 @@ fn resources_that_do_not_exist_or_repeat_are_refused() {
         Err(DecideError::UnknownTopicName { name: name("nope") })
     );
     assert_eq!(
-        machine.edit(
+        harness.edit(
             ConfigResource::Broker(NodeId(2)),
             "log.retention.ms",
             set("1")
@@ -232,29 +232,29 @@ fn resources_that_do_not_exist_or_repeat_are_refused() {
         resources: vec![item.clone(), item],
         mode: Mode::Commit,
     };
-    let decision = machine.controller.decide(NOW, &request).unwrap();
-    let twice = Err(DecideError::DuplicateItem {
+    let decision = harness.controller.decide(NOW, &request).unwrap();
+    let repeated = Err(DecideError::DuplicateItem {
         name: "a".to_owned(),
     });
     assert_eq!(
         decision.reply,
-        Reply::AlterConfigs(vec![twice.clone(), twice])
+        Reply::AlterConfigs(vec![repeated.clone(), repeated])
     );
     assert_eq!(decision.records, []);
 }
 
 #[test]
-fn deleting_a_topic_takes_its_configs_along() {
-    let mut machine = machine();
-    machine.edit(on_topic(), "retention.ms", set("5")).unwrap();
+fn deleting_a_topic_deletes_its_configs() {
+    let mut harness = harness();
+    harness.edit(on_topic(), "retention.ms", set("5")).unwrap();
     let gone = vec![controller::request::TopicReference::Name(name("a"))];
-    machine.commit(&Request::DeleteTopics(gone)).unwrap();
-    machine.create(topic(2, "a")).unwrap();
-    assert_eq!(value(&machine, "retention.ms"), None);
+    harness.commit(&Request::DeleteTopics(gone)).unwrap();
+    harness.create(topic(2, "a")).unwrap();
+    assert_eq!(value(&harness, "retention.ms"), None);
 }
 
 #[test]
-fn an_unset_min_insync_replicas_of_all_brokers_goes_back_to_the_configured_value() {
+fn deleting_the_cluster_min_insync_replicas_restores_the_configured_value() {
     const KEY: &str = "min.insync.replicas";
     let settings = controller::Settings {
         default_min_insync_replicas: Some(2),
@@ -262,14 +262,14 @@ fn an_unset_min_insync_replicas_of_all_brokers_goes_back_to_the_configured_value
     };
     let unset = ConfigChanges::Edit(vec![(KEY.to_owned(), ConfigOperation::Delete)]);
     for change in [unset, ConfigChanges::Replace(Vec::new())] {
-        let mut machine = Machine::with_brokers(settings, &[1, 2, 3]);
-        machine.create(topic(1, "t")).unwrap();
+        let mut harness = Harness::with_brokers(settings, &[1, 2, 3]);
+        harness.create(topic(1, "t")).unwrap();
         let three = ConfigOperation::Set("3".to_owned());
-        machine
+        harness
             .edit(ConfigResource::AllBrokers, KEY, three)
             .unwrap();
-        machine.alter(ConfigResource::AllBrokers, change).unwrap();
-        let image = machine.image();
+        harness.alter(ConfigResource::AllBrokers, change).unwrap();
+        let image = harness.image();
         assert_eq!(
             image.min_insync_replicas(image.topic_named("t").unwrap()),
             2

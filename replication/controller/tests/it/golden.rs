@@ -298,7 +298,7 @@ fn golden(file: &str, fresh: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn records_have_the_bytes_of_the_first_release() {
+fn records_match_their_golden_files() {
     for (kind, record) in [records(), cluster_records(), epoch_records()].concat() {
         let fresh = record.encode();
         let kept = golden(&format!("{kind}.record"), &fresh);
@@ -309,7 +309,7 @@ fn records_have_the_bytes_of_the_first_release() {
 
 /// Level 1 keeps the snapshot format of the releases that support only that level.
 #[test]
-fn a_snapshot_has_the_bytes_of_its_version() {
+fn snapshots_match_their_golden_files() {
     for (file, image) in [
         ("image.v3.snapshot", image()),
         ("image.v4.snapshot", cluster_image()),
@@ -323,7 +323,7 @@ fn a_snapshot_has_the_bytes_of_its_version() {
 }
 
 #[test]
-fn records_of_a_level_wait_for_it() {
+fn records_above_the_current_level_are_rejected() {
     let mut image = image();
     for (kind, record) in cluster_records().into_iter().skip(1) {
         let early = image.apply(&record);
@@ -334,7 +334,7 @@ fn records_of_a_level_wait_for_it() {
 
 /// Version 1 has no quotas, and version 2 has no skipped incarnations.
 #[test]
-fn snapshots_of_earlier_versions_are_images_of_fewer_records() {
+fn older_snapshot_versions_can_be_decoded() {
     for (file, first_missing) in [
         ("image.v1.snapshot", "quotas_changed.v1"),
         ("image.v2.snapshot", "incarnations_skipped.v1"),

@@ -15,7 +15,7 @@ fn all_records() -> impl Iterator<Item = (&'static str, Record)> {
 }
 
 #[test]
-fn every_truncation_of_a_record_is_refused() {
+fn every_truncation_of_a_record_is_rejected() {
     for (kind, record) in all_records() {
         let bytes = record.encode();
         for length in 0..bytes.len() {
@@ -42,7 +42,7 @@ fn every_bit_flip_gives_an_error_or_a_record() {
 }
 
 #[test]
-fn every_truncation_and_bit_flip_of_a_snapshot_is_survived() {
+fn truncated_and_corrupt_snapshots_never_panic() {
     for image in [image(), cluster_image(), epoch_image()] {
         let good = snapshot::encode(&image);
         for length in 0..good.len() {
@@ -61,7 +61,7 @@ fn every_truncation_and_bit_flip_of_a_snapshot_is_survived() {
 }
 
 #[test]
-fn kinds_and_versions_of_the_future_ask_for_a_newer_program() {
+fn unknown_kinds_and_versions_are_reported_as_such() {
     let mut bytes = records()[0].1.encode();
     bytes[2] = 2;
     assert!(matches!(
@@ -93,7 +93,7 @@ fn kinds_and_versions_of_the_future_ask_for_a_newer_program() {
 }
 
 #[test]
-fn a_record_beyond_the_bound_is_refused_unread() {
+fn an_oversized_record_is_rejected_before_decoding() {
     let bytes = vec![0; 4 * 1024 * 1024 + 1];
     let length = bytes.len();
     let refused = Record::decode(&bytes);
@@ -102,7 +102,7 @@ fn a_record_beyond_the_bound_is_refused_unread() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_are_survived(
+    fn arbitrary_bytes_never_panic(
         mut bytes in proptest::collection::vec(any::<u8>(), 0..300),
         kind in 0..13_u8,
     ) {
@@ -112,10 +112,10 @@ proptest! {
             drop(Record::decode(&bytes));
         }
         for version in 1..=4 {
-            let mut head = b"rr-image\0\0\0\0\0\0\0\0".to_vec();
-            head[8] = version;
-            head.extend_from_slice(&bytes);
-            drop(snapshot::decode(&head));
+            let mut header = b"rr-image\0\0\0\0\0\0\0\0".to_vec();
+            header[8] = version;
+            header.extend_from_slice(&bytes);
+            drop(snapshot::decode(&header));
         }
     }
 }

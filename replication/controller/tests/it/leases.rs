@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use controller::request::{BrokerStep, Registration};
-use controller::{Brokers, DecideError, Heartbeat, HeartbeatReply, Request};
+use controller::{BrokerLeases, DecideError, Heartbeat, HeartbeatReply, Request};
 use types::{Monotonic, NodeId};
 
 use crate::cluster::cluster;
-use crate::support::{Machine, registration};
+use crate::support::{Harness, registration};
 
 const LEASE: Duration = Duration::from_millis(1_500);
 
@@ -16,11 +16,11 @@ fn at(ms: u64) -> Monotonic {
 }
 
 /// Builds the heartbeat of a broker that has caught up and is ready.
-fn heartbeat(machine: &Machine, node: i32) -> Heartbeat {
+fn heartbeat(harness: &Harness, node: i32) -> Heartbeat {
     Heartbeat {
         node: NodeId(node),
-        epoch: machine.epoch(node),
-        revision: machine.image().revision(),
+        epoch: harness.epoch(node),
+        revision: harness.image().revision(),
         wants_fence: false,
         wants_shutdown: false,
         session_timeout: None,
@@ -28,16 +28,19 @@ fn heartbeat(machine: &Machine, node: i32) -> Heartbeat {
 }
 
 /// Processes a heartbeat the way the controller driver does.
-fn beat(
-    machine: &mut Machine,
-    brokers: &mut Brokers,
+fn send_heartbeat(
+    harness: &mut Harness,
+    brokers: &mut BrokerLeases,
     ms: u64,
     heartbeat: &Heartbeat,
 ) -> HeartbeatReply {
-    if let Some(request) = brokers.hear(machine.image(), at(ms), heartbeat).unwrap() {
-        machine.commit(&request).unwrap();
+    if let Some(request) = brokers
+        .on_heartbeat(harness.image(), at(ms), heartbeat)
+        .unwrap()
+    {
+        harness.commit(&request).unwrap();
     }
-    brokers.answer(machine.image(), heartbeat)
+    brokers.respond(harness.image(), heartbeat)
 }
 
 fn fenced(requests: &[Request]) -> Vec<i32> {
@@ -54,42 +57,52 @@ fn fenced(requests: &[Request]) -> Vec<i32> {
 
 #[test]
 fn a_broker_is_fenced_when_its_lease_ends() {
-    let mut machine = cluster(3, &[&[1, 2, 3]]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(10_000));
-    assert_eq!(brokers.deadline(machine.image()), Some(at(11_500)));
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(10_000));
+    assert_eq!(brokers.deadline(harness.image()), Some(at(11_500)));
     for (ms, node) in [(10_500, 1), (10_900, 3), (11_000, 1)] {
-        let heartbeat = heartbeat(&machine, node);
-        beat(&mut machine, &mut brokers, ms, &heartbeat);
+        let heartbeat = heartbeat(&harness, node);
+        send_heartbeat(&mut harness, &mut brokers, ms, &heartbeat);
     }
-    assert!(brokers.silent(machine.image(), at(11_499)).is_empty());
-    let silent = brokers.silent(machine.image(), at(11_500));
-    assert_eq!(fenced(&silent), [2]);
-    machine.commit(&silent[0]).unwrap();
-    assert_eq!(machine.shown(0), "1@0 1i 2o 3i");
-    assert_eq!(brokers.deadline(machine.image()), Some(at(12_400)));
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(12_500))), [1, 3]);
+    assert!(
+        brokers
+            .fence_expired(harness.image(), at(11_499))
+            .is_empty()
+    );
+    let expired = brokers.fence_expired(harness.image(), at(11_500));
+    assert_eq!(fenced(&expired), [2]);
+    harness.commit(&expired[0]).unwrap();
+    assert_eq!(harness.summary(0), "1@0 1i 2o 3i");
+    assert_eq!(brokers.deadline(harness.image()), Some(at(12_400)));
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(12_500))),
+        [1, 3]
+    );
     // The broker resumes its heartbeats and is unfenced.
-    let heartbeat = heartbeat(&machine, 2);
-    let reply = beat(&mut machine, &mut brokers, 12_500, &heartbeat);
+    let heartbeat = heartbeat(&harness, 2);
+    let reply = send_heartbeat(&mut harness, &mut brokers, 12_500, &heartbeat);
     assert!(!reply.is_fenced);
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(12_600))), [1, 3]);
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(12_600))),
+        [1, 3]
+    );
 }
 
 #[test]
-fn a_broker_takes_part_once_it_knows_its_registration() {
-    let mut machine = cluster(2, &[&[1, 2], &[2]]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
-    let before = machine.image().revision();
+fn a_broker_is_unfenced_once_it_has_applied_its_registration() {
+    let mut harness = cluster(2, &[&[1, 2], &[2]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let before = harness.image().revision();
     let again = Registration {
         is_fenced: true,
         ..registration(2)
     };
-    machine.register(again).unwrap();
+    harness.register(again).unwrap();
     let early = Heartbeat {
         revision: before,
-        ..heartbeat(&machine, 2)
+        ..heartbeat(&harness, 2)
     };
-    let reply = beat(&mut machine, &mut brokers, 10, &early);
+    let reply = send_heartbeat(&mut harness, &mut brokers, 10, &early);
     let waits = HeartbeatReply {
         is_caught_up: false,
         is_fenced: true,
@@ -98,105 +111,120 @@ fn a_broker_takes_part_once_it_knows_its_registration() {
     assert_eq!(reply, waits);
     let unready = Heartbeat {
         wants_fence: true,
-        ..heartbeat(&machine, 2)
+        ..heartbeat(&harness, 2)
     };
-    let reply = beat(&mut machine, &mut brokers, 20, &unready);
+    let reply = send_heartbeat(&mut harness, &mut brokers, 20, &unready);
     assert!(reply.is_caught_up && reply.is_fenced);
-    let ready = heartbeat(&machine, 2);
-    assert!(!beat(&mut machine, &mut brokers, 30, &ready).is_fenced);
-    assert_eq!(machine.shown(1), "2@2 2i");
+    let ready = heartbeat(&harness, 2);
+    assert!(!send_heartbeat(&mut harness, &mut brokers, 30, &ready).is_fenced);
+    assert_eq!(harness.summary(1), "2@2 2i");
 }
 
 #[test]
-fn a_broker_stops_once_all_others_know_who_leads_instead() {
-    let mut machine = cluster(3, &[&[1, 2]]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
-    let stopping = |machine: &Machine| Heartbeat {
+fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
+    let mut harness = cluster(3, &[&[1, 2]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let stopping = |harness: &Harness| Heartbeat {
         wants_shutdown: true,
-        ..heartbeat(machine, 1)
+        ..heartbeat(harness, 1)
     };
-    let (early, first) = (heartbeat(&machine, 2), stopping(&machine));
-    beat(&mut machine, &mut brokers, 10, &early);
-    assert!(!beat(&mut machine, &mut brokers, 20, &first).should_shut_down);
-    assert_eq!(machine.shown(0), "2@1 1o 2i");
-    let second = stopping(&machine);
-    assert!(!beat(&mut machine, &mut brokers, 30, &second).should_shut_down);
-    let known = heartbeat(&machine, 2);
-    beat(&mut machine, &mut brokers, 40, &known);
-    assert!(!beat(&mut machine, &mut brokers, 50, &second).should_shut_down);
-    let known = heartbeat(&machine, 3);
-    beat(&mut machine, &mut brokers, 60, &known);
-    assert!(beat(&mut machine, &mut brokers, 70, &second).should_shut_down);
-    assert!(machine.image().broker(NodeId(1)).unwrap().is_fenced);
+    let (early, first) = (heartbeat(&harness, 2), stopping(&harness));
+    send_heartbeat(&mut harness, &mut brokers, 10, &early);
+    assert!(!send_heartbeat(&mut harness, &mut brokers, 20, &first).should_shut_down);
+    assert_eq!(harness.summary(0), "2@1 1o 2i");
+    let second = stopping(&harness);
+    assert!(!send_heartbeat(&mut harness, &mut brokers, 30, &second).should_shut_down);
+    let known = heartbeat(&harness, 2);
+    send_heartbeat(&mut harness, &mut brokers, 40, &known);
+    assert!(!send_heartbeat(&mut harness, &mut brokers, 50, &second).should_shut_down);
+    let known = heartbeat(&harness, 3);
+    send_heartbeat(&mut harness, &mut brokers, 60, &known);
+    assert!(send_heartbeat(&mut harness, &mut brokers, 70, &second).should_shut_down);
+    assert!(harness.image().broker(NodeId(1)).unwrap().is_fenced);
 }
 
 #[test]
-fn a_broker_that_must_register_again_is_told_so() {
-    let mut machine = cluster(2, &[&[1, 2]]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
-    let former = heartbeat(&machine, 1);
-    machine.restart(1);
-    let (node, present) = (NodeId(1), Some(machine.epoch(1)));
-    let stale = DecideError::StaleBrokerEpoch { node, present };
-    assert_eq!(brokers.hear(machine.image(), at(1), &former), Err(stale));
+fn stale_and_unregistered_heartbeats_are_rejected() {
+    let mut harness = cluster(2, &[&[1, 2]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let former = heartbeat(&harness, 1);
+    harness.restart(1);
+    let (node, current) = (NodeId(1), Some(harness.epoch(1)));
+    let stale = DecideError::StaleBrokerEpoch { node, current };
+    assert_eq!(
+        brokers.on_heartbeat(harness.image(), at(1), &former),
+        Err(stale)
+    );
     let node = NodeId(9);
-    let stranger = Heartbeat { node, ..former };
+    let unregistered = Heartbeat { node, ..former };
     let unknown = DecideError::BrokerNotRegistered { node };
     assert_eq!(
-        brokers.hear(machine.image(), at(1), &stranger),
+        brokers.on_heartbeat(harness.image(), at(1), &unregistered),
         Err(unknown)
     );
     // The lease of the new registration begins when the controller sees it.
-    assert!(brokers.silent(machine.image(), at(1_000)).is_empty());
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(1_500))), [2]);
+    assert!(brokers.fence_expired(harness.image(), at(1_000)).is_empty());
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(1_500))),
+        [2]
+    );
 }
 
 #[test]
-fn each_broker_has_the_lease_that_it_states() {
-    let mut machine = cluster(3, &[]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
+fn each_broker_uses_its_own_session_timeout() {
+    let mut harness = cluster(3, &[]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
     for (node, timeout_ms) in [(1, None), (2, Some(30_000)), (3, Some(500))] {
         let heartbeat = Heartbeat {
             session_timeout: timeout_ms.map(Duration::from_millis),
-            ..heartbeat(&machine, node)
+            ..heartbeat(&harness, node)
         };
-        beat(&mut machine, &mut brokers, 100, &heartbeat);
+        send_heartbeat(&mut harness, &mut brokers, 100, &heartbeat);
     }
-    assert_eq!(brokers.deadline(machine.image()), Some(at(600)));
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(600))), [3]);
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(30_099))), [1, 3]);
+    assert_eq!(brokers.deadline(harness.image()), Some(at(600)));
     assert_eq!(
-        fenced(&brokers.silent(machine.image(), at(30_100))),
+        fenced(&brokers.fence_expired(harness.image(), at(600))),
+        [3]
+    );
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(30_099))),
+        [1, 3]
+    );
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(30_100))),
         [1, 2, 3]
     );
 }
 
 #[test]
-fn a_broker_that_restarts_with_the_controller_waits_until_the_fate_of_the_others_is_known() {
-    let mut machine = cluster(4, &[&[1, 2, 3]]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
-    let running = heartbeat(&machine, 4);
-    beat(&mut machine, &mut brokers, 1_000, &running);
+fn a_restarting_broker_waits_until_the_others_report_or_are_fenced() {
+    let mut harness = cluster(4, &[&[1, 2, 3]]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
+    let running = heartbeat(&harness, 4);
+    send_heartbeat(&mut harness, &mut brokers, 1_000, &running);
     for node in [2, 3] {
-        let others = brokers.hear_restart(machine.image(), at(1_000), NodeId(node));
+        let others = brokers.on_restart(harness.image(), at(1_000), NodeId(node));
         assert_eq!(others, None);
     }
-    assert_eq!(fenced(&brokers.silent(machine.image(), at(1_500))), [1]);
-    machine.fence(&[1]);
-    let others = brokers.hear_restart(machine.image(), at(1_500), NodeId(2));
+    assert_eq!(
+        fenced(&brokers.fence_expired(harness.image(), at(1_500))),
+        [1]
+    );
+    harness.fence(&[1]);
+    let others = brokers.on_restart(harness.image(), at(1_500), NodeId(2));
     assert_eq!(others, Some([NodeId(3)].into()));
 }
 
 #[test]
-fn after_a_stall_of_the_controller_brokers_get_as_much_time_again() {
-    let machine = cluster(3, &[]);
-    let mut brokers = Brokers::new(LEASE, machine.image(), at(0));
+fn a_controller_stall_extends_leases_by_twice_its_length() {
+    let harness = cluster(3, &[]);
+    let mut brokers = BrokerLeases::new(LEASE, harness.image(), at(0));
     brokers.allow_for_stall(Duration::from_secs(3), at(3_000));
-    assert_eq!(brokers.deadline(machine.image()), Some(at(7_500)));
+    assert_eq!(brokers.deadline(harness.image()), Some(at(7_500)));
     // Time before a stall still counts against the lease, so short stalls do not keep a dead broker
     // alive.
     brokers.allow_for_stall(Duration::from_millis(300), at(7_400));
-    assert_eq!(brokers.deadline(machine.image()), Some(at(8_100)));
+    assert_eq!(brokers.deadline(harness.image()), Some(at(8_100)));
     brokers.allow_for_stall(Duration::from_mins(1), at(68_000));
-    assert_eq!(brokers.deadline(machine.image()), Some(at(74_500)));
+    assert_eq!(brokers.deadline(harness.image()), Some(at(74_500)));
 }

@@ -5,18 +5,18 @@ use controller::request::{BrokerStep, Mode, Registration};
 use controller::{DecideError, Record, Reply, Request, Settings, snapshot};
 use types::NodeId;
 
-use crate::support::{Machine, NODE, registration, topic};
+use crate::support::{Harness, NODE, registration, topic};
 
 /// Creates a single broker from a release that supports only level 1.
-fn alone() -> Machine {
-    let mut machine = Machine::empty(Settings::default());
+fn single_broker() -> Harness {
+    let mut harness = Harness::empty(Settings::default());
     let first = Registration {
         level_max: 1,
         ..registration(1)
     };
-    machine.register(first).unwrap();
-    assert_eq!(machine.image().level(), 1);
-    machine
+    harness.register(first).unwrap();
+    assert_eq!(harness.image().level(), 1);
+    harness
 }
 
 fn raise(level: i16) -> Request {
@@ -25,40 +25,40 @@ fn raise(level: i16) -> Request {
 }
 
 #[test]
-fn at_level_1_only_its_records_are_written_whoever_starts() {
-    let mut machine = alone();
-    machine.create(topic(1, "t0")).unwrap();
+fn a_newer_release_writes_only_level_1_records_at_level_1() {
+    let mut harness = single_broker();
+    harness.create(topic(1, "t0")).unwrap();
     // A newer release starts on the same directory.
     let again = Registration {
         internal_endpoints: Vec::new(),
         ..registration(1)
     };
-    machine.register(again).unwrap();
-    let records = machine
+    harness.register(again).unwrap();
+    let records = harness
         .log
         .iter()
         .map(|bytes| Record::decode(bytes).unwrap());
     assert!(records.into_iter().all(|record| record.level() == 1));
-    assert_eq!(machine.shown(0), "1@0 1i");
+    assert_eq!(harness.summary(0), "1@0 1i");
     // Snapshots also keep the level 1 format.
-    assert_eq!(snapshot::encode(machine.image())[8], 3);
+    assert_eq!(snapshot::encode(harness.image())[8], 3);
 }
 
 #[test]
 fn a_second_broker_needs_level_2() {
-    let mut machine = alone();
+    let mut harness = single_broker();
     let (have, want) = (1, 2);
     let refusal = DecideError::LevelTooLow { have, want };
-    assert_eq!(machine.register(registration(2)), Err(refusal.clone()));
+    assert_eq!(harness.register(registration(2)), Err(refusal.clone()));
     let fence = Request::ChangeBroker {
         node: NODE,
         epoch: BrokerEpoch(0),
         step: BrokerStep::Fence,
     };
-    assert_eq!(machine.commit(&fence), Err(refusal));
-    assert_eq!(machine.commit(&raise(2)), Ok(Reply::UpdateFeatures));
-    assert_eq!(machine.image().level(), 2);
-    assert_eq!(machine.register(registration(2)), Ok(BrokerEpoch(1)));
+    assert_eq!(harness.commit(&fence), Err(refusal));
+    assert_eq!(harness.commit(&raise(2)), Ok(Reply::UpdateFeatures));
+    assert_eq!(harness.image().level(), 2);
+    assert_eq!(harness.register(registration(2)), Ok(BrokerEpoch(1)));
     // Any process may replace a level 1 registration, which does not identify its process.
     let again = Request::RegisterBroker(Registration {
         run: Run::default(),
@@ -66,28 +66,28 @@ fn a_second_broker_needs_level_2() {
         ..registration(1)
     });
     let registered = Ok(Reply::RegisterBroker(BrokerEpoch(2)));
-    assert_eq!(machine.commit(&again), registered);
+    assert_eq!(harness.commit(&again), registered);
 }
 
 #[test]
-fn the_level_rises_only_as_far_as_everybody_reads() {
-    let mut machine = alone();
+fn the_level_rises_only_as_far_as_all_brokers_support() {
+    let mut harness = single_broker();
     let newest = LEVEL_NEWEST;
     for level in [LEVEL_NEWEST.cast_signed() + 1, -1, i16::MAX] {
         let refusal = DecideError::LevelUnsupported { level, newest };
-        assert_eq!(machine.commit(&raise(level)), Err(refusal));
+        assert_eq!(harness.commit(&raise(level)), Err(refusal));
     }
-    machine.commit(&raise(2)).unwrap();
-    let length = machine.log.len();
-    assert_eq!(machine.commit(&raise(2)), Ok(Reply::UpdateFeatures));
-    assert_eq!(machine.log.len(), length);
+    harness.commit(&raise(2)).unwrap();
+    let length = harness.log.len();
+    assert_eq!(harness.commit(&raise(2)), Ok(Reply::UpdateFeatures));
+    assert_eq!(harness.log.len(), length);
     let lowered = DecideError::LevelLowered { have: 2, level: 1 };
-    assert_eq!(machine.commit(&raise(1)), Err(lowered));
+    assert_eq!(harness.commit(&raise(1)), Err(lowered));
     let old = Registration {
         level_max: 1,
         ..registration(2)
     };
     let node = NodeId(2);
     let refusal = DecideError::LevelUnsupportedByBroker { node, newest: 1 };
-    assert_eq!(machine.register(old), Err(refusal));
+    assert_eq!(harness.register(old), Err(refusal));
 }

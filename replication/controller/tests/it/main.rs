@@ -3,7 +3,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test stops where it fails, its helpers too"
+    reason = "tests and their helpers panic on failure"
 )]
 
 mod brokers;
@@ -13,11 +13,10 @@ mod elections;
 mod epochs;
 mod golden;
 mod hostile;
-mod in_sync;
+mod isr;
 mod leases;
 mod levels;
 mod partitions;
-mod placement;
 mod quotas;
 mod reassignments;
 mod recovery;

@@ -1,56 +1,60 @@
 //! Tests for adding partitions, which behaves as in Kafka 4.3, and for placing them while brokers
 //! are down.
 
-use controller::request::{Mode, MorePartitions};
+use controller::request::{ConfigOperation, ConfigResource, Mode, NewPartitions, NewTopic};
 use controller::{DecideError, Reply, Request, Settings};
 use types::{Incarnation, NodeId};
 
-use crate::support::{Machine, NODE, name, registration, topic};
+use crate::cluster::{cluster, summary};
+use crate::support::{Harness, NODE, name, registration, topic};
 
-fn grow(machine: &mut Machine, item: MorePartitions) -> Result<(), DecideError> {
+fn grow(harness: &mut Harness, item: NewPartitions) -> Result<(), DecideError> {
     let mode = Mode::Commit;
     let topics = vec![item];
-    match machine.commit(&Request::CreatePartitions { topics, mode })? {
+    match harness.commit(&Request::CreatePartitions { topics, mode })? {
         Reply::CreatePartitions(mut results) => results.pop().unwrap(),
         other => unreachable!("{other:?}"),
     }
 }
 
-fn to(count: i32) -> MorePartitions {
-    MorePartitions {
+fn to(count: i32) -> NewPartitions {
+    NewPartitions {
         topic: name("a"),
         partition_count: count,
         assignments: None,
     }
 }
 
-fn machine() -> Machine {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a")).unwrap();
-    machine
+fn harness() -> Harness {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a")).unwrap();
+    harness
 }
 
 #[test]
-fn added_partitions_follow_with_fresh_incarnations() {
-    let mut machine = machine();
-    machine.create(topic(2, "b")).unwrap();
-    grow(&mut machine, to(3)).unwrap();
-    let topic = machine.image().topic_named("a").unwrap();
-    let lives: Vec<_> = topic
+fn added_partitions_get_new_incarnations() {
+    let mut harness = harness();
+    harness.create(topic(2, "b")).unwrap();
+    grow(&mut harness, to(3)).unwrap();
+    let topic = harness.image().topic_named("a").unwrap();
+    let incarnations: Vec<_> = topic
         .partitions
         .iter()
         .map(|p| p.replicas[0].incarnation)
         .collect();
-    assert_eq!(lives, [Incarnation(0), Incarnation(2), Incarnation(3)]);
-    assert_eq!(machine.image().partition_count(), 4);
+    assert_eq!(
+        incarnations,
+        [Incarnation(0), Incarnation(2), Incarnation(3)]
+    );
+    assert_eq!(harness.image().partition_count(), 4);
 }
 
 #[test]
-fn counts_that_do_not_grow_are_refused() {
-    let mut machine = machine();
+fn a_count_that_does_not_increase_is_rejected() {
+    let mut harness = harness();
     for want in [1, 0, -1] {
         assert_eq!(
-            grow(&mut machine, to(want)),
+            grow(&mut harness, to(want)),
             Err(DecideError::NotAnIncrease {
                 name: name("a"),
                 have: 1,
@@ -58,19 +62,19 @@ fn counts_that_do_not_grow_are_refused() {
             })
         );
     }
-    let missing = MorePartitions {
+    let missing = NewPartitions {
         topic: name("nope"),
         ..to(3)
     };
     assert_eq!(
-        grow(&mut machine, missing),
+        grow(&mut harness, missing),
         Err(DecideError::UnknownTopicName { name: name("nope") })
     );
 }
 
 #[test]
-fn assignments_by_hand_are_checked() {
-    let mut machine = machine();
+fn manual_assignments_are_validated() {
+    let mut harness = harness();
     let cases = [
         (vec![], DecideError::AssignmentCount { want: 1, got: 0 }),
         (
@@ -88,35 +92,35 @@ fn assignments_by_hand_are_checked() {
         ),
     ];
     for (assigned, error) in cases {
-        let item = MorePartitions {
+        let item = NewPartitions {
             assignments: Some(assigned),
             ..to(2)
         };
-        assert_eq!(grow(&mut machine, item), Err(error));
+        assert_eq!(grow(&mut harness, item), Err(error));
     }
-    machine.register(registration(2)).unwrap();
-    let uneven = MorePartitions {
+    harness.register(registration(2)).unwrap();
+    let uneven = NewPartitions {
         assignments: Some(vec![vec![NODE, NodeId(2)]]),
         ..to(2)
     };
     assert_eq!(
-        grow(&mut machine, uneven),
+        grow(&mut harness, uneven),
         Err(DecideError::AssignmentUneven { want: 1, got: 2 })
     );
-    let good = MorePartitions {
+    let good = NewPartitions {
         assignments: Some(vec![vec![NodeId(2)]]),
         ..to(2)
     };
-    grow(&mut machine, good).unwrap();
-    let topic = machine.image().topic_named("a").unwrap();
+    grow(&mut harness, good).unwrap();
+    let topic = harness.image().topic_named("a").unwrap();
     assert_eq!(topic.partitions[1].leader, Some(NodeId(2)));
 }
 
 #[test]
-fn bounds_hold_whatever_the_count() {
-    let mut machine = machine();
+fn partition_limits_are_enforced() {
+    let mut harness = harness();
     assert_eq!(
-        grow(&mut machine, to(i32::MAX)),
+        grow(&mut harness, to(i32::MAX)),
         Err(DecideError::RequestTooLarge {
             want: 2_147_483_646,
             max: 10_000
@@ -127,10 +131,10 @@ fn bounds_hold_whatever_the_count() {
         partitions_max: usize::MAX,
         ..Settings::default()
     };
-    let mut machine = Machine::with_brokers(wide, &[1]);
-    machine.create(topic(1, "a")).unwrap();
+    let mut harness = Harness::with_brokers(wide, &[1]);
+    harness.create(topic(1, "a")).unwrap();
     assert_eq!(
-        grow(&mut machine, to(100_001)),
+        grow(&mut harness, to(100_001)),
         Err(DecideError::TopicTooLarge {
             want: 100_001,
             max: 100_000
@@ -140,28 +144,77 @@ fn bounds_hold_whatever_the_count() {
 
 #[test]
 fn a_topic_named_twice_does_not_grow() {
-    let mut machine = machine();
+    let mut harness = harness();
     let topics = vec![to(2), to(3)];
     let mode = Mode::Commit;
     let request = Request::CreatePartitions { topics, mode };
-    let twice = Err(DecideError::DuplicateItem {
+    let repeated = Err(DecideError::DuplicateItem {
         name: "a".to_owned(),
     });
     assert_eq!(
-        machine.commit(&request),
-        Ok(Reply::CreatePartitions(vec![twice.clone(), twice]))
+        harness.commit(&request),
+        Ok(Reply::CreatePartitions(vec![repeated.clone(), repeated]))
     );
-    assert_eq!(machine.image().partition_count(), 1);
+    assert_eq!(harness.image().partition_count(), 1);
 }
 
 #[test]
 fn validation_writes_nothing() {
-    let mut machine = machine();
+    let mut harness = harness();
     let request = Request::CreatePartitions {
         topics: vec![to(5)],
         mode: Mode::ValidateOnly,
     };
-    let reply = machine.commit(&request);
+    let reply = harness.commit(&request);
     assert_eq!(reply, Ok(Reply::CreatePartitions(vec![Ok(())])));
-    assert_eq!(machine.image().partition_count(), 1);
+    assert_eq!(harness.image().partition_count(), 1);
+}
+
+fn create(harness: &mut Harness, count: i32, factor: i16) -> Result<(), DecideError> {
+    harness.create(NewTopic {
+        partition_count: count,
+        replication_factor: factor,
+        ..topic(9, "new")
+    })
+}
+
+#[test]
+fn a_fenced_broker_gets_replicas_if_needed_but_never_leads() {
+    let mut harness = cluster(3, &[]);
+    harness.fence(&[1]);
+    create(&mut harness, 6, 3).unwrap();
+    let partitions = &harness.image().topic_named("new").unwrap().partitions;
+    let mut found: Vec<String> = partitions.iter().map(summary).collect();
+    found.sort();
+    assert_eq!(found[..3], ["2@0 2i 3i 1o"; 3]);
+    assert_eq!(found[3..], ["3@0 3i 2i 1o"; 3]);
+}
+
+#[test]
+fn partitions_are_added_while_a_broker_is_down() {
+    let mut harness = cluster(3, &[&[1, 2, 3]]);
+    harness.fence(&[3]);
+    let topics = vec![NewPartitions {
+        topic: name("t0"),
+        partition_count: 2,
+        assignments: None,
+    }];
+    let mode = Mode::Commit;
+    let added = harness.commit(&Request::CreatePartitions { topics, mode });
+    assert_eq!(added, Ok(Reply::CreatePartitions(vec![Ok(())])));
+    let partitions = &harness.image().topic_named("t0").unwrap().partitions;
+    assert_eq!(summary(&partitions[1]), "2@0 2i 1i 3o");
+}
+
+#[test]
+fn a_partition_needs_an_active_broker_and_never_gets_a_drained_one() {
+    let mut harness = cluster(3, &[]);
+    let drained = ConfigOperation::Set("true".to_owned());
+    let broker = ConfigResource::Broker(NodeId(3));
+    harness.edit(broker, "broker.drained", drained).unwrap();
+    harness.fence(&[1]);
+    let too_few = |factor, brokers| Err(DecideError::TooFewBrokers { factor, brokers });
+    assert_eq!(create(&mut harness, 1, 3), too_few(3, 2));
+    harness.fence(&[2]);
+    assert_eq!(create(&mut harness, 1, 1), too_few(1, 0));
 }

@@ -6,7 +6,7 @@ use controller::quota::{
 use controller::request::{Mode, QuotaAlteration};
 use controller::{DecideError, Reply, Request, Settings};
 
-use crate::support::{Machine, NOW};
+use crate::support::{Harness, NOW};
 
 type Part<'a> = (&'a str, Option<&'a str>);
 type Change<'a> = (&'a str, Option<f64>);
@@ -24,35 +24,35 @@ fn alteration(entity: &[Part<'_>], changes: &[Change<'_>]) -> QuotaAlteration {
 }
 
 fn alter_all(
-    machine: &mut Machine,
+    harness: &mut Harness,
     alterations: Vec<QuotaAlteration>,
 ) -> Vec<Result<(), DecideError>> {
     let mode = Mode::Commit;
-    match machine.commit(&Request::AlterQuotas { alterations, mode }) {
+    match harness.commit(&Request::AlterQuotas { alterations, mode }) {
         Ok(Reply::AlterQuotas(results)) => results,
         other => unreachable!("{other:?}"),
     }
 }
 
 fn alter(
-    machine: &mut Machine,
+    harness: &mut Harness,
     entity: &[Part<'_>],
     changes: &[Change<'_>],
 ) -> Result<(), DecideError> {
-    alter_all(machine, vec![alteration(entity, changes)])
+    alter_all(harness, vec![alteration(entity, changes)])
         .pop()
         .unwrap()
 }
 
 fn refusal(entity: &[Part<'_>], changes: &[Change<'_>]) -> String {
-    let mut machine = Machine::new();
-    let refused = alter(&mut machine, entity, changes).unwrap_err();
-    assert!(machine.image().quotas().is_empty());
+    let mut harness = Harness::new();
+    let refused = alter(&mut harness, entity, changes).unwrap_err();
+    assert!(harness.image().quotas().is_empty());
     refused.to_string()
 }
 
-fn value(machine: &Machine, entity: &QuotaEntity, kind: QuotaKind) -> Option<f64> {
-    let quotas = machine.image().quotas_of(entity)?;
+fn value(harness: &Harness, entity: &QuotaEntity, kind: QuotaKind) -> Option<f64> {
+    let quotas = harness.image().quotas_of(entity)?;
     quotas.get(&kind).map(|value| value.get())
 }
 
@@ -62,53 +62,53 @@ fn client(name: &str) -> QuotaEntity {
 
 #[test]
 fn quotas_are_set_changed_and_removed_one_by_one() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let entity = [("client-id", Some("a"))];
     alter(
-        &mut machine,
+        &mut harness,
         &entity,
         &[(PRODUCE, Some(1024.0)), (REQUEST, Some(0.5))],
     )
     .unwrap();
-    alter(&mut machine, &entity, &[(PRODUCE, Some(2048.0))]).unwrap();
+    alter(&mut harness, &entity, &[(PRODUCE, Some(2048.0))]).unwrap();
     let a = client("a");
     assert_eq!(
-        value(&machine, &a, QuotaKind::ProducerByteRate),
+        value(&harness, &a, QuotaKind::ProducerByteRate),
         Some(2048.0)
     );
-    assert_eq!(value(&machine, &a, QuotaKind::RequestPercentage), Some(0.5));
-    alter(&mut machine, &entity, &[(PRODUCE, None)]).unwrap();
-    assert_eq!(value(&machine, &a, QuotaKind::ProducerByteRate), None);
-    alter(&mut machine, &entity, &[(REQUEST, None)]).unwrap();
+    assert_eq!(value(&harness, &a, QuotaKind::RequestPercentage), Some(0.5));
+    alter(&mut harness, &entity, &[(PRODUCE, None)]).unwrap();
+    assert_eq!(value(&harness, &a, QuotaKind::ProducerByteRate), None);
+    alter(&mut harness, &entity, &[(REQUEST, None)]).unwrap();
     assert!(
-        machine.image().quotas().is_empty(),
+        harness.image().quotas().is_empty(),
         "no entity without a quota"
     );
 }
 
 #[test]
-fn changes_that_change_nothing_write_nothing() {
-    let mut machine = Machine::new();
+fn no_op_changes_write_no_records() {
+    let mut harness = Harness::new();
     let entity = [("user", None)];
-    alter(&mut machine, &entity, &[(PRODUCE, Some(1.0))]).unwrap();
-    let written = machine.log.len();
+    alter(&mut harness, &entity, &[(PRODUCE, Some(1.0))]).unwrap();
+    let written = harness.log.len();
     for changes in [
         &[(PRODUCE, Some(1.0))][..],
         &[(REQUEST, None)],
         &[("no_such_quota", None)],
         &[],
     ] {
-        alter(&mut machine, &entity, changes).unwrap();
+        alter(&mut harness, &entity, changes).unwrap();
     }
-    assert_eq!(machine.log.len(), written);
+    assert_eq!(harness.log.len(), written);
 }
 
 #[test]
-fn an_entity_that_occurs_again_is_refused_there() {
-    let mut machine = Machine::new();
+fn only_the_second_occurrence_of_an_entity_is_rejected() {
+    let mut harness = Harness::new();
     let entity = [("client-id", Some("a")), ("user", None)];
     let results = alter_all(
-        &mut machine,
+        &mut harness,
         vec![
             alteration(&entity, &[(PRODUCE, Some(1.0))]),
             alteration(&entity, &[(PRODUCE, None), (REQUEST, Some(3.0))]),
@@ -118,7 +118,7 @@ fn an_entity_that_occurs_again_is_refused_there() {
     let refused = results[1].as_ref().unwrap_err().to_string();
     let want = "Ignoring duplicate entity ClientQuotaEntity(entries={client-id=a, user=null})";
     assert_eq!(refused, want);
-    let quotas = machine.image().quotas().values().next().unwrap();
+    let quotas = harness.image().quotas().values().next().unwrap();
     assert_eq!(
         quotas.keys().collect::<Vec<_>>(),
         [&QuotaKind::ProducerByteRate]
@@ -126,12 +126,12 @@ fn an_entity_that_occurs_again_is_refused_there() {
     assert_eq!(
         refusal(&entity, &[(PRODUCE, Some(1.0)), (PRODUCE, Some(2.0))]),
         want,
-        "so is a quota that occurs again"
+        "a duplicate quota gets the same error"
     );
 }
 
 #[test]
-fn entities_that_do_not_exist_are_refused_in_kafkas_words() {
+fn invalid_entities_are_rejected_with_kafka_messages() {
     let set = [(PRODUCE, Some(1.0))];
     let cases: [(&[Part<'_>], &str); 6] = [
         (&[], "Invalid empty client quota entity"),
@@ -159,7 +159,7 @@ fn entities_that_do_not_exist_are_refused_in_kafkas_words() {
 }
 
 #[test]
-fn values_that_cannot_be_are_refused_in_kafkas_words() {
+fn invalid_values_are_rejected_with_kafka_messages() {
     let client = [("client-id", Some("a"))];
     let cases: [(&[Part<'_>], Change<'_>, &str); 8] = [
         (
@@ -209,10 +209,10 @@ fn values_that_cannot_be_are_refused_in_kafkas_words() {
 }
 
 #[test]
-fn all_changes_of_an_entity_are_made_or_none_and_others_are_not_held_up() {
-    let mut machine = Machine::new();
+fn changes_are_atomic_per_entity() {
+    let mut harness = Harness::new();
     let results = alter_all(
-        &mut machine,
+        &mut harness,
         vec![
             alteration(
                 &[("client-id", Some("a"))],
@@ -223,7 +223,7 @@ fn all_changes_of_an_entity_are_made_or_none_and_others_are_not_held_up() {
     );
     assert!(results[0].is_err() && results[1].is_ok());
     assert_eq!(
-        machine.image().quotas().keys().collect::<Vec<_>>(),
+        harness.image().quotas().keys().collect::<Vec<_>>(),
         [&client("b")]
     );
 }
@@ -234,26 +234,26 @@ fn the_number_of_entities_is_bounded() {
         quota_entities_max: 2,
         ..Settings::default()
     };
-    let mut machine = Machine::with_brokers(settings, &[1]);
+    let mut harness = Harness::with_brokers(settings, &[1]);
     let set = |name| alteration(&[("client-id", Some(name))], &[(PRODUCE, Some(1.0))]);
-    let results = alter_all(&mut machine, vec![set("a"), set("b"), set("c")]);
+    let results = alter_all(&mut harness, vec![set("a"), set("b"), set("c")]);
     let full = DecideError::TooManyQuotaEntities { max: 2 };
     assert_eq!(results, [Ok(()), Ok(()), Err(full)]);
     let change = [(PRODUCE, None), (REQUEST, Some(1.0))];
-    let changed = alter(&mut machine, &[("client-id", Some("a"))], &change);
-    assert_eq!(changed, Ok(()), "one that is there may change");
+    let changed = alter(&mut harness, &[("client-id", Some("a"))], &change);
+    assert_eq!(changed, Ok(()), "an existing entity may change");
     alter(
-        &mut machine,
+        &mut harness,
         &[("client-id", Some("a"))],
         &[(REQUEST, None)],
     )
     .unwrap();
-    assert_eq!(alter_all(&mut machine, vec![set("c")]), [Ok(())]);
+    assert_eq!(alter_all(&mut harness, vec![set("c")]), [Ok(())]);
 }
 
 #[test]
-fn validating_writes_nothing_and_answers_the_same() {
-    let machine = Machine::new();
+fn validate_only_returns_results_and_writes_nothing() {
+    let harness = Harness::new();
     let request = Request::AlterQuotas {
         alterations: vec![
             alteration(&[("user", None)], &[(PRODUCE, Some(1.0))]),
@@ -261,7 +261,7 @@ fn validating_writes_nothing_and_answers_the_same() {
         ],
         mode: Mode::ValidateOnly,
     };
-    let decision = machine.controller.decide(NOW, &request).unwrap();
+    let decision = harness.controller.decide(NOW, &request).unwrap();
     assert_eq!(decision.records, []);
     let Reply::AlterQuotas(results) = decision.reply else {
         unreachable!()
@@ -270,7 +270,7 @@ fn validating_writes_nothing_and_answers_the_same() {
 }
 
 #[test]
-fn the_most_particular_quota_is_in_force_and_says_who_shares_it() {
+fn the_most_specific_quota_applies_and_names_the_charged_entity() {
     let named = |name: &str| EntityName::Named(name.to_owned());
     let pair = || QuotaEntity::UserClientId {
         user: named("u"),
@@ -289,29 +289,29 @@ fn the_most_particular_quota_is_in_force_and_says_who_shares_it() {
         (&[("client-id", Some("c"))], client("c")),
         (&[("client-id", None)], client("c")),
     ];
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let kind = QuotaKind::ProducerByteRate;
-    assert_eq!(machine.image().allowance("u", "c", kind), None);
-    for (index, (entity, holder)) in levels.iter().enumerate().rev() {
+    assert_eq!(harness.image().effective_quota("u", "c", kind), None);
+    for (index, (entity, charged)) in levels.iter().enumerate().rev() {
         let number = f64::from(u32::try_from(index).unwrap() + 1);
-        alter(&mut machine, entity, &[(PRODUCE, Some(number))]).unwrap();
-        let found = machine.image().allowance("u", "c", kind).unwrap();
-        assert_eq!((&found.holder, found.value.get()), (holder, number));
+        alter(&mut harness, entity, &[(PRODUCE, Some(number))]).unwrap();
+        let found = harness.image().effective_quota("u", "c", kind).unwrap();
+        assert_eq!((&found.entity, found.value.get()), (charged, number));
     }
-    let image = machine.image();
+    let image = harness.image();
     assert_eq!(
-        image.allowance("u", "c", QuotaKind::ConsumerByteRate),
+        image.effective_quota("u", "c", QuotaKind::ConsumerByteRate),
         None,
         "kinds do not mix"
     );
-    let other = image.allowance("v", "d", kind).unwrap();
+    let other = image.effective_quota("v", "d", kind).unwrap();
     let fifth = QuotaValue::new(kind, 5.0).unwrap();
     assert_eq!(other.value, fifth);
-    let holder = QuotaEntity::UserClientId {
+    let charged = QuotaEntity::UserClientId {
         user: named("v"),
         client_id: named("d"),
     };
-    assert_eq!(other.holder, holder);
+    assert_eq!(other.entity, charged);
 }
 
 fn component(kind: &str, match_type: i8, name: Option<&str>) -> FilterComponent {
@@ -324,7 +324,7 @@ fn component(kind: &str, match_type: i8, name: Option<&str>) -> FilterComponent 
 }
 
 #[test]
-fn filters_match_exactly_by_default_or_any() {
+fn filters_support_exact_default_and_any_matches() {
     let named = |name: &str| EntityName::Named(name.to_owned());
     let entities = [
         QuotaEntity::User(named("u")),
@@ -359,7 +359,7 @@ fn filters_match_exactly_by_default_or_any() {
 }
 
 #[test]
-fn filters_that_cannot_be_are_refused() {
+fn invalid_filters_are_rejected() {
     let refused =
         |components: &[FilterComponent]| QuotaFilter::parse(components, false).unwrap_err();
     let user = || component("user", 2, None);
@@ -380,11 +380,11 @@ fn filters_that_cannot_be_are_refused() {
     );
     assert_eq!(
         refused(&[component("user", 1, Some("a"))]),
-        FilterRefusal::NameBesideDefault
+        FilterRefusal::NameWithDefault
     );
     assert_eq!(
         refused(&[component("user", 2, Some("a"))]),
-        FilterRefusal::NameBesideAny
+        FilterRefusal::NameWithAny
     );
     assert_eq!(
         refused(&[component("user", 3, None)]),

@@ -10,23 +10,23 @@ use controller::{
 };
 use types::{Incarnation, NodeId, ProducerId};
 
-use crate::support::{Machine, NODE, NOW, Schema, id, registration, topic};
+use crate::support::{Harness, NODE, NOW, Schema, id, registration, topic};
 
 #[test]
 fn nothing_is_decided_before_a_broker_registers() {
-    let mut machine = Machine::empty(Settings::default());
+    let mut harness = Harness::empty(Settings::default());
     let request = Request::CreateTopics {
         topics: vec![topic(1, "a")],
         mode: Mode::Commit,
     };
-    assert_eq!(machine.commit(&request), Err(DecideError::NoBroker));
-    machine.register(registration(1)).unwrap();
-    assert!(machine.commit(&request).is_ok());
+    assert_eq!(harness.commit(&request), Err(DecideError::NoBroker));
+    harness.register(registration(1)).unwrap();
+    assert!(harness.commit(&request).is_ok());
 }
 
 #[test]
-fn the_first_registration_raises_the_level_and_each_has_its_epoch() {
-    let mut machine = Machine::empty(Settings::default());
+fn the_first_registration_sets_the_level_and_each_gets_a_new_epoch() {
+    let mut harness = Harness::empty(Settings::default());
     let request = Registration {
         rack: Some("r1".to_owned()),
         endpoints: vec![Endpoint {
@@ -36,39 +36,39 @@ fn the_first_registration_raises_the_level_and_each_has_its_epoch() {
         }],
         ..registration(1)
     };
-    let first = machine.register(request.clone());
+    let first = harness.register(request.clone());
     assert_eq!(first, Ok(BrokerEpoch(0)));
-    assert_eq!(machine.image().level(), LEVEL_NEWEST);
-    assert_eq!(machine.log.len(), 2);
-    let second = machine.register(request);
+    assert_eq!(harness.image().level(), LEVEL_NEWEST);
+    assert_eq!(harness.log.len(), 2);
+    let second = harness.register(request);
     assert_eq!(second, Ok(BrokerEpoch(1)));
-    assert_eq!(machine.log.len(), 3);
-    let broker = machine.image().broker(NODE).unwrap();
+    assert_eq!(harness.log.len(), 3);
+    let broker = harness.image().broker(NODE).unwrap();
     assert_eq!(broker.epoch, BrokerEpoch(1));
     assert_eq!(broker.rack.as_deref(), Some("r1"));
     assert_eq!(broker.endpoints[0].port, 9092);
-    assert_eq!(machine.image().revision(), 3);
+    assert_eq!(harness.image().revision(), 3);
 }
 
 /// The metadata log has lost its last records, so the disk has logs that the metadata does not
 /// know.
 #[test]
-fn incarnations_of_logs_that_the_metadata_lost_are_never_given_out() {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a")).unwrap();
-    let next = machine.image().next_incarnation();
+fn incarnations_missing_from_the_metadata_are_never_reused() {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a")).unwrap();
+    let next = harness.image().next_incarnation();
     let with_log = |newest_log: u64| Registration {
         newest_log: Some(Incarnation(newest_log)),
         ..registration(1)
     };
     // Known incarnations have no effect, nor do values beyond the counter's limit.
     for known in [0, next.0 - 1, 1 << 62, u64::MAX] {
-        machine.register(with_log(known)).unwrap();
-        assert_eq!(machine.image().next_incarnation(), next, "{known}");
+        harness.register(with_log(known)).unwrap();
+        assert_eq!(harness.image().next_incarnation(), next, "{known}");
     }
-    machine.register(with_log(next.0 + 4)).unwrap();
-    machine.create(topic(2, "b")).unwrap();
-    let image = snapshot::decode(&snapshot::encode(machine.image())).unwrap();
+    harness.register(with_log(next.0 + 4)).unwrap();
+    harness.create(topic(2, "b")).unwrap();
+    let image = snapshot::decode(&snapshot::encode(harness.image())).unwrap();
     let first = &image.topic_named("b").unwrap().partitions[0];
     assert_eq!(first.replicas[0].incarnation, Incarnation(next.0 + 5));
     let unused: Vec<_> = image.unused_incarnations().collect();
@@ -78,7 +78,7 @@ fn incarnations_of_logs_that_the_metadata_lost_are_never_given_out() {
 
 #[test]
 fn producer_id_blocks_never_overlap_even_if_one_is_lost() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let request = Request::AllocateProducerIds(NODE);
     let block = |first| {
         Ok(Reply::AllocateProducerIds(ProducerIdBlock {
@@ -86,18 +86,18 @@ fn producer_id_blocks_never_overlap_even_if_one_is_lost() {
             count: 1_000,
         }))
     };
-    assert_eq!(machine.commit(&request), block(0));
+    assert_eq!(harness.commit(&request), block(0));
     // The record is written, but the node dies before using the block. Replay still treats it as
     // allocated.
-    let lost = machine.controller.decide(NOW, &request).unwrap();
-    machine.log.push(lost.records[0].encode());
+    let lost = harness.controller.decide(NOW, &request).unwrap();
+    harness.log.push(lost.records[0].encode());
     let mut replayed = Image::empty();
-    for bytes in &machine.log {
+    for bytes in &harness.log {
         replayed.apply(&Record::decode(bytes).unwrap()).unwrap();
     }
     assert_eq!(replayed.next_producer_id(), ProducerId(2_000));
     assert_eq!(
-        machine.commit(&Request::AllocateProducerIds(NodeId(9))),
+        harness.commit(&Request::AllocateProducerIds(NodeId(9))),
         Err(DecideError::UnknownBroker { node: NodeId(9) })
     );
 }
@@ -105,20 +105,20 @@ fn producer_id_blocks_never_overlap_even_if_one_is_lost() {
 /// Allocating this many IDs is impractical, so the test patches the counter in a snapshot.
 #[test]
 fn producer_ids_end_below_two_to_the_63() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let count = 0x1234_5678;
     let record = Record::ProducerIdsAllocated(ProducerIdsAllocated {
         node: NODE,
         first: ProducerId(0),
         count,
     });
-    machine.controller.apply(&record).unwrap();
-    let mut bytes = snapshot::encode(machine.image());
-    let present = i64::from(count).to_le_bytes();
-    let place = bytes.windows(8).position(|window| window == present);
-    let place = place.unwrap();
+    harness.controller.apply(&record).unwrap();
+    let mut bytes = snapshot::encode(harness.image());
+    let current = i64::from(count).to_le_bytes();
+    let position = bytes.windows(8).position(|window| window == current);
+    let position = position.unwrap();
     let next = i64::MAX - 1_000;
-    bytes[place..place + 8].copy_from_slice(&next.to_le_bytes());
+    bytes[position..position + 8].copy_from_slice(&next.to_le_bytes());
     let image = snapshot::decode(&bytes).unwrap();
     assert_eq!(image.next_producer_id(), ProducerId(next));
 
@@ -137,12 +137,12 @@ fn producer_ids_end_below_two_to_the_63() {
 #[test]
 fn brokers_and_their_addresses_are_bounded() {
     let nodes: Vec<i32> = (1..=64).collect();
-    let mut machine = Machine::with_brokers(Settings::default(), &nodes);
+    let mut harness = Harness::with_brokers(Settings::default(), &nodes);
     assert_eq!(
-        machine.register(registration(65)),
+        harness.register(registration(65)),
         Err(DecideError::RegistrationTooLarge { max: 64 })
     );
-    machine.register(registration(64)).unwrap();
+    harness.register(registration(64)).unwrap();
     let endpoint = Endpoint {
         listener: "PLAINTEXT".to_owned(),
         host: "localhost".to_owned(),
@@ -154,26 +154,26 @@ fn brokers_and_their_addresses_are_bounded() {
         ..registration(1)
     };
     let refusal = DecideError::RegistrationTextTooLong { length, max };
-    assert_eq!(machine.register(long), Err(refusal));
+    assert_eq!(harness.register(long), Err(refusal));
     let request = Registration {
         endpoints: vec![endpoint; 17],
         ..registration(1)
     };
     assert_eq!(
-        machine.register(request),
+        harness.register(request),
         Err(DecideError::RegistrationTooLarge { max: 16 })
     );
 }
 
 #[test]
-fn records_that_do_not_follow_change_nothing() {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a")).unwrap();
-    let before = machine.image().clone();
+fn inconsistent_records_leave_the_image_unchanged() {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a")).unwrap();
+    let before = harness.image().clone();
     let broker = before.broker(NODE).unwrap().clone();
     let mut refuse = |record: Record, want: ApplyError| {
-        assert_eq!(machine.controller.apply(&record), Err(want));
-        assert_eq!(machine.image(), &before);
+        assert_eq!(harness.controller.apply(&record), Err(want));
+        assert_eq!(harness.image(), &before);
     };
     refuse(
         Record::LevelRaised {

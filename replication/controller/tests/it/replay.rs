@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use controller::request::{
-    ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode, MorePartitions,
+    ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode, NewPartitions,
     NewTopic, QuotaAlteration, TopicReference,
 };
 use controller::{Image, Record, Reply, Request, Settings, snapshot};
 use proptest::prelude::*;
 use types::{NodeId, TopicName};
 
-use crate::support::{Machine, NOW, id, registration};
+use crate::support::{Harness, NOW, id, registration};
 
 fn names() -> impl Strategy<Value = TopicName> {
     let texts = vec!["a", "b", "a.b", "a_b", "c-d", "x_y", "x.y"];
@@ -101,7 +101,7 @@ fn quota_alterations() -> impl Strategy<Value = QuotaAlteration> {
 }
 
 fn requests() -> impl Strategy<Value = Request> {
-    let more = (names(), -1..8_i32).prop_map(|(topic, partition_count)| MorePartitions {
+    let more = (names(), -1..8_i32).prop_map(|(topic, partition_count)| NewPartitions {
         topic,
         partition_count,
         assignments: None,
@@ -127,7 +127,7 @@ fn requests() -> impl Strategy<Value = Request> {
 
 /// Checks the image invariants that are visible through the public interface.
 fn check(image: &Image) {
-    let mut lives = BTreeSet::new();
+    let mut incarnations = BTreeSet::new();
     let mut count = 0;
     for topic in image.topics() {
         assert_eq!(image.topic(topic.id), Some(topic));
@@ -135,7 +135,7 @@ fn check(image: &Image) {
         assert!(!topic.partitions.is_empty());
         for partition in &topic.partitions {
             for replica in &partition.replicas {
-                assert!(lives.insert(replica.incarnation));
+                assert!(incarnations.insert(replica.incarnation));
                 assert!(replica.incarnation < image.next_incarnation());
             }
             assert!(partition.isr().any(|node| Some(node) == partition.leader));
@@ -155,43 +155,43 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn replay_and_snapshot_give_the_image_that_deciding_gave(
-        asked in proptest::collection::vec(requests(), 1..40),
-        cut in 0..1_000_usize,
+    fn replay_and_snapshots_reproduce_the_image(
+        sequence in proptest::collection::vec(requests(), 1..40),
+        split in 0..1_000_usize,
     ) {
         let settings = Settings { partitions_max: 30, topics_max: 5, ..Settings::default() };
-        let mut machine = Machine::with_brokers(settings, &[1, 2]);
-        let mut lives = BTreeSet::new();
+        let mut harness = Harness::with_brokers(settings, &[1, 2]);
+        let mut incarnations = BTreeSet::new();
         let mut blocks = BTreeSet::new();
-        for request in &asked {
-            let decision = machine.controller.decide(NOW, request);
-            prop_assert_eq!(&decision, &machine.controller.decide(NOW, request));
-            let before = machine.image().next_incarnation();
-            if let Ok(Reply::AllocateProducerIds(block)) = machine.commit(request) {
+        for request in &sequence {
+            let decision = harness.controller.decide(NOW, request);
+            prop_assert_eq!(&decision, &harness.controller.decide(NOW, request));
+            let before = harness.image().next_incarnation();
+            if let Ok(Reply::AllocateProducerIds(block)) = harness.commit(request) {
                 prop_assert!(blocks.insert(block.first));
             }
-            for life in before.0..machine.image().next_incarnation().0 {
-                prop_assert!(lives.insert(life));
+            for incarnation in before.0..harness.image().next_incarnation().0 {
+                prop_assert!(incarnations.insert(incarnation));
             }
-            check(machine.image());
+            check(harness.image());
         }
 
-        let records: Vec<_> = machine.log.iter().map(|b| Record::decode(b).unwrap()).collect();
-        let cut = cut % (records.len() + 1);
+        let records: Vec<_> = harness.log.iter().map(|b| Record::decode(b).unwrap()).collect();
+        let split = split % (records.len() + 1);
         let mut replayed = Image::empty();
-        for record in &records[..cut] {
+        for record in &records[..split] {
             replayed.apply(record).unwrap();
         }
         let bytes = snapshot::encode(&replayed);
         let mut restored = snapshot::decode(&bytes).unwrap();
         prop_assert_eq!(&restored, &replayed);
         prop_assert_eq!(snapshot::encode(&restored), bytes);
-        for record in &records[cut..] {
+        for record in &records[split..] {
             replayed.apply(record).unwrap();
             restored.apply(record).unwrap();
         }
-        prop_assert_eq!(&replayed, machine.image());
-        prop_assert_eq!(&restored, machine.image());
+        prop_assert_eq!(&replayed, harness.image());
+        prop_assert_eq!(&restored, harness.image());
         prop_assert_eq!(replayed.revision(), u64::try_from(records.len()).unwrap());
     }
 }

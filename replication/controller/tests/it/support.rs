@@ -68,12 +68,12 @@ impl ConfigSchema for Schema {
 }
 
 /// A controller with an in-memory log, which stands in for the driver.
-pub(crate) struct Machine {
+pub(crate) struct Harness {
     pub(crate) controller: Controller,
     pub(crate) log: Vec<Vec<u8>>,
 }
 
-impl Machine {
+impl Harness {
     pub(crate) fn empty(settings: Settings) -> Self {
         Self {
             controller: Controller::new(settings, Box::new(Schema), Image::empty()),
@@ -87,11 +87,11 @@ impl Machine {
     }
 
     pub(crate) fn with_brokers(settings: Settings, nodes: &[i32]) -> Self {
-        let mut machine = Self::empty(settings);
+        let mut harness = Self::empty(settings);
         for &node in nodes {
-            machine.register(registration(node)).unwrap();
+            harness.register(registration(node)).unwrap();
         }
-        machine
+        harness
     }
 
     /// Registers a broker as the successor of its current process.
@@ -99,9 +99,9 @@ impl Machine {
         &mut self,
         mut registration: Registration,
     ) -> Result<BrokerEpoch, DecideError> {
-        let present = self.image().broker(registration.node);
-        registration.replaces = present.map(|broker| broker.epoch);
-        registration.run.generation = present.map_or(1, |broker| broker.run.generation + 1);
+        let current = self.image().broker(registration.node);
+        registration.replaces = current.map(|broker| broker.epoch);
+        registration.run.generation = current.map_or(1, |broker| broker.run.generation + 1);
         match self.commit(&Request::RegisterBroker(registration))? {
             Reply::RegisterBroker(epoch) => Ok(epoch),
             other => unreachable!("{other:?}"),

@@ -4,72 +4,72 @@ use controller::request::{DeletedTopic, Mode, NewTopic, TopicReference};
 use controller::{ConfigRefusal, DecideError, Reply, Request, Settings};
 use types::{Incarnation, NodeId, TopicId};
 
-use crate::support::{Machine, NODE, id, name, topic};
+use crate::support::{Harness, NODE, id, name, topic};
 
 #[test]
 fn created_topic_is_led_by_its_first_replica() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let new = NewTopic {
         partition_count: 3,
         replication_factor: 1,
         configs: vec![("retention.ms".to_owned(), "5".to_owned())],
         ..topic(1, "orders")
     };
-    machine.create(new).unwrap();
-    let created = machine.image().topic_named("orders").unwrap();
+    harness.create(new).unwrap();
+    let created = harness.image().topic_named("orders").unwrap();
     assert_eq!(created.id, id(1));
     assert_eq!(created.partitions.len(), 3);
     assert_eq!(created.configs["retention.ms"], "5");
-    for (place, partition) in (0..).zip(&created.partitions) {
-        assert_eq!(partition.replicas[0].incarnation, Incarnation(place));
+    for (index, partition) in (0..).zip(&created.partitions) {
+        assert_eq!(partition.replicas[0].incarnation, Incarnation(index));
         assert_eq!(partition.leader, Some(NODE));
         assert!(partition.isr().eq([NODE]));
         assert_eq!(partition.leader_epoch.get(), 0);
     }
-    assert_eq!(machine.image().partition_count(), 3);
+    assert_eq!(harness.image().partition_count(), 3);
 }
 
 #[test]
-fn counts_of_minus_one_take_the_defaults() {
+fn counts_of_minus_one_use_the_defaults() {
     let settings = Settings {
         default_partitions: 4,
         ..Settings::default()
     };
-    let mut machine = Machine::with_brokers(settings, &[1]);
-    machine.create(topic(1, "a")).unwrap();
-    let created = machine.image().topic_named("a").unwrap();
+    let mut harness = Harness::with_brokers(settings, &[1]);
+    harness.create(topic(1, "a")).unwrap();
+    let created = harness.image().topic_named("a").unwrap();
     assert_eq!(created.partitions.len(), 4);
     assert_eq!(created.replication_factor(), 1);
 }
 
 #[test]
-fn names_that_are_taken_or_look_alike_are_refused() {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a.b")).unwrap();
+fn existing_and_colliding_names_are_rejected() {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a.b")).unwrap();
     assert_eq!(
-        machine.create(topic(2, "a.b")),
+        harness.create(topic(2, "a.b")),
         Err(DecideError::TopicExists { name: name("a.b") })
     );
     assert_eq!(
-        machine.create(topic(2, "a_b")),
+        harness.create(topic(2, "a_b")),
         Err(DecideError::NameCollision {
             name: name("a_b"),
             existing: name("a.b")
         })
     );
-    machine.create(topic(2, "ab")).unwrap();
-    machine.create(topic(3, "a-b")).unwrap();
+    harness.create(topic(2, "ab")).unwrap();
+    harness.create(topic(3, "a-b")).unwrap();
 }
 
 #[test]
 fn a_name_is_free_again_after_deletion() {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a.b")).unwrap();
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a.b")).unwrap();
     let gone = vec![TopicReference::Id(id(1))];
-    machine.commit(&Request::DeleteTopics(gone)).unwrap();
-    assert_eq!(machine.image().partition_count(), 0);
-    machine.create(topic(2, "a_b")).unwrap();
-    let created = machine.image().topic_named("a_b").unwrap();
+    harness.commit(&Request::DeleteTopics(gone)).unwrap();
+    assert_eq!(harness.image().partition_count(), 0);
+    harness.create(topic(2, "a_b")).unwrap();
+    let created = harness.image().topic_named("a_b").unwrap();
     assert_eq!(
         created.partitions[0].replicas[0].incarnation,
         Incarnation(1)
@@ -77,24 +77,24 @@ fn a_name_is_free_again_after_deletion() {
 }
 
 #[test]
-fn ids_that_are_taken_or_zero_are_refused() {
-    let mut machine = Machine::new();
-    machine.create(topic(1, "a")).unwrap();
+fn existing_and_zero_ids_are_rejected() {
+    let mut harness = Harness::new();
+    harness.create(topic(1, "a")).unwrap();
     for taken in [id(1), TopicId::ZERO] {
         let new = NewTopic {
             id: taken,
             ..topic(2, "b")
         };
         assert_eq!(
-            machine.create(new),
+            harness.create(new),
             Err(DecideError::TopicIdTaken { id: taken })
         );
     }
 }
 
 #[test]
-fn impossible_counts_are_refused_replication_factor_first() {
-    let mut machine = Machine::new();
+fn invalid_counts_are_rejected_replication_factor_first() {
+    let mut harness = Harness::new();
     let cases = [
         (0, 1, DecideError::PartitionCountNotPositive { count: 0 }),
         (-2, 1, DecideError::PartitionCountNotPositive { count: -2 }),
@@ -128,13 +128,13 @@ fn impossible_counts_are_refused_replication_factor_first() {
             replication_factor,
             ..topic(1, "a")
         };
-        assert_eq!(machine.create(new), Err(error));
+        assert_eq!(harness.create(new), Err(error));
     }
 }
 
 #[test]
-fn assignments_by_hand_are_checked() {
-    let mut machine = Machine::with_brokers(Settings::default(), &[1, 2]);
+fn manual_assignments_are_validated() {
+    let mut harness = Harness::with_brokers(Settings::default(), &[1, 2]);
     let on = |nodes: &[i32]| -> Vec<NodeId> { nodes.iter().map(|&node| NodeId(node)).collect() };
     let cases = [
         (vec![(1, on(&[1]))], DecideError::AssignmentsNotConsecutive),
@@ -166,7 +166,7 @@ fn assignments_by_hand_are_checked() {
             assignments,
             ..topic(1, "a")
         };
-        assert_eq!(machine.create(new), Err(error));
+        assert_eq!(harness.create(new), Err(error));
     }
     let good = NewTopic {
         assignments: vec![(1, on(&[1, 2])), (0, on(&[2, 1]))],
@@ -177,18 +177,18 @@ fn assignments_by_hand_are_checked() {
         ..good.clone()
     };
     assert_eq!(
-        machine.create(counted),
-        Err(DecideError::CountsBesideAssignments)
+        harness.create(counted),
+        Err(DecideError::CountsWithAssignments)
     );
-    machine.create(good).unwrap();
-    let created = machine.image().topic_named("a").unwrap();
+    harness.create(good).unwrap();
+    let created = harness.image().topic_named("a").unwrap();
     assert_eq!(created.partitions[0].leader, Some(NodeId(2)));
     assert!(created.partitions[1].isr().eq(on(&[1, 2])));
 }
 
 #[test]
 fn configs_are_checked_by_the_schema() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let with = |configs: &[(&str, &str)]| NewTopic {
         configs: configs
             .iter()
@@ -203,16 +203,16 @@ fn configs_are_checked_by_the_schema() {
         })
     };
     assert_eq!(
-        machine.create(with(&[("no.such", "1")])),
+        harness.create(with(&[("no.such", "1")])),
         refused("no.such", ConfigRefusal::Unknown { nearest: None })
     );
     assert_eq!(
-        machine.create(with(&[("retention.ms", "soon")])),
+        harness.create(with(&[("retention.ms", "soon")])),
         refused("retention.ms", ConfigRefusal::NotANumber { bits: 64 })
     );
     let long = "1".repeat(1025);
     assert_eq!(
-        machine.create(with(&[("retention.ms", &long)])),
+        harness.create(with(&[("retention.ms", &long)])),
         refused(
             "retention.ms",
             ConfigRefusal::TooLong {
@@ -222,7 +222,7 @@ fn configs_are_checked_by_the_schema() {
         )
     );
     assert_eq!(
-        machine.create(with(&[("retention.ms", "1"), ("retention.ms", "1")])),
+        harness.create(with(&[("retention.ms", "1"), ("retention.ms", "1")])),
         Err(DecideError::DuplicateConfig {
             name: "retention.ms".to_owned()
         })
@@ -230,8 +230,8 @@ fn configs_are_checked_by_the_schema() {
 }
 
 #[test]
-fn items_of_one_request_see_each_other() {
-    let mut machine = Machine::new();
+fn items_are_validated_against_earlier_items_of_the_request() {
+    let mut harness = Harness::new();
     let topics = vec![
         topic(1, "a.b"),
         topic(2, "a_b"),
@@ -241,82 +241,82 @@ fn items_of_one_request_see_each_other() {
         topic(5, "e"),
     ];
     let mode = Mode::Commit;
-    let reply = machine
+    let reply = harness
         .commit(&Request::CreateTopics { topics, mode })
         .unwrap();
     let Reply::CreateTopics(results) = reply else {
         unreachable!("{reply:?}")
     };
-    let twice = DecideError::DuplicateItem {
+    let repeated = DecideError::DuplicateItem {
         name: "d".to_owned(),
     };
     assert!(results[0].is_ok());
     assert!(matches!(results[1], Err(DecideError::NameCollision { .. })));
     assert!(matches!(results[2], Err(DecideError::TopicIdTaken { .. })));
-    assert_eq!(results[3], Err(twice.clone()));
-    assert_eq!(results[4], Err(twice));
+    assert_eq!(results[3], Err(repeated.clone()));
+    assert_eq!(results[4], Err(repeated));
     assert!(results[5].is_ok());
-    let names: Vec<_> = machine.image().topics().map(|t| t.name.as_str()).collect();
+    let names: Vec<_> = harness.image().topics().map(|t| t.name.as_str()).collect();
     assert_eq!(names, ["a.b", "e"]);
 }
 
 #[test]
-fn validation_answers_alike_and_writes_nothing() {
-    let machine = Machine::new();
+fn validate_only_returns_the_same_reply_and_writes_nothing() {
+    let harness = Harness::new();
     let request = |mode| Request::CreateTopics {
         topics: vec![topic(1, "a"), topic(2, "a.b"), topic(3, "a_b")],
         mode,
     };
     let decide = |mode| {
-        machine
+        harness
             .controller
             .decide(crate::support::NOW, &request(mode))
             .unwrap()
     };
-    let (judged, done) = (decide(Mode::ValidateOnly), decide(Mode::Commit));
-    assert_eq!(judged.reply, done.reply);
-    assert_eq!(judged.records, []);
+    let (validated, done) = (decide(Mode::ValidateOnly), decide(Mode::Commit));
+    assert_eq!(validated.reply, done.reply);
+    assert_eq!(validated.records, []);
     assert_eq!(done.records.len(), 2);
 }
 
 #[test]
-fn bounds_of_request_topic_count_and_cluster_hold() {
+fn request_and_cluster_limits_are_enforced() {
     let settings = Settings {
         topics_max: 2,
         partitions_max: 10,
         request_partitions_max: 8,
         ..Settings::default()
     };
-    let mut machine = Machine::with_brokers(settings, &[1]);
+    let mut harness = Harness::with_brokers(settings, &[1]);
     let sized = |number, text: &str, partition_count| NewTopic {
         partition_count,
         ..topic(number, text)
     };
     assert_eq!(
-        machine.create(sized(1, "a", 9)),
+        harness.create(sized(1, "a", 9)),
         Err(DecideError::RequestTooLarge { want: 9, max: 8 })
     );
-    machine.create(sized(1, "a", 8)).unwrap();
+    harness.create(sized(1, "a", 8)).unwrap();
     assert_eq!(
-        machine.create(sized(2, "b", 3)),
+        harness.create(sized(2, "b", 3)),
         Err(DecideError::TooManyPartitions {
             have: 8,
             add: 3,
             max: 10
         })
     );
-    machine.create(sized(2, "b", 1)).unwrap();
+    harness.create(sized(2, "b", 1)).unwrap();
     assert_eq!(
-        machine.create(sized(3, "c", 1)),
+        harness.create(sized(3, "c", 1)),
         Err(DecideError::TooManyTopics { max: 2 })
     );
 }
 
 #[test]
-fn deletion_takes_names_and_ids_but_no_topic_twice() {
-    let mut machine = Machine::new();
+fn deletion_accepts_names_and_ids_but_rejects_duplicates() {
+    let mut harness = Harness::new();
     for (number, text) in [(1, "a"), (2, "b"), (3, "c")] {
-        machine.create(topic(number, text)).unwrap();
+        harness.create(topic(number, text)).unwrap();
     }
     let request = Request::DeleteTopics(vec![
         TopicReference::Name(name("a")),
@@ -326,14 +326,14 @@ fn deletion_takes_names_and_ids_but_no_topic_twice() {
         TopicReference::Name(name("nope")),
         TopicReference::Id(id(9)),
     ]);
-    let reply = machine.commit(&request).unwrap();
+    let reply = harness.commit(&request).unwrap();
     let deleted = |number, text: &str| {
         Ok(DeletedTopic {
             id: id(number),
             name: name(text),
         })
     };
-    let twice = DecideError::DuplicateItem {
+    let repeated = DecideError::DuplicateItem {
         name: "c".to_owned(),
     };
     assert_eq!(
@@ -341,27 +341,27 @@ fn deletion_takes_names_and_ids_but_no_topic_twice() {
         Reply::DeleteTopics(vec![
             deleted(1, "a"),
             deleted(2, "b"),
-            Err(twice.clone()),
-            Err(twice),
+            Err(repeated.clone()),
+            Err(repeated),
             Err(DecideError::UnknownTopicName { name: name("nope") }),
             Err(DecideError::UnknownTopicId { id: id(9) }),
         ])
     );
-    assert_eq!(machine.image().topic_count(), 1);
+    assert_eq!(harness.image().topic_count(), 1);
 }
 
 #[test]
-fn every_broker_holds_and_leads_as_much_as_another_or_one_more() {
-    let mut machine = Machine::with_brokers(Settings::default(), &[1, 2, 3]);
+fn replicas_and_leaders_are_balanced_across_brokers() {
+    let mut harness = Harness::with_brokers(Settings::default(), &[1, 2, 3]);
     let new = |number, text: &str| NewTopic {
         partition_count: 4,
         replication_factor: 2,
         ..topic(number, text)
     };
-    machine.create(new(1, "a")).unwrap();
-    machine.create(new(2, "b")).unwrap();
+    harness.create(new(1, "a")).unwrap();
+    harness.create(new(2, "b")).unwrap();
     let held = |node: i32| {
-        let partitions = machine.image().topics().flat_map(|topic| &topic.partitions);
+        let partitions = harness.image().topics().flat_map(|topic| &topic.partitions);
         let held = partitions.filter(|it| it.replica(NodeId(node)).is_some());
         let held: Vec<_> = held.collect();
         let led = held.iter().filter(|it| it.leader == Some(NodeId(node)));
@@ -372,12 +372,12 @@ fn every_broker_holds_and_leads_as_much_as_another_or_one_more() {
 
 #[test]
 fn topics_are_listed_by_name_from_any_start() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     for (number, text) in [(1, "b"), (2, "a"), (3, "c")] {
-        machine.create(topic(number, text)).unwrap();
+        harness.create(topic(number, text)).unwrap();
     }
     let from = |first| -> Vec<_> {
-        let topics = machine.image().topics_from(first);
+        let topics = harness.image().topics_from(first);
         topics.map(|topic| topic.name.to_string()).collect()
     };
     assert_eq!(from(""), ["a", "b", "c"]);

@@ -4,7 +4,7 @@ use raft::eraftpb::{Message, MessageType};
 use types::quorum::EntryId;
 
 use super::Member;
-use crate::convert::{NOBODY, entry_id};
+use crate::convert::{NO_MEMBER, entry_id};
 use crate::error::MessageError;
 use crate::mutants::{Mutant, is_on};
 use crate::vote_guard::log_end;
@@ -29,10 +29,10 @@ impl Member {
             return Err(if message.commit > last {
                 MessageError::Diverged { index: last }
             } else {
-                MessageError::Implausible("a leader of another quorum")
+                MessageError::Invalid("the leader belongs to another quorum")
             });
         }
-        if let Some(index) = self.contradiction(message) {
+        if let Some(index) = self.find_conflict(message) {
             return Err(MessageError::Diverged { index });
         }
         if self.has_lost_entries(message) {
@@ -44,7 +44,7 @@ impl Member {
     }
 
     /// Returns the index of an entry that is committed here and that the leader does not have.
-    fn contradiction(&self, message: &Message) -> Option<u64> {
+    fn find_conflict(&self, message: &Message) -> Option<u64> {
         let log = &self.raw.raft.raft_log;
         let (committed, committed_term) = log.commit_info();
         let snapshot = message.get_snapshot().get_metadata();
@@ -84,11 +84,11 @@ impl Member {
         if is_on(Mutant::LostEntriesNotReported) {
             return;
         }
-        self.votes.note_committed(EntryId {
+        self.votes.record_committed(EntryId {
             term: heartbeat.term,
             index: heartbeat.commit,
         });
-        self.raw.raft.become_follower(heartbeat.term + 1, NOBODY);
+        self.raw.raft.become_follower(heartbeat.term + 1, NO_MEMBER);
     }
 
     /// Prevents a message from electing a candidate that may lack committed entries. Returns `None`

@@ -7,12 +7,12 @@ use types::quorum::{EntryId, EntryKind, LogContent, Snapshot};
 
 use super::{Member, Unsynced};
 use crate::convert::{
-    NOBODY, change_of, entry_data, entry_from_library, entry_id, entry_kind,
-    hard_state_from_library, membership_from_library,
+    NO_MEMBER, change_of, entry_data, entry_from_raft, entry_id, entry_kind, hard_state_from_raft,
+    membership_from_raft,
 };
 use crate::message;
 use crate::mutants::{Mutant, is_on};
-use crate::output::{Mark, Output, Write};
+use crate::output::{Output, Write, WriteId};
 
 /// A summary of the write for one `Ready`.
 struct Written {
@@ -31,9 +31,9 @@ fn snapshot_end(snapshot: &eraftpb::Snapshot) -> EntryId {
 }
 
 impl Member {
-    pub(super) fn take(&mut self, mut ready: Ready) {
-        let (mark, needs_sync) = (Mark(ready.number()), ready.must_sync());
-        let at_once = ready.take_messages();
+    pub(super) fn process_ready(&mut self, mut ready: Ready) {
+        let (write_id, needs_sync) = (WriteId(ready.number()), ready.must_sync());
+        let immediate = ready.take_messages();
         let mut held = ready.take_persisted_messages();
         let mut committed = ready.take_committed_entries();
         for read in ready.take_read_states() {
@@ -45,16 +45,16 @@ impl Member {
         // A leader's messages are sent immediately, unless it elected itself and its vote is not
         // synced yet.
         if written.is_vote || self.is_vote_unsynced() {
-            held.extend(at_once);
+            held.extend(immediate);
         } else {
-            self.send(at_once);
+            self.send(immediate);
         }
         if is_on(Mutant::AnswerBeforeSync) {
             self.send(std::mem::take(&mut held));
         }
         if needs_sync {
             self.unsynced.push_back(Unsynced {
-                mark,
+                write_id,
                 is_vote: written.is_vote,
                 installs: written.installs,
                 messages: held,
@@ -62,7 +62,7 @@ impl Member {
         } else if let Some(last) = self.unsynced.back_mut() {
             last.messages.extend(held);
         } else {
-            self.raw.on_persist_ready(mark.0);
+            self.raw.on_persist_ready(write_id.0);
             self.send(held);
         }
 
@@ -77,24 +77,24 @@ impl Member {
 
     /// Updates the in-memory log and emits the corresponding write.
     fn write(&mut self, ready: &Ready) -> Written {
-        let mark = Mark(ready.number());
+        let write_id = WriteId(ready.number());
         let log = self.raw.mut_store();
         let before = log.hard_state().clone();
         let hard_state = ready.hs().cloned().unwrap_or_else(|| before.clone());
         let is_vote = (hard_state.term, hard_state.vote) != (before.term, before.vote);
         let is_changed = hard_state != before;
         log.set_hard_state(hard_state.clone());
-        let mut hard_state = hard_state_from_library(&hard_state);
+        let mut hard_state = hard_state_from_raft(&hard_state);
         if is_on(Mutant::CommitNotWritten) {
             hard_state.commit = 0;
         }
-        let entries: Vec<_> = ready.entries().iter().map(entry_from_library).collect();
+        let entries: Vec<_> = ready.entries().iter().map(entry_from_raft).collect();
 
         let snapshot = ready.snapshot();
         let installs = (!snapshot.is_empty()).then(|| snapshot_end(snapshot));
         if let Some(last) = installs {
-            log.begin_behind(last);
-            self.membership = membership_from_library(snapshot.get_metadata().get_conf_state());
+            log.reset_to_snapshot(last);
+            self.membership = membership_from_raft(snapshot.get_metadata().get_conf_state());
             let content = LogContent {
                 hard_state,
                 snapshot: Snapshot {
@@ -104,12 +104,12 @@ impl Member {
                 },
                 entries: entries.clone(),
             };
-            self.outputs.push(Output::Install(mark, content));
+            self.outputs.push(Output::Install(write_id, content));
         } else if ready.must_sync() || is_changed {
             // The commit index is written in order too. A member that forgot about a committed
             // membership change could be elected by the former voters.
             self.outputs.push(Output::Write(Write {
-                mark,
+                write_id,
                 needs_sync: ready.must_sync(),
                 hard_state,
                 entries: entries.clone(),
@@ -128,7 +128,7 @@ impl Member {
             self.add_commit(&mut message);
             let to = message.to;
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                self.snapshots.note_sent(to, self.now);
+                self.snapshots.record_sent(to, self.now);
             }
             if let (Some(to), Some(bytes)) = (VoterId::from_number(to), message::encode(&message)) {
                 self.outputs.push(Output::Send(to, bytes));
@@ -144,7 +144,7 @@ impl Member {
             let data = match entry_kind(entry) {
                 EntryKind::Data => entry_data(entry).to_vec(),
                 EntryKind::Membership => {
-                    self.change_members(entry);
+                    self.apply_membership_change(entry);
                     Vec::new()
                 }
             };
@@ -158,38 +158,38 @@ impl Member {
             && !is_on(Mutant::RemovedLeaderStays)
         {
             let term = self.raw.raft.term;
-            self.raw.raft.become_follower(term, NOBODY);
+            self.raw.raft.become_follower(term, NO_MEMBER);
         }
     }
 
-    fn change_members(&mut self, entry: &Entry) {
+    fn apply_membership_change(&mut self, entry: &Entry) {
         // An invalid change is a no-op on every member.
         let changed = change_of(entry).and_then(|change| self.raw.apply_conf_change(&change).ok());
         if let Some(members) = changed {
-            self.membership = membership_from_library(&members);
+            self.membership = membership_from_raft(&members);
             let is_early = is_on(Mutant::FormerVotersLetGoEarly);
             let last = if is_early { 0 } else { self.last().index };
-            self.members_told_behind = Some(last);
+            self.unreported_change = Some(last);
         }
     }
 
     /// Proposes an empty entry after a membership change. A majority that has stored this entry
     /// knows that the change is committed, and no longer needs the votes of removed members.
     /// Returns whether an entry was proposed.
-    pub(super) fn confirm_members(&mut self) -> bool {
+    pub(super) fn confirm_membership(&mut self) -> bool {
         let last = self.last().index;
-        let is_followed = self.members_told_behind.is_none_or(|behind| last > behind);
+        let is_followed = self.unreported_change.is_none_or(|index| last > index);
         !is_followed
             && self.leads_unsynced()
             && self.membership.outgoing.is_empty()
             && self.raw.propose(Vec::new(), Vec::new()).is_ok()
     }
 
-    pub(super) fn tell_members(&mut self) {
+    pub(super) fn report_membership(&mut self) {
         let applied = self.applied();
-        let is_known = |behind: u64| applied.term == self.raw.raft.term && applied.index > behind;
-        if self.members_told_behind.is_some_and(is_known) && self.membership.outgoing.is_empty() {
-            self.members_told_behind = None;
+        let is_known = |index: u64| applied.term == self.raw.raft.term && applied.index > index;
+        if self.unreported_change.is_some_and(is_known) && self.membership.outgoing.is_empty() {
+            self.unreported_change = None;
             self.outputs.push(Output::Members(self.membership.clone()));
         }
     }
@@ -208,13 +208,14 @@ impl Member {
     }
 
     /// Starts an early election, and schedules retries for a short time until there is a leader.
-    pub(super) fn stand_early(&mut self) {
+    pub(super) fn campaign_early(&mut self) {
         let raft = &self.raw.raft;
-        let is_needed =
-            raft.leader_id == NOBODY && raft.promotable() && self.now <= self.early_elections_until;
-        self.early_election = is_needed.then(|| self.now + 2 + self.number() % 5);
+        let is_needed = raft.leader_id == NO_MEMBER
+            && raft.promotable()
+            && self.now <= self.early_elections_until;
+        self.early_election = is_needed.then(|| self.now + 2 + self.jitter() % 5);
         if is_needed {
-            let _stood = self.raw.campaign();
+            let _campaigned = self.raw.campaign();
         }
     }
 
@@ -237,7 +238,7 @@ impl Member {
     }
 
     /// Returns whether this member is the leader and has applied all entries from previous terms.
-    pub(super) fn has_applied_former_terms(&self) -> bool {
+    pub(super) fn has_applied_previous_terms(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let next = log.applied + 1;
         self.leads_unsynced()
@@ -261,7 +262,7 @@ impl Member {
 
     /// Returns a deterministic pseudo-random number that depends on the member and the term
     /// (splitmix64).
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn jitter(&self) -> u64 {
         let mixed = self.id.get() ^ self.raw.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

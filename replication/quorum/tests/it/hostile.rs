@@ -5,7 +5,7 @@ use types::VoterId;
 use types::quorum::{LogContent, Membership};
 
 use crate::support::{Cluster, founded_by, voter, voters};
-use chance::Chance;
+use rng::Rng;
 
 /// The position of the checksum in a message.
 const CRC: std::ops::Range<usize> = 4..8;
@@ -37,19 +37,19 @@ fn messages() -> Vec<(VoterId, VoterId, Vec<u8>)> {
     member.read().unwrap();
     let change = quorum::Change::AddLearner(voter(4));
     member.change(&[change]).unwrap();
-    let newcomer = Member::open(voter(4), LogContent::default());
-    cluster.members.insert(voter(4), newcomer);
+    let new_member = Member::open(voter(4), LogContent::default());
+    cluster.members.insert(voter(4), new_member);
     cluster.settle(leader);
     cluster.tick(10);
     let other = voter(if leader == voter(1) { 2 } else { 1 });
     let member = cluster.members.get_mut(&leader).unwrap();
-    member.hand_over(other);
+    member.transfer_leadership(other);
     cluster.settle(leader);
     cluster.sent
 }
 
 #[test]
-fn cut_and_changed_messages_are_errors() {
+fn truncated_and_corrupt_messages_are_rejected() {
     let messages = messages();
     let mut kinds: Vec<u8> = messages.iter().map(|(.., bytes)| bytes[1]).collect();
     kinds.sort_unstable();
@@ -69,7 +69,7 @@ fn cut_and_changed_messages_are_errors() {
 }
 
 #[test]
-fn a_message_for_the_directory_before_is_refused() {
+fn a_message_for_a_replaced_directory_is_rejected() {
     let (from, to, message) = messages().swap_remove(0);
     let mut member = Member::open(voter(9), LogContent::default());
     let wrong = MessageError::Misdirected {
@@ -80,7 +80,7 @@ fn a_message_for_the_directory_before_is_refused() {
 }
 
 #[test]
-fn a_message_of_another_version_or_too_large_is_refused() {
+fn unknown_versions_and_oversized_messages_are_rejected() {
     let mut member = Member::open(voter(1), founded_by(three_voters()));
     let mut message = vec![0; 64];
     message[0] = 2;
@@ -92,42 +92,45 @@ fn a_message_of_another_version_or_too_large_is_refused() {
 }
 
 /// Replaces random fields of a message with edge-case values, and fixes the checksum.
-fn distort(message: &mut Vec<u8>, to: VoterId, chance: &mut Chance) {
+fn mutate(message: &mut Vec<u8>, to: VoterId, rng: &mut Rng) {
     let numbers = message.len() / 8;
-    for _ in 0..chance.within(0..4) {
-        let place = chance.pick_of(0..numbers).unwrap() * 8;
-        let number = match chance.within(0..6) {
-            0 => chance.within(0..8),
-            1 => (1 << 62) - chance.within(0..2),
+    for _ in 0..rng.within(0..4) {
+        let position = rng.pick_of(0..numbers).unwrap() * 8;
+        let number = match rng.within(0..6) {
+            0 => rng.within(0..8),
+            1 => (1 << 62) - rng.within(0..2),
             2 => u64::MAX,
-            3 => chance.within(1..6) << 32,
-            4 => chance.bits(),
-            _ => u64::from_le_bytes(message[place..place + 8].try_into().unwrap()).wrapping_add(1),
+            3 => rng.within(1..6) << 32,
+            4 => rng.bits(),
+            _ => u64::from_le_bytes(message[position..position + 8].try_into().unwrap())
+                .wrapping_add(1),
         };
-        message[place..place + 8].copy_from_slice(&number.to_le_bytes());
+        message[position..position + 8].copy_from_slice(&number.to_le_bytes());
     }
-    if chance.percent(5) {
-        message.truncate(chance.pick_of(8..=message.len()).unwrap());
+    if rng.percent(5) {
+        message.truncate(rng.pick_of(8..=message.len()).unwrap());
     }
     // Keep the version and the receiver valid, or the message would be rejected immediately.
     // Sometimes change the type.
     message[0] = 1;
-    if chance.percent(30) {
-        message[1] = u8::try_from(chance.within(1..11)).unwrap();
+    if rng.percent(30) {
+        message[1] = u8::try_from(rng.within(1..11)).unwrap();
     }
-    if let Some(place) = message.get_mut(8..16) {
-        place.copy_from_slice(&to.get().to_le_bytes());
+    if let Some(position) = message.get_mut(8..16) {
+        position.copy_from_slice(&to.get().to_le_bytes());
     }
     seal(message);
 }
 
 /// Completes most of a member's writes, to simulate a slow disk, and discards its other outputs.
-fn carry_out(member: &mut Member, chance: &mut Chance) {
+fn execute_outputs(member: &mut Member, rng: &mut Rng) {
     let mut outputs = member.outputs();
     while let Some(output) = outputs.pop() {
         match output {
-            Output::Write(Write { mark, .. }) | Output::Install(mark, _) if chance.percent(80) => {
-                member.persisted(mark);
+            Output::Write(Write { write_id, .. }) | Output::Install(write_id, _)
+                if rng.percent(80) =>
+            {
+                member.persisted(write_id);
                 outputs.extend(member.outputs());
             }
             _ => {}
@@ -136,23 +139,23 @@ fn carry_out(member: &mut Member, chance: &mut Chance) {
 }
 
 #[test]
-fn no_message_ends_a_member_whatever_it_says() {
+fn mutated_messages_never_panic() {
     let messages = messages();
-    let (mut leaders, mut taken) = (0, 0);
+    let (mut leaders, mut accepted) = (0, 0);
     for seed in 0..3_000 {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let (id, content) = match seed % 3 {
             0 => (voter(1), founded_by(three_voters())),
             1 => (voter(4), LogContent::default()),
             _ => (voter(1), LogContent::founded_by(voter(1))),
         };
         let mut member = Member::open(id, content);
-        for _ in 0..chance.within(10..100) {
-            let (from, _, message) = chance.pick_of(&messages).unwrap();
+        for _ in 0..rng.within(10..100) {
+            let (from, _, message) = rng.pick_of(&messages).unwrap();
             let mut message = message.clone();
-            distort(&mut message, id, &mut chance);
-            taken += u64::from(member.receive(*from, &message).is_ok());
-            if chance.percent(20) {
+            mutate(&mut message, id, &mut rng);
+            accepted += u64::from(member.receive(*from, &message).is_ok());
+            if rng.percent(20) {
                 member.tick();
             }
             if member.role() == Role::Leader {
@@ -160,8 +163,8 @@ fn no_message_ends_a_member_whatever_it_says() {
                 // The proposal may be rejected.
                 let _proposed = member.propose(vec![1]);
             }
-            carry_out(&mut member, &mut chance);
+            execute_outputs(&mut member, &mut rng);
         }
     }
-    assert!(leaders > 1_000 && taken > 10_000, "{leaders} {taken}");
+    assert!(leaders > 1_000 && accepted > 10_000, "{leaders} {accepted}");
 }

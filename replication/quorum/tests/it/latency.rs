@@ -26,27 +26,27 @@ impl Network {
         {
             if let Some(member) = self.members.get_mut(&to) {
                 member.receive(from, &message).unwrap();
-                self.carry_out(to);
+                self.execute_outputs(to);
             }
         }
         for id in self.members.keys().copied().collect::<Vec<_>>() {
             self.members.get_mut(&id).unwrap().tick();
-            self.carry_out(id);
+            self.execute_outputs(id);
         }
     }
 
-    fn carry_out(&mut self, id: VoterId) {
+    fn execute_outputs(&mut self, id: VoterId) {
         let member = self.members.get_mut(&id).unwrap();
         let mut outputs = VecDeque::from(member.outputs());
         while let Some(output) = outputs.pop_front() {
             match output {
-                Output::Write(Write { mark, .. }) => {
-                    member.persisted(mark);
+                Output::Write(Write { write_id, .. }) => {
+                    member.persisted(write_id);
                     outputs.extend(member.outputs());
                 }
                 Output::Send(to, message) => {
-                    let arrival = self.now + LATENCY_TICKS;
-                    self.in_flight.push_back((arrival, id, to, message));
+                    let due = self.now + LATENCY_TICKS;
+                    self.in_flight.push_back((due, id, to, message));
                 }
                 _ => {}
             }
@@ -77,7 +77,7 @@ fn a_dead_leader_is_replaced_though_a_round_trip_is_longer_than_an_early_electio
         network.members.remove(&dead);
         network.in_flight.clear();
         for member in network.members.values_mut() {
-            member.refused(dead);
+            member.on_connection_refused(dead);
         }
         assert!(network.elect().is_some(), "voters from {first}");
     }

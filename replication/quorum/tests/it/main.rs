@@ -2,10 +2,10 @@
 
 #![expect(
     clippy::unwrap_used,
-    reason = "a test stops where it fails, its helpers too"
+    reason = "tests and their helpers panic on failure"
 )]
 
-mod founding;
+mod bootstrap;
 mod hostile;
 mod latency;
 mod restored;

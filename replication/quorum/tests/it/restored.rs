@@ -99,7 +99,7 @@ fn a_heartbeat_does_not_commit_entries_that_a_later_leader_replaced() {
 }
 
 #[test]
-fn a_restored_voter_that_has_heard_the_leader_elects_no_log_without_its_commits() {
+fn a_restored_voter_rejects_candidates_behind_a_known_commit_index() {
     let (mut cluster, ids @ [leader, restored, lagging]) = started();
     let copy = commit_on_two(&mut cluster, ids);
     cluster.start(restored, copy);
@@ -157,5 +157,5 @@ fn former_voters_do_not_depose_a_recovered_one() {
     }
     cluster.tick(SETTLE);
     let roles = [recovered, second, third].map(|id| cluster.members[&id].role());
-    assert_eq!(roles, [Role::Leader, Role::Undecided, Role::Undecided]);
+    assert_eq!(roles, [Role::Leader, Role::Leaderless, Role::Leaderless]);
 }

@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     /// The errors from rejected messages, each with its receiver.
     pub(crate) errors: Vec<(VoterId, MessageError)>,
     /// The membership that the leader last reported.
-    pub(crate) told: Option<Membership>,
+    pub(crate) reported: Option<Membership>,
     /// Every message sent, with its sender and receiver.
     pub(crate) sent: Vec<(VoterId, VoterId, Vec<u8>)>,
 }
@@ -53,7 +53,7 @@ impl Cluster {
             disks: BTreeMap::new(),
             errors: Vec::new(),
             committed: BTreeMap::new(),
-            told: None,
+            reported: None,
             sent: Vec::new(),
         };
         for &id in ids {
@@ -91,9 +91,9 @@ impl Cluster {
                     _ => {}
                 }
                 match output {
-                    Output::Write(Write { mark, .. }) | Output::Install(mark, _) => {
+                    Output::Write(Write { write_id, .. }) | Output::Install(write_id, _) => {
                         let member = self.members.get_mut(&id).unwrap();
-                        member.persisted(mark);
+                        member.persisted(write_id);
                         outputs.extend(member.outputs());
                     }
                     Output::Send(to, message) => {
@@ -107,7 +107,7 @@ impl Cluster {
                     Output::Commit(_, data) if !data.is_empty() => {
                         self.committed.entry(id).or_default().push(data);
                     }
-                    Output::Members(members) => self.told = Some(members),
+                    Output::Members(members) => self.reported = Some(members),
                     Output::Commit(..) | Output::Read { .. } => {}
                 }
             }

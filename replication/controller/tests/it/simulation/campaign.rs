@@ -5,19 +5,19 @@ use crate::simulation::world::World;
 const SEEDS: std::ops::Range<u64> = 0..100;
 const STEPS: usize = 2_000;
 
-fn live(seed: u64) -> World {
+fn run(seed: u64) -> World {
     println!("seed {seed}"); // The test harness shows this only if the run fails.
     let mut world = World::new(seed);
-    world.live(STEPS);
+    world.run(STEPS);
     world.heal();
     world
 }
 
 #[test]
-fn no_life_breaks_a_promise() {
+fn no_run_violates_an_invariant() {
     let mut committed = 0;
     for seed in SEEDS {
-        let world = live(seed);
+        let world = run(seed);
         committed += world.committed.values().map(Vec::len).sum::<usize>();
     }
     assert!(
@@ -27,9 +27,9 @@ fn no_life_breaks_a_promise() {
 }
 
 #[test]
-fn a_life_repeats_by_its_seed() {
-    assert_eq!(live(7).trace(), live(7).trace());
-    assert_ne!(live(7).trace(), live(8).trace());
+fn a_seed_reproduces_its_run() {
+    assert_eq!(run(7).trace(), run(7).trace());
+    assert_ne!(run(7).trace(), run(8).trace());
 }
 
 #[cfg(feature = "mutants")]
@@ -42,22 +42,22 @@ mod mutants {
     const SEEDS_MAX: u64 = 200;
 
     /// Only the cluster simulator, which has clients and an operator, can detect these.
-    const OF_CLUSTERS: &[Mutant] = &[Mutant::RecreatedEpochsRestart];
+    const CLUSTER_ONLY: &[Mutant] = &[Mutant::RecreatedEpochsRestart];
 
-    fn notice(mutant: Mutant) {
+    fn assert_detected(mutant: Mutant) {
         // The chosen mutant is thread-local, so other tests are not affected.
         choose(Some(mutant));
-        let noticed =
-            (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| super::live(seed)).is_err());
+        let detected =
+            (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| super::run(seed)).is_err());
         choose(None);
-        assert!(noticed.is_some(), "{mutant:?} was not noticed");
+        assert!(detected.is_some(), "{mutant:?} was not detected");
     }
 
     #[test]
-    fn every_mutant_is_noticed() {
+    fn every_mutant_is_detected() {
         let mutants = Mutant::ALL.iter().copied();
         mutants
-            .filter(|it| !OF_CLUSTERS.contains(it))
-            .for_each(notice);
+            .filter(|it| !CLUSTER_ONLY.contains(it))
+            .for_each(assert_detected);
     }
 }

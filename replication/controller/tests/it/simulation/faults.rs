@@ -2,9 +2,8 @@
 
 use types::{Incarnation, TopicPartition};
 
-use crate::simulation::log::Log;
-use crate::simulation::node::Disk;
-use crate::simulation::world::{Mail, World};
+use crate::simulation::node::{Disk, Log};
+use crate::simulation::world::{Message, World};
 
 impl World {
     /// Data loss is injected only above level 1, which does not record disks.
@@ -14,7 +13,7 @@ impl World {
             .all(|(_, broker)| broker.level_max > 1)
     }
 
-    pub(crate) fn kill_well(&mut self, node: usize) {
+    pub(crate) fn stop_cleanly(&mut self, node: usize) {
         self.nodes[node].process = None;
         self.nodes[node].disk.logs.values_mut().for_each(Log::sync);
     }
@@ -23,7 +22,7 @@ impl World {
         if self.nodes[node].process.take().is_some() {
             let disk = &mut self.nodes[node].disk;
             for log in disk.logs.values_mut() {
-                log.lose_power(&mut self.chance);
+                log.lose_power(&mut self.rng);
             }
         }
     }
@@ -37,7 +36,7 @@ impl World {
 
     /// Starts a controlled shutdown if the broker is running, and otherwise corrupts one of its
     /// logs.
-    pub(crate) fn trouble(&mut self, node: usize) {
+    pub(crate) fn inject_fault(&mut self, node: usize) {
         if let Some(process) = &mut self.nodes[node].process {
             process.is_stopping = true;
             return;
@@ -47,16 +46,16 @@ impl World {
         }
         let disk = &mut self.nodes[node].disk;
         let logs: Vec<Incarnation> = disk.logs.keys().copied().collect();
-        if let Some(log) = self.chance.pick(&logs) {
+        if let Some(log) = self.rng.pick(&logs) {
             let damaged = disk.logs.get_mut(&log).unwrap();
-            damaged.be_damaged(&mut self.chance);
+            damaged.corrupt(&mut self.rng);
             disk.lost.insert(log);
         }
     }
 
     /// Lets a leader commit what it can and then kills it. The other brokers then learn of the new
     /// leader.
-    pub(crate) fn strike(&mut self, id: TopicPartition) {
+    pub(crate) fn crash_leader(&mut self, id: TopicPartition) {
         let leader = self.image().partition(id).and_then(|it| it.leader);
         let Some(node) = self.nodes.iter().position(|it| Some(it.id) == leader) else {
             return;
@@ -69,18 +68,18 @@ impl World {
     }
 
     /// Crashes a broker, corrupts all of its logs and restarts it immediately.
-    pub(crate) fn accident(&mut self, node: usize) {
+    pub(crate) fn restart_with_data_loss(&mut self, node: usize) {
         if !self.may_lose_data() {
             return;
         }
         self.kill(node);
         let disk = &mut self.nodes[node].disk;
         for (&incarnation, log) in &mut disk.logs {
-            log.be_damaged(&mut self.chance);
+            log.corrupt(&mut self.rng);
             disk.lost.insert(incarnation);
         }
         self.start(node);
-        (0..4).for_each(|_| self.beat(node));
+        (0..4).for_each(|_| self.send_heartbeat(node));
     }
 
     /// Replaces a broker's disk and then restores the original. Finally kills the broker and
@@ -94,8 +93,8 @@ impl World {
             self.wait();
             let blank = Disk::blank(self.next());
             let this = &mut self.nodes[node];
-            let disk = this.shelf.take().unwrap_or(blank);
-            this.shelf = Some(std::mem::replace(&mut this.disk, disk));
+            let disk = this.spare_disk.take().unwrap_or(blank);
+            this.spare_disk = Some(std::mem::replace(&mut this.disk, disk));
             self.start(node);
             self.wait();
             for id in self.partitions() {
@@ -105,11 +104,12 @@ impl World {
         self.kill(node);
         self.wait();
         let id = self.nodes[node].id;
-        let is_late = |mail: &Mail| matches!(mail, Mail::Registration(_, it) if it.node == id);
-        let (late, others): (Vec<_>, _) = self.mail.drain(..).partition(is_late);
-        self.mail = others;
-        for mail in late {
-            self.take(mail);
+        let is_late =
+            |message: &Message| matches!(message, Message::Registration(_, it) if it.node == id);
+        let (late, others): (Vec<_>, _) = self.in_flight.drain(..).partition(is_late);
+        self.in_flight = others;
+        for message in late {
+            self.handle(message);
         }
     }
 
@@ -118,10 +118,10 @@ impl World {
     pub(crate) fn wait(&mut self) {
         for _ in 0..3 {
             for node in 0..self.nodes.len() {
-                self.beat(node);
+                self.send_heartbeat(node);
                 self.catch_up(node);
             }
-            self.pass_time(800);
+            self.advance_time(800);
         }
     }
 }

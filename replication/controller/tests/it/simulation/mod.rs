@@ -6,12 +6,11 @@
 //! committed record is in the log of every later leader. Mutants verify that the checks can fail:
 //! `cargo test -p riverrun-controller --features mutants`.
 
+mod admin;
 mod campaign;
 mod faults;
-mod log;
-mod mail;
+mod invariants;
+mod network;
 mod node;
-mod orders;
-mod promises;
-mod work;
+mod replication;
 mod world;

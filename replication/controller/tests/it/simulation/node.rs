@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use controller::Image;
 use controller::image::{BrokerEpoch, DirectoryId, Partition, Run};
-use controller::request::{FoundLogs, IsrProposal, LogCondition, Registration};
+use controller::request::{IsrProposal, LogCondition, Registration, ReportedLogs};
+use rng::Rng;
 use types::{Incarnation, NodeId, TopicPartition};
-
-use crate::simulation::log::Log;
 
 #[derive(Clone)]
 pub(crate) struct Disk {
@@ -32,7 +31,7 @@ impl Disk {
 }
 
 /// A leader's state for one partition.
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) epoch: i32,
     /// The length of the log when the epoch began.
     pub(crate) start: usize,
@@ -52,7 +51,7 @@ pub(crate) struct Process {
     pub(crate) epoch: Option<BrokerEpoch>,
     /// The process's copy of the committed metadata, which may be stale.
     view: Image,
-    pub(crate) leading: BTreeMap<TopicPartition, Leading>,
+    pub(crate) leading: BTreeMap<TopicPartition, LeaderState>,
     pub(crate) is_stopping: bool,
 }
 
@@ -71,7 +70,7 @@ pub(crate) struct Node {
     pub(crate) rack: Option<String>,
     pub(crate) disk: Disk,
     /// A disk that was replaced, and may be put back.
-    pub(crate) shelf: Option<Disk>,
+    pub(crate) spare_disk: Option<Disk>,
     pub(crate) process: Option<Process>,
 }
 
@@ -100,7 +99,7 @@ impl Node {
             replaces: process.replaces,
             rack: self.rack.clone(),
             directories: vec![self.disk.directory],
-            logs: FoundLogs {
+            logs: ReportedLogs {
                 listed: lost.collect(),
                 others: LogCondition::Intact,
             },
@@ -127,5 +126,62 @@ impl Node {
     /// Returns the broker epoch of the running process, if it has registered.
     pub(crate) fn epoch(&self) -> Option<BrokerEpoch> {
         self.process.as_ref()?.epoch
+    }
+}
+
+/// A record, consisting of its leader epoch and a unique number.
+pub(crate) type LogRecord = (i32, u64);
+
+#[derive(Clone, Default)]
+pub(crate) struct Log {
+    pub(crate) records: Vec<LogRecord>,
+    /// The number of records that survive a power failure.
+    pub(crate) durable: usize,
+    /// The number of durable records that are known to be committed.
+    pub(crate) high_watermark: usize,
+}
+
+impl Log {
+    pub(crate) fn sync(&mut self) {
+        self.durable = self.records.len();
+    }
+
+    /// Drops a random suffix of the unsynced records. The remaining ones become durable.
+    pub(crate) fn lose_power(&mut self, rng: &mut Rng) {
+        let unsynced = self.records.len() - self.durable;
+        let kept = self.durable + rng.below(unsynced + 1);
+        self.records.truncate(kept);
+        self.sync();
+    }
+
+    /// Drops a random suffix of the log, which may include durable records.
+    pub(crate) fn corrupt(&mut self, rng: &mut Rng) {
+        let kept = rng.below(self.records.len() + 1);
+        self.records.truncate(kept);
+        self.high_watermark = self.high_watermark.min(kept);
+        self.sync();
+    }
+
+    /// Truncates the log where its epochs diverge from the leader's. Returns the first truncated
+    /// record that was known to be committed, if any.
+    pub(crate) fn truncate_to_match(&mut self, leader: &[LogRecord]) -> Option<LogRecord> {
+        let mut length = self.records.len().min(leader.len());
+        while length > 0 && self.records[length - 1].0 != leader[length - 1].0 {
+            length -= 1;
+        }
+        let truncated = self.records.get(length..self.high_watermark);
+        let truncated = truncated.and_then(|truncated| truncated.first().copied());
+        self.records.truncate(length);
+        self.durable = self.durable.min(length);
+        self.high_watermark = self.high_watermark.min(length);
+        truncated
+    }
+
+    /// Copies up to `count` records from the leader.
+    pub(crate) fn copy_from(&mut self, leader: &Self, count: usize) {
+        let more = leader.records[self.records.len()..].iter().take(count);
+        self.records.extend(more);
+        let known = leader.high_watermark.min(self.durable);
+        self.high_watermark = self.high_watermark.max(known);
     }
 }

@@ -1,23 +1,23 @@
 //! Runs the simulation with many seeds, and checks that it detects every mutant.
 
-use crate::simulation::life::Life;
-use crate::simulation::promises::Promises;
+use crate::simulation::invariants::Invariants;
+use crate::simulation::run::SimRun;
 
 /// Simulates one quorum size with each seed, and sums the statistics.
-fn live(seeds: std::ops::Range<u64>, voters: u64) -> Promises {
-    let mut total = Promises::default();
+fn simulate(seeds: std::ops::Range<u64>, voters: u64) -> Invariants {
+    let mut total = Invariants::default();
     for seed in seeds {
-        let mut life = Life::new(seed, voters);
-        life.live();
-        total.decisions += life.promises.decisions;
-        total.reads += life.promises.reads;
-        total.removals += life.promises.removals;
-        total.installs += life.promises.installs;
+        let mut sim = SimRun::new(seed, voters);
+        sim.run();
+        total.decisions += sim.invariants.decisions;
+        total.reads += sim.invariants.reads;
+        total.removals += sim.invariants.removals;
+        total.installs += sim.invariants.installs;
     }
     total
 }
 
-fn assert_busy(total: &Promises, seeds: u64) {
+fn assert_busy(total: &Invariants, seeds: u64) {
     let least = (total.decisions / 100).min(total.reads / 50);
     assert!(
         least > seeds,
@@ -30,26 +30,26 @@ fn assert_busy(total: &Promises, seeds: u64) {
 }
 
 #[test]
-fn three_voters_keep_every_promise() {
-    assert_busy(&live(0..150, 3), 150);
+fn three_voters_uphold_all_invariants() {
+    assert_busy(&simulate(0..150, 3), 150);
 }
 
 #[test]
-fn five_voters_keep_every_promise() {
-    assert_busy(&live(0..80, 5), 80);
+fn five_voters_uphold_all_invariants() {
+    assert_busy(&simulate(0..80, 5), 80);
 }
 
 #[test]
-fn one_voter_that_gets_others_keeps_every_promise() {
-    assert_busy(&live(0..100, 1), 100);
+fn a_quorum_growing_from_one_voter_upholds_all_invariants() {
+    assert_busy(&simulate(0..100, 1), 100);
 }
 
 #[test]
-fn a_life_repeats_by_its_seed() {
+fn a_seed_reproduces_its_run() {
     let trace = |seed| {
-        let mut life = Life::new(seed, 3);
-        life.live();
-        life.promises.trace()
+        let mut sim = SimRun::new(seed, 3);
+        sim.run();
+        sim.invariants.trace()
     };
     assert_eq!(trace(7), trace(7));
     assert_ne!(trace(7), trace(8));
@@ -61,7 +61,7 @@ mod mutants {
 
     use quorum::mutants::{Mutant, choose};
 
-    use crate::simulation::life::Life;
+    use crate::simulation::run::SimRun;
 
     /// Each mutant must be detected within this many runs.
     const SEEDS_MAX: u64 = 400;
@@ -72,21 +72,22 @@ mod mutants {
         Mutant::RestoredVoterVotesFreely,
     ];
 
-    fn notice(mutant: Mutant) {
+    fn assert_detected(mutant: Mutant) {
         // The chosen mutant is thread-local, so other tests are not affected.
         choose(Some(mutant));
-        let is_noticed = |&seed: &u64| {
+        let is_detected = |&seed: &u64| {
             let voters = if seed.is_multiple_of(2) { 1 } else { 3 };
-            panic::catch_unwind(|| Life::new(seed, voters).live()).is_err()
+            panic::catch_unwind(|| SimRun::new(seed, voters).run()).is_err()
         };
-        let noticed = (0..SEEDS_MAX).find(is_noticed);
+        let detected = (0..SEEDS_MAX).find(is_detected);
         choose(None);
-        assert!(noticed.is_some(), "{mutant:?} was not noticed");
+        assert!(detected.is_some(), "{mutant:?} was not detected");
     }
 
     #[test]
-    fn every_mutant_is_noticed() {
+    fn every_mutant_is_detected() {
         let all = Mutant::ALL.iter().copied();
-        all.filter(|it| !CLUSTER_ONLY.contains(it)).for_each(notice);
+        all.filter(|it| !CLUSTER_ONLY.contains(it))
+            .for_each(assert_detected);
     }
 }

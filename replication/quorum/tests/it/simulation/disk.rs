@@ -7,7 +7,7 @@ use quorum::Write;
 use types::quorum::LogContent;
 
 use crate::support::write;
-use chance::Chance;
+use rng::Rng;
 
 enum Unit {
     Write(Write),
@@ -53,10 +53,10 @@ impl Disk {
 
     /// Returns the log after a power failure, which has all synced writes and a random prefix of
     /// the others.
-    pub(crate) fn power_loss(&mut self, chance: &mut Chance) -> LogContent {
+    pub(crate) fn power_loss(&mut self, rng: &mut Rng) -> LogContent {
         let count = u64::try_from(self.unsynced.len()).unwrap();
-        let lucky = chance.within(0..count + 1);
-        self.sync(usize::try_from(lucky).unwrap());
+        let surviving = rng.within(0..count + 1);
+        self.sync(usize::try_from(surviving).unwrap());
         self.unsynced.clear();
         self.synced.clone()
     }

@@ -7,7 +7,6 @@
 mod campaign;
 mod disk;
 mod faults;
-mod life;
+mod invariants;
 mod network;
-mod operator;
-mod promises;
+mod run;

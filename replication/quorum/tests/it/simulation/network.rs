@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorum::Mark;
+use quorum::WriteId;
 use types::VoterId;
 
-use chance::Chance;
+use rng::Rng;
 
 pub(crate) const MILLISECOND: u64 = 1_000;
 pub(crate) const SECOND: u64 = 1_000_000;
@@ -20,7 +20,7 @@ pub(crate) enum Event {
     },
     /// Carries the node's generation, so that the timers of a dead process are ignored.
     Tick(VoterId, u32),
-    Synced(VoterId, u32, usize, Mark),
+    Synced(VoterId, u32, usize, WriteId),
     Start(VoterId),
     /// The first member learns that the second member's host refuses connections.
     Refused(VoterId, VoterId),
@@ -33,9 +33,9 @@ pub(crate) struct Network {
     pub(crate) now: u64,
     sequence: u64,
     events: BTreeMap<(u64, u64), Event>,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     /// The links that drop all messages, as pairs of sender and receiver.
-    pub(crate) cut: BTreeSet<(VoterId, VoterId)>,
+    pub(crate) blocked: BTreeSet<(VoterId, VoterId)>,
     pub(crate) loss_percent: u64,
     /// The range of sync latencies.
     pub(crate) sync: Range<u64>,
@@ -49,8 +49,8 @@ impl Network {
             now: 0,
             sequence: 0,
             events: BTreeMap::new(),
-            chance: Chance::new(seed),
-            cut: BTreeSet::new(),
+            rng: Rng::new(seed),
+            blocked: BTreeSet::new(),
             loss_percent: 0,
             sync: FAST_SYNC,
         }
@@ -79,11 +79,11 @@ impl Network {
     }
 
     pub(crate) fn send(&mut self, from: VoterId, to: VoterId, message: Vec<u8>) {
-        if self.cut.contains(&(from, to)) || self.chance.percent(self.loss_percent) {
+        if self.blocked.contains(&(from, to)) || self.rng.percent(self.loss_percent) {
             return;
         }
-        let delay = self.chance.within(100..2 * MILLISECOND);
-        if self.loss_percent > 0 && self.chance.percent(5) {
+        let delay = self.rng.within(100..2 * MILLISECOND);
+        if self.loss_percent > 0 && self.rng.percent(5) {
             let message = message.clone();
             self.after(10 * delay, Event::Deliver { from, to, message });
         }
@@ -94,7 +94,7 @@ impl Network {
     pub(crate) fn heal(&mut self) {
         let is_fault = |event: &Event| matches!(event, Event::Faults | Event::Operator);
         self.events.retain(|_, event| !is_fault(event));
-        self.cut.clear();
+        self.blocked.clear();
         self.loss_percent = 0;
         self.sync = FAST_SYNC;
     }

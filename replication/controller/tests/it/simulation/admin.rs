@@ -2,21 +2,21 @@
 
 use controller::image::{Broker, Partition, ReplicaState};
 use controller::request::{
-    ConfigOperation, ConfigResource, Election, Mode, MorePartitions, NewTopic, PartitionName,
+    ConfigOperation, ConfigResource, Election, Mode, NewPartitions, NewTopic, PartitionName,
     ReplicaAssignment, Resignation,
 };
 use controller::{Reply, Request};
 use types::{NodeId, TopicPartition};
 
-use crate::simulation::promises;
+use crate::simulation::invariants;
 use crate::simulation::world::World;
 use crate::support::{name, topic};
 
 const TOPICS: [&str; 2] = ["a", "b"];
 
 impl World {
-    pub(crate) fn order(&mut self) {
-        match self.chance.below(11) {
+    pub(crate) fn admin_request(&mut self) {
+        match self.rng.below(11) {
             0 | 1 => self.create(),
             2 => self.grow(),
             3 => self.set_min_isr_somewhere(),
@@ -37,10 +37,10 @@ impl World {
     }
 
     pub(crate) fn create(&mut self) {
-        let number = self.chance.below(TOPICS.len());
+        let number = self.rng.below(TOPICS.len());
         let new = NewTopic {
-            partition_count: i32::try_from(1 + self.chance.below(2)).unwrap(),
-            replication_factor: i16::try_from(1 + self.chance.below(3)).unwrap(),
+            partition_count: i32::try_from(1 + self.rng.below(2)).unwrap(),
+            replication_factor: i16::try_from(1 + self.rng.below(3)).unwrap(),
             ..topic(u8::try_from(number).unwrap() + 1, TOPICS[number])
         };
         let mode = Mode::Commit;
@@ -49,15 +49,15 @@ impl World {
         if let Ok(Reply::CreateTopics(results)) = reply
             && let [Ok(created)] = results.as_slice()
         {
-            promises::check_spread(self.image(), self.image().topic(created.id).unwrap());
+            invariants::check_spread(self.image(), self.image().topic(created.id).unwrap());
         }
     }
 
     fn grow(&mut self) {
-        let topic = name(self.chance.pick(&TOPICS).unwrap());
-        let topics = vec![MorePartitions {
+        let topic = name(self.rng.pick(&TOPICS).unwrap());
+        let topics = vec![NewPartitions {
             topic,
-            partition_count: i32::try_from(1 + self.chance.below(3)).unwrap(),
+            partition_count: i32::try_from(1 + self.rng.below(3)).unwrap(),
             assignments: None,
         }];
         let mode = Mode::Commit;
@@ -67,13 +67,13 @@ impl World {
     fn set_min_isr_somewhere(&mut self) {
         use controller::request::{ConfigAlteration, ConfigChanges};
 
-        let topic = name(self.chance.pick(&TOPICS).unwrap());
-        let resource = if self.chance.percent(70) {
+        let topic = name(self.rng.pick(&TOPICS).unwrap());
+        let resource = if self.rng.percent(70) {
             ConfigResource::Topic(topic)
         } else {
             ConfigResource::AllBrokers
         };
-        let value = (1 + self.chance.below(3)).to_string();
+        let value = (1 + self.rng.below(3)).to_string();
         let set = (
             "min.insync.replicas".to_owned(),
             ConfigOperation::Set(value),
@@ -86,7 +86,7 @@ impl World {
 
     fn some_partition(&mut self) -> Option<(TopicPartition, PartitionName, Partition)> {
         let partitions = self.partitions();
-        let id = self.chance.pick(&partitions)?;
+        let id = self.rng.pick(&partitions)?;
         let topic = self.image().topic(id.topic)?;
         let name = PartitionName {
             topic: topic.name.clone(),
@@ -100,9 +100,9 @@ impl World {
             return;
         };
         let nodes: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
-        let count = 1 + self.chance.below(3);
-        let wanted = self.chance.percent(75);
-        let replicas = wanted.then(|| self.chance.draw(&nodes, count));
+        let count = 1 + self.rng.below(3);
+        let wanted = self.rng.percent(75);
+        let replicas = wanted.then(|| self.rng.draw(&nodes, count));
         let request = Request::AlterPartitionReassignments {
             assignments: vec![ReplicaAssignment {
                 partition,
@@ -119,8 +119,8 @@ impl World {
             return;
         };
         let nodes: Vec<NodeId> = partition.replicas.iter().map(|it| it.node).collect();
-        let any = self.chance.pick(&nodes);
-        let (node, resignation) = if self.chance.percent(70) {
+        let any = self.rng.pick(&nodes);
+        let (node, resignation) = if self.rng.percent(70) {
             (partition.leader, Resignation::Leadership { successor: any })
         } else {
             (any, Resignation::Eligibility)
@@ -141,10 +141,10 @@ impl World {
             return;
         };
         if before.leader.is_none() {
-            (0..self.nodes.len()).for_each(|node| self.tell_ends(node));
-            if self.chance.percent(50) {
-                let node = self.chance.below(self.nodes.len());
-                self.accident(node);
+            (0..self.nodes.len()).for_each(|node| self.report_log_ends(node));
+            if self.rng.percent(50) {
+                let node = self.rng.below(self.nodes.len());
+                self.restart_with_data_loss(node);
             }
         }
         let before = self.image().partition(id).unwrap().clone();
@@ -170,7 +170,7 @@ impl World {
             (index, after.replica(node).unwrap().incarnation)
         };
         let (leader, incarnation) = log(after.leader.unwrap());
-        let reach = self.reach(leader, incarnation);
+        let leader_end = self.log_end(leader, incarnation);
         for replica in after.replicas.iter().filter(|it| !it.is_offline) {
             let is_active = self
                 .image()
@@ -178,10 +178,10 @@ impl World {
                 .is_some_and(Broker::is_active);
             let (node, incarnation) = log(replica.node);
             let is_running = self.nodes[node].view().is_some();
-            let other = self.reach(node, incarnation);
+            let other = self.log_end(node, incarnation);
             assert!(
-                !is_active || !is_running || other <= reach,
-                "{other:?} beyond {reach:?}"
+                !is_active || !is_running || other <= leader_end,
+                "{other:?} is beyond the leader's {leader_end:?}"
             );
         }
         assert_eq!(after.in_state(ReplicaState::Eligible).count(), 0);
@@ -199,8 +199,8 @@ impl World {
     fn unregister(&mut self) {
         let gone = self.nodes.iter().filter(|node| node.process.is_none());
         let gone: Vec<NodeId> = gone.map(|node| node.id).collect();
-        if let Some(node) = self.chance.pick(&gone)
-            && self.chance.percent(30)
+        if let Some(node) = self.rng.pick(&gone)
+            && self.rng.percent(30)
             && self.image().level() > 1
         {
             drop(self.commit(&Request::UnregisterBroker(node)));

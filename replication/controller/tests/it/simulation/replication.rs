@@ -7,21 +7,20 @@ use controller::image::ReplicaState;
 use controller::request::IsrProposal;
 use types::{Incarnation, LeaderEpoch, NodeId, Offset, TopicPartition};
 
-use crate::simulation::log::Log;
-use crate::simulation::node::Leading;
-use crate::simulation::world::{Mail, World};
+use crate::simulation::node::{LeaderState, Log};
+use crate::simulation::world::{Message, World};
 
 impl World {
     /// Makes a broker perform a random subset of the work for its partitions.
     pub(crate) fn work(&mut self, node: usize) {
         for id in self.partitions() {
-            if self.chance.percent(50) {
+            if self.rng.percent(50) {
                 self.write(node, id);
             }
-            if self.chance.percent(60) {
+            if self.rng.percent(60) {
                 self.fetch(node, id);
             }
-            if self.chance.percent(40) {
+            if self.rng.percent(40) {
                 self.propose(node, id);
             }
         }
@@ -42,7 +41,7 @@ impl World {
             .get(&id)
             .is_none_or(|leading| leading.epoch != epoch.get())
         {
-            self.begin(node, id, (epoch, incarnation));
+            self.begin_epoch(node, id, (epoch, incarnation));
             self.log(node, incarnation)
                 .records
                 .push((epoch.get(), marker));
@@ -50,11 +49,11 @@ impl World {
         self.log(node, incarnation)
             .records
             .push((epoch.get(), number));
-        self.advance(node, id);
+        self.advance_high_watermark(node, id);
     }
 
     /// Starts a leader's epoch, checking that the leader has every committed record.
-    pub(crate) fn begin(
+    pub(crate) fn begin_epoch(
         &mut self,
         node: usize,
         id: TopicPartition,
@@ -62,17 +61,17 @@ impl World {
     ) {
         let (epoch, incarnation) = led;
         let log = self.log(node, incarnation).clone();
-        let is_present = self
+        let is_current = self
             .image()
             .partition(id)
             .is_some_and(|it| it.leader_epoch == epoch);
         let committed = self.committed.entry(id).or_default();
         assert!(
-            !is_present || log.records.starts_with(committed),
+            !is_current || log.records.starts_with(committed),
             "the leader of epoch {epoch} of {id} lacks committed records"
         );
         let process = self.nodes[node].process.as_mut().unwrap();
-        let leading = Leading {
+        let leading = LeaderState {
             epoch: epoch.get(),
             start: log.records.len(),
             ends: BTreeMap::new(),
@@ -112,28 +111,31 @@ impl World {
             return;
         }
         let records = self.log(leader, incarnation).clone();
-        let count = if self.is_calm {
+        let count = if self.is_healed {
             usize::MAX
         } else {
-            1 + self.chance.below(6)
+            1 + self.rng.below(6)
         };
         let log = self.log(node, replica.incarnation);
-        if let Some((cut, _)) = log.agree_with(&records.records) {
-            let is_marked = unclean.is_some_and(|unclean| unclean.get() > cut);
-            assert!(is_marked, "{id}: a committed record of epoch {cut} is cut");
+        if let Some((truncated, _)) = log.truncate_to_match(&records.records) {
+            let is_marked = unclean.is_some_and(|unclean| unclean.get() > truncated);
+            assert!(
+                is_marked,
+                "{id}: a committed record of epoch {truncated} was truncated"
+            );
         }
         let end = log.durable;
         log.copy_from(&records, count);
         let process = self.nodes[leader].process.as_mut().unwrap();
         let leading = process.leading.get_mut(&id).unwrap();
-        let told = (broker_epoch.unwrap(), end);
-        leading.ends.insert(replica.incarnation, told);
-        self.advance(leader, id);
+        let reported = (broker_epoch.unwrap(), end);
+        leading.ends.insert(replica.incarnation, reported);
+        self.advance_high_watermark(leader, id);
     }
 
     /// Advances the high watermark to the lowest durable end among the current and proposed ISR
     /// members.
-    pub(crate) fn advance(&mut self, node: usize, id: TopicPartition) {
+    pub(crate) fn advance_high_watermark(&mut self, node: usize, id: TopicPartition) {
         let Some((partition, incarnation)) = self.nodes[node].led(id) else {
             return;
         };
@@ -152,23 +154,23 @@ impl World {
                 .map(|&(node, _)| node),
         );
         let log = &self.nodes[node].disk.logs[&incarnation];
-        let mut mark = log.durable;
+        let mut watermark = log.durable;
         for member in members.into_iter().filter(|&it| it != self.nodes[node].id) {
             let epoch = view.broker(member).map(|broker| broker.epoch);
             let replica = partition.replica(member);
             match replica.and_then(|it| leading.ends.get(&it.incarnation)) {
-                Some(&(told, end)) if Some(told) == epoch => mark = mark.min(end),
+                Some(&(reported, end)) if Some(reported) == epoch => watermark = watermark.min(end),
                 _ => return,
             }
         }
         let log = self.log(node, incarnation);
-        if mark <= log.high_watermark {
+        if watermark <= log.high_watermark {
             return;
         }
-        log.high_watermark = mark;
-        let records = log.records[..mark].to_vec();
+        log.high_watermark = watermark;
+        let records = log.records[..watermark].to_vec();
         let committed = self.committed.entry(id).or_default();
-        let known = committed.len().min(mark);
+        let known = committed.len().min(watermark);
         assert_eq!(
             committed[..known],
             records[..known],
@@ -195,19 +197,19 @@ impl World {
             .take()
             .filter(|it| it.partition_epoch >= partition.partition_epoch);
         if leading.proposal.is_none() {
-            let mark = self.nodes[node].disk.logs[&incarnation].high_watermark;
+            let watermark = self.nodes[node].disk.logs[&incarnation].high_watermark;
             let process = self.nodes[node].process.as_mut().unwrap();
             let leading = process.leading.get_mut(&id).unwrap();
-            let least = mark.max(leading.start);
+            let least = watermark.max(leading.start);
             let mut isr = vec![(me, epoch)];
             for replica in &partition.replicas {
-                let Some(&(told, end)) = leading.ends.get(&replica.incarnation) else {
+                let Some(&(reported, end)) = leading.ends.get(&replica.incarnation) else {
                     continue;
                 };
                 let is_member = replica.state == ReplicaState::InSync;
-                let lags = end < least || is_member && !self.is_calm && self.chance.percent(15);
+                let lags = end < least || is_member && !self.is_healed && self.rng.percent(15);
                 if !lags {
-                    isr.push((replica.node, told));
+                    isr.push((replica.node, reported));
                 }
             }
             let proposed: BTreeSet<NodeId> = isr.iter().map(|&(node, _)| node).collect();
@@ -223,7 +225,7 @@ impl World {
         }
         let process = self.nodes[node].process.as_ref().unwrap();
         let proposal = process.leading[&id].proposal.clone().unwrap();
-        self.mail.push(Mail::Proposal(me, epoch, proposal));
+        self.in_flight.push(Message::Proposal(me, epoch, proposal));
     }
 
     pub(crate) fn sync(&mut self, node: usize) {
@@ -237,21 +239,21 @@ impl World {
                     .leading
                     .contains_key(&id)
                 {
-                    self.advance(node, id);
+                    self.advance_high_watermark(node, id);
                 }
             }
         }
     }
 
     pub(crate) fn catch_up(&mut self, node: usize) {
-        let image = self.machine.image();
+        let image = self.harness.image();
         if let Some(process) = &mut self.nodes[node].process {
             process.catch_up(image);
         }
     }
 
     /// Makes a broker report the log ends of its leaderless partitions.
-    pub(crate) fn tell_ends(&mut self, node: usize) {
+    pub(crate) fn report_log_ends(&mut self, node: usize) {
         self.sync(node);
         for id in self.partitions() {
             let this = &self.nodes[node];
@@ -262,7 +264,7 @@ impl World {
             let Some(replica) = partition.replica(this.id) else {
                 continue;
             };
-            let (last_epoch, end) = self.reach(node, replica.incarnation);
+            let (last_epoch, end) = self.log_end(node, replica.incarnation);
             let end = LogEnd {
                 incarnation: replica.incarnation,
                 broker_epoch: this.epoch().unwrap(),
@@ -271,12 +273,12 @@ impl World {
                 end: Offset::new(i64::try_from(end).unwrap()).unwrap(),
                 is_synced: None,
             };
-            self.ends.tell(self.machine.image(), id, end);
+            self.ends.report(self.harness.image(), id, end);
         }
     }
 
     /// Returns the last epoch and the length of a log.
-    pub(crate) fn reach(&self, node: usize, incarnation: Incarnation) -> (i32, usize) {
+    pub(crate) fn log_end(&self, node: usize, incarnation: Incarnation) -> (i32, usize) {
         let log = self.nodes[node].disk.logs.get(&incarnation);
         let records = log.map_or(&[][..], |log| &log.records);
         (records.last().map_or(0, |last| last.0), records.len())

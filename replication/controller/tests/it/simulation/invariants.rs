@@ -6,7 +6,7 @@ use controller::image::{Broker, Partition, ReplicaState, Topic};
 use controller::{Image, Request};
 use types::{NodeId, PartitionIndex, TopicPartition};
 
-use crate::cluster::shown;
+use crate::cluster::summary;
 
 /// Compares the metadata before and after a request.
 pub(crate) fn check(before: &Image, after: &Image, request: &Request) {
@@ -16,7 +16,7 @@ pub(crate) fn check(before: &Image, after: &Image, request: &Request) {
                 topic: topic.id,
                 partition: PartitionIndex::new(index).unwrap(),
             };
-            let case = || format!("{id}, {}, after {request:?}", shown(partition));
+            let case = || format!("{id}, {}, after {request:?}", summary(partition));
             check_roles(after, topic, partition, &case);
             if let Some(earlier) = before.partition(id) {
                 check_change((before, earlier), (after, partition), request, &case);
@@ -28,7 +28,7 @@ pub(crate) fn check(before: &Image, after: &Image, request: &Request) {
 fn check_roles(image: &Image, topic: &Topic, partition: &Partition, case: &dyn Fn() -> String) {
     let isr: BTreeSet<NodeId> = partition.isr().collect();
     let leads = partition.leader.is_some_and(|leader| isr.contains(&leader));
-    assert!(leads || isr.is_empty(), "nobody in sync leads: {}", case());
+    assert!(leads || isr.is_empty(), "the ISR has no leader: {}", case());
     assert_eq!(
         partition.leader.is_some(),
         leads,
@@ -39,16 +39,24 @@ fn check_roles(image: &Image, topic: &Topic, partition: &Partition, case: &dyn F
         let broker = image.broker(replica.node);
         let can_lead = !replica.is_offline && broker.is_some_and(Broker::is_active);
         let is_in_sync = replica.state == ReplicaState::InSync;
-        assert!(can_lead || !is_in_sync, "in sync and gone: {}", case());
+        assert!(
+            can_lead || !is_in_sync,
+            "an in-sync replica is unavailable: {}",
+            case()
+        );
         let waits = partition.leader.is_none() && replica.state == ReplicaState::Eligible;
-        assert!(!waits || !can_lead, "an eligible replica waits: {}", case());
+        assert!(
+            !waits || !can_lead,
+            "an eligible replica was not elected: {}",
+            case()
+        );
     }
     let min_isr = partition.min_isr(image.min_insync_replicas(topic));
     let eligible = partition.in_state(ReplicaState::Eligible).count();
     let is_below = isr.len() < min_isr;
     assert!(
         eligible == 0 || is_below,
-        "eligible beside enough in sync: {}",
+        "eligible despite a sufficient ISR: {}",
         case()
     );
 }
@@ -68,12 +76,12 @@ fn check_change(
     let count = partition.partition_epoch > earlier.partition_epoch;
     assert!(
         count || partition == earlier,
-        "changed in one epoch: {}",
+        "changed without an epoch bump: {}",
         case()
     );
     let is_later = partition.leader_epoch > earlier.leader_epoch;
     let same = partition.leader == earlier.leader;
-    assert!(same || is_later, "two leaders of one epoch: {}", case());
+    assert!(same || is_later, "two leaders in one epoch: {}", case());
     if let Some(leader) = partition.leader.filter(|_| same && !is_later) {
         let epoch = |image: &Image| image.broker(leader).map(|broker| broker.epoch);
         let is_alone = earlier.replicas.len() == 1;
@@ -90,18 +98,14 @@ fn check_change(
     );
     assert!(
         holds_all(partition) || !holds_all(earlier) || may_lose,
-        "nobody has all records any more: {}",
+        "no replica has all committed records: {}",
         case()
     );
     for replica in &partition.replicas {
         let known = earlier.replica(replica.node);
         let is_kept = known.is_some_and(|known| known.incarnation == replica.incarnation);
         let is_new = known.is_none() && replica.incarnation >= before.next_incarnation();
-        assert!(
-            is_kept || is_new,
-            "an incarnation is used again: {}",
-            case()
-        );
+        assert!(is_kept || is_new, "an incarnation was reused: {}", case());
     }
 }
 

@@ -13,7 +13,7 @@ use types::NodeId;
 use crate::decide::brokers::check_epoch;
 use crate::decide::changes::Changes;
 use crate::decide::draft::{Context, Draft, duplicates};
-use crate::decide::settle::{ActiveBrokers, Change};
+use crate::decide::reconcile::{ActiveBrokers, Change};
 use crate::error::DecideError;
 use crate::image::{BrokerEpoch, Image, Partition, ReplicaState};
 use crate::mutants::{self, Mutant};
@@ -25,11 +25,11 @@ pub(crate) fn alter(
     proposals: &[IsrProposal],
 ) -> Result<Decision, DecideError> {
     check_epoch(context.image, node, epoch)?;
-    let twice = duplicates(proposals.iter().map(|proposal| proposal.partition));
+    let repeated = duplicates(proposals.iter().map(|proposal| proposal.partition));
     let mut changes = Changes::new(context.image);
     let mut results = Vec::with_capacity(proposals.len());
     for proposal in proposals {
-        results.push(if twice.contains(&proposal.partition) {
+        results.push(if repeated.contains(&proposal.partition) {
             let name = proposal.partition.to_string();
             Err(DecideError::DuplicateItem { name })
         } else {
@@ -37,7 +37,7 @@ pub(crate) fn alter(
         });
     }
     let mut draft = Draft::new(context);
-    draft.push_apart(changes.into_records());
+    draft.push_independent(changes.into_records());
     Ok(draft.finish(Mode::Commit, Reply::AlterPartitions(results)))
 }
 
@@ -50,14 +50,14 @@ fn alter_one(
     let id = proposal.partition;
     let topic = image.topic(id.topic);
     let topic = topic.ok_or(DecideError::UnknownTopicId { id: id.topic })?;
-    let Some(present) = topic.partition(id.partition) else {
+    let Some(current) = topic.partition(id.partition) else {
         let (topic, index) = (topic.name.clone(), id.partition.get());
         return Err(DecideError::UnknownPartition { topic, index });
     };
-    check_proposal(present, node, proposal)?;
-    let mut change = Change::of(present);
+    check_proposal(current, node, proposal)?;
+    let mut change = Change::of(current);
     let unchanged = change.unchanged();
-    if let Some(node) = ineligible(image, present, proposal) {
+    if let Some(node) = ineligible(image, current, proposal) {
         if !mutants::is_on(Mutant::RefusalLeavesEpoch) {
             changes.put(id, Some(unchanged));
         }
@@ -72,26 +72,26 @@ fn alter_one(
         }
     }
     let min_isr = image.min_insync_replicas(topic);
-    let next = change.settle(ActiveBrokers::of(image), min_isr);
+    let next = change.reconcile(ActiveBrokers::of(image), min_isr);
     let next = next.unwrap_or(unchanged);
     changes.put(id, Some(next.clone()));
     Ok(next)
 }
 
 fn check_proposal(
-    present: &Partition,
+    current: &Partition,
     node: NodeId,
     proposal: &IsrProposal,
 ) -> Result<(), DecideError> {
-    let (have, got) = (present.leader_epoch, proposal.leader_epoch);
-    let (count, proposed) = (present.partition_epoch, proposal.partition_epoch);
+    let (have, got) = (current.leader_epoch, proposal.leader_epoch);
+    let (count, proposed) = (current.partition_epoch, proposal.partition_epoch);
     if got > have || proposed > count {
         return Err(DecideError::ControllerBehind);
     }
     if got < have {
         return Err(DecideError::FencedLeaderEpoch { have, got });
     }
-    if present.leader != Some(node) {
+    if current.leader != Some(node) {
         return Err(DecideError::NotLeader { node });
     }
     if proposed < count && !mutants::is_on(Mutant::OldProposalCounts) {
@@ -99,7 +99,7 @@ fn check_proposal(
         return Err(DecideError::StalePartitionEpoch { have, got });
     }
     let members: BTreeSet<NodeId> = proposal.isr.iter().map(|&(node, _)| node).collect();
-    let are_replicas = members.iter().all(|&it| present.replica(it).is_some());
+    let are_replicas = members.iter().all(|&it| current.replica(it).is_some());
     if members.len() != proposal.isr.len() || !are_replicas || !members.contains(&node) {
         return Err(DecideError::InvalidIsr);
     }
@@ -108,17 +108,17 @@ fn check_proposal(
 
 /// Finds a proposed member that cannot be in the ISR, or whose broker has restarted since it caught
 /// up.
-fn ineligible(image: &Image, present: &Partition, proposal: &IsrProposal) -> Option<NodeId> {
+fn ineligible(image: &Image, current: &Partition, proposal: &IsrProposal) -> Option<NodeId> {
     let brokers = ActiveBrokers::of(image);
-    let is_present = |node, epoch| {
+    let is_current = |node, epoch| {
         image
             .broker(node)
             .is_some_and(|broker| broker.epoch == epoch)
             || mutants::is_on(Mutant::MemberEpochsIgnored)
     };
     let is_eligible = |&(node, epoch): &(NodeId, BrokerEpoch)| {
-        let replica = present.replica(node);
-        replica.is_some_and(|it| brokers.can_lead(it)) && is_present(node, epoch)
+        let replica = current.replica(node);
+        replica.is_some_and(|it| brokers.can_lead(it)) && is_current(node, epoch)
     };
     let member = proposal.isr.iter().find(|&member| !is_eligible(member));
     member.map(|&(node, _)| node)

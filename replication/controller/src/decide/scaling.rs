@@ -5,7 +5,7 @@ use types::{NodeId, TimestampMs, TopicId};
 use crate::image::shared_map::VISITS;
 use crate::image::{Configs, MIN_INSYNC_REPLICAS, Run, Topic};
 use crate::request::{
-    BrokerStep, ConfigAlteration, ConfigChanges, ConfigResource, Mode, MorePartitions, NewTopic,
+    BrokerStep, ConfigAlteration, ConfigChanges, ConfigResource, Mode, NewPartitions, NewTopic,
     Registration, TopicReference,
 };
 use crate::{ConfigRefusal, ConfigSchema, Controller, Image, Request, ResourceKind, Settings};
@@ -72,9 +72,9 @@ fn cluster(topics: u128) -> Controller {
 }
 
 #[test]
-fn a_change_of_single_topics_takes_the_same_work_in_a_cluster_of_any_size() {
+fn changing_a_topic_costs_the_same_in_any_cluster_size() {
     let (topic, mode) = ("t1".parse::<types::TopicName>().unwrap(), Mode::Commit);
-    let more = MorePartitions {
+    let more = NewPartitions {
         topic: topic.clone(),
         partition_count: 2,
         assignments: None,
@@ -97,7 +97,7 @@ fn a_change_of_single_topics_takes_the_same_work_in_a_cluster_of_any_size() {
 }
 
 #[test]
-fn a_failover_of_ten_times_the_topics_takes_ten_times_the_work() {
+fn failover_cost_is_linear_in_the_topic_count() {
     let failover = |topics| {
         let (mut controller, node) = (cluster(topics), NodeId(2));
         let epoch = controller.image().broker(node).unwrap().epoch;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::VoterId;
 use types::quorum::EntryId;
 
-use chance::mix;
+use rng::mix;
 
 /// A minimal state machine, consisting of a digest of the applied entries and the index of the last
 /// decision.
@@ -41,7 +41,7 @@ impl State {
         assert_eq!(
             id.index,
             self.applied + 1,
-            "an entry is left out or applied twice"
+            "an entry was skipped or applied twice"
         );
         self.applied = id.index;
         let digest = mix(self.digest ^ id.term);
@@ -60,7 +60,7 @@ impl State {
 }
 
 #[derive(Default)]
-pub(crate) struct Promises {
+pub(crate) struct Invariants {
     /// The state after each index, from the first member that applied it.
     states: BTreeMap<u64, State>,
     leaders: BTreeMap<u64, VoterId>,
@@ -72,17 +72,17 @@ pub(crate) struct Promises {
     pub(crate) installs: u64,
 }
 
-impl Promises {
+impl Invariants {
     /// Checks that all members apply the same entry at each index.
-    pub(crate) fn applied(&mut self, who: VoterId, state: State) {
+    pub(crate) fn applied(&mut self, member: VoterId, state: State) {
         let first = *self.states.entry(state.applied).or_insert(state);
-        assert_eq!(first, state, "{who} applied something else");
+        assert_eq!(first, state, "{member} applied a different entry");
     }
 
     /// Checks that each term has at most one leader.
-    pub(crate) fn leads(&mut self, who: VoterId, term: u64) {
-        let first = *self.leaders.entry(term).or_insert(who);
-        assert_eq!(first, who, "two lead in term {term}");
+    pub(crate) fn leads(&mut self, member: VoterId, term: u64) {
+        let first = *self.leaders.entry(term).or_insert(member);
+        assert_eq!(first, member, "two leaders in term {term}");
     }
 
     pub(crate) fn acknowledge(&mut self, index: u64) {
@@ -91,10 +91,10 @@ impl Promises {
     }
 
     /// Checks that a read sees everything that was acknowledged before it started.
-    pub(crate) fn read(&mut self, state: State, asked_at: u64) {
+    pub(crate) fn read(&mut self, state: State, started_at: u64) {
         assert!(
-            state.applied >= asked_at,
-            "a read at {} misses what was acknowledged at {asked_at}",
+            state.applied >= started_at,
+            "a read at {} misses what was acknowledged at {started_at}",
             state.applied
         );
         self.reads += 1;

@@ -19,7 +19,7 @@ fn write_all(member: &mut Member, content: &mut LogContent) -> Vec<Output> {
             match output {
                 Output::Write(unit) => {
                     write(content, &unit);
-                    member.persisted(unit.mark);
+                    member.persisted(unit.write_id);
                 }
                 other => others.push(other),
             }
@@ -35,7 +35,7 @@ fn a_sole_voter_leads_without_a_tick_and_not_before_its_vote_is_synced() {
     let outputs = member.outputs();
     let [
         Output::Write(Write {
-            mark,
+            write_id,
             needs_sync: true,
             hard_state,
             entries,
@@ -46,17 +46,17 @@ fn a_sole_voter_leads_without_a_tick_and_not_before_its_vote_is_synced() {
     };
     assert_eq!((hard_state.term, hard_state.vote), (2, Some(founder)));
     assert_eq!(entries.len(), 1);
-    assert_eq!(member.role(), Role::Undecided);
+    assert_eq!(member.role(), Role::Leaderless);
     assert_eq!(member.read(), Err(ProposeError::NotLeader));
     // An entry proposed now is synced with the vote, or lost with it.
     let proposed = member.propose(b"first".to_vec()).unwrap();
     assert_eq!(proposed, EntryId { term: 2, index: 3 });
-    member.persisted(*mark);
+    member.persisted(*write_id);
     assert_eq!(member.role(), Role::Leader);
 }
 
 #[test]
-fn a_restart_gives_out_everything_that_a_sole_voter_wrote() {
+fn a_restart_commits_everything_that_a_sole_voter_wrote() {
     let founder = voter(7);
     let mut content = LogContent::founded_by(founder);
     let mut member = Member::open(founder, content.clone());
@@ -68,18 +68,18 @@ fn a_restart_gives_out_everything_that_a_sole_voter_wrote() {
     // The entries were committed, but the commit index on disk does not show it.
     content.hard_state.commit = 1;
     let mut member = Member::open(founder, content);
-    let given_out = member
+    let committed = member
         .outputs()
         .into_iter()
         .filter_map(|output| match output {
             Output::Commit(_, data) => data.first().copied(),
             _ => None,
         });
-    assert_eq!(given_out.collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
+    assert_eq!(committed.collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_entries() {
+fn a_snapshot_replaces_entries() {
     let founder = voter(7);
     let mut content = LogContent::founded_by(founder);
     let mut member = Member::open(founder, content.clone());
@@ -114,7 +114,7 @@ fn one_voter_becomes_three_in_one_change_once_the_others_have_its_log() {
         .unwrap();
     for id in [2, 3].map(voter) {
         let member = Member::open(id, LogContent::default());
-        assert_eq!(member.role(), Role::Undecided);
+        assert_eq!(member.role(), Role::Leaderless);
         cluster.members.insert(id, member);
     }
     cluster.settle(founder);
@@ -135,16 +135,16 @@ fn one_voter_becomes_three_in_one_change_once_the_others_have_its_log() {
     assert_eq!(busy, Err(ProposeError::Busy));
     cluster.settle(founder);
     cluster.tick(10);
-    let told = cluster.told.clone().unwrap();
-    assert_eq!(told.voters, voters([1, 2, 3]));
-    assert!(told.outgoing.is_empty() && told.learners.is_empty());
+    let reported = cluster.reported.clone().unwrap();
+    assert_eq!(reported.voters, voters([1, 2, 3]));
+    assert!(reported.outgoing.is_empty() && reported.learners.is_empty());
 
     // The first voter is removed, and another one takes over with its log.
     let leader = cluster.members.get_mut(&founder).unwrap();
     leader.change(&[Change::Remove(founder)]).unwrap();
     cluster.settle(founder);
     cluster.tick(60);
-    assert_eq!(cluster.told.clone().unwrap().voters, voters([2, 3]));
+    assert_eq!(cluster.reported.clone().unwrap().voters, voters([2, 3]));
     assert_ne!(cluster.members[&founder].role(), Role::Leader);
     cluster.members.remove(&founder);
     let leader = cluster.leader();
@@ -155,14 +155,14 @@ fn one_voter_becomes_three_in_one_change_once_the_others_have_its_log() {
 }
 
 #[test]
-fn a_status_names_the_former_voters_until_a_change_is_complete() {
+fn status_lists_the_outgoing_voters_until_a_change_is_complete() {
     let members = Membership {
         voters: voters([1, 2, 3]),
         learners: voters([4]),
         ..Membership::default()
     };
     let replace = [Change::Remove(voter(3)), Change::AddVoter(voter(4))];
-    let told = |member: &Member| -> [BTreeSet<_>; 2] {
+    let reported = |member: &Member| -> [BTreeSet<_>; 2] {
         let status = member.status();
         [status.voters, status.observers].map(|all| all.iter().map(|it| it.id).collect())
     };
@@ -176,14 +176,14 @@ fn a_status_names_the_former_voters_until_a_change_is_complete() {
     // The entry that completes the change is sent with the next heartbeat.
     let halfway = &cluster.members[&leader];
     assert_eq!(halfway.membership().voters, voters([1, 2, 4]));
-    assert_eq!(told(halfway), [voters([1, 2, 3]), voters([4])]);
+    assert_eq!(reported(halfway), [voters([1, 2, 3]), voters([4])]);
     cluster.tick(10);
     let complete = &cluster.members[&leader];
-    assert_eq!(told(complete), [voters([1, 2, 4]), voters([])]);
+    assert_eq!(reported(complete), [voters([1, 2, 4]), voters([])]);
 }
 
 #[test]
-fn a_status_tells_who_has_how_much_and_since_when() {
+fn status_reports_the_log_end_and_last_contact_of_each_replica() {
     let members = Membership {
         voters: voters([1, 2, 3]),
         learners: voters([4]),
@@ -205,15 +205,15 @@ fn a_status_tells_who_has_how_much_and_since_when() {
     assert_eq!(status.leader, Some(leader));
     assert_eq!(status.high_watermark, proposed.unwrap().index);
     for replica in status.voters.iter().chain(&status.observers) {
-        let has_all = replica.id != gone;
+        let is_caught_up = replica.id != gone;
         assert_eq!(
             replica.log_end == Some(status.high_watermark),
-            has_all,
+            is_caught_up,
             "{replica:?}"
         );
         assert_eq!(
-            replica.heard.is_some_and(|ago| ago < 3),
-            has_all,
+            replica.last_contact.is_some_and(|ago| ago < 3),
+            is_caught_up,
             "{replica:?}"
         );
     }

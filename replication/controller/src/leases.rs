@@ -29,7 +29,7 @@ use crate::mutants::{self, Mutant};
 use crate::request::{BrokerStep, Request};
 
 /// The maximum extension of a lease beyond the end of a stall.
-const STALL_ALLOWANCE_MAX: Duration = Duration::from_secs(5);
+const STALL_EXTENSION_MAX: Duration = Duration::from_secs(5);
 
 /// A broker's heartbeat, equivalent to Kafka's `BrokerHeartbeat` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,63 +67,64 @@ enum Process {
 
 /// The heartbeat state of one broker registration.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct Session {
     epoch: BrokerEpoch,
     process: Process,
     /// The start of the lease. This is the time of the last heartbeat, or later if the controller
     /// stalled.
-    at: Monotonic,
+    renewed_at: Monotonic,
     lease: Duration,
     /// The highest image revision that the broker has reported.
     revision: u64,
     /// A revision that contains the registration. The broker must reach it before it is unfenced.
-    registered: u64,
+    registration_revision: u64,
     /// A revision in which other brokers lead this broker's partitions. A controlled shutdown
     /// completes once all active brokers have reached it.
-    replaced: Option<u64>,
+    handover_revision: Option<u64>,
 }
 
 /// The leases of all registered brokers.
 #[derive(Clone, Debug)]
-pub struct Brokers {
+pub struct BrokerLeases {
     lease: Duration,
-    heard: BTreeMap<NodeId, Heard>,
+    sessions: BTreeMap<NodeId, Session>,
 }
 
-impl Brokers {
+impl BrokerLeases {
     /// Starts a fresh lease for every broker. Called when a controller becomes active.
     pub fn new(lease: Duration, image: &Image, now: Monotonic) -> Self {
-        let heard = BTreeMap::new();
-        let mut brokers = Self { lease, heard };
+        let sessions = BTreeMap::new();
+        let mut brokers = Self { lease, sessions };
         let now = if mutants::is_on(Mutant::LeasesNotRenewed) {
             Monotonic::ZERO
         } else {
             now
         };
-        brokers.know(image, now);
-        for heard in brokers.heard.values_mut() {
-            heard.process = Process::Unknown;
+        brokers.track_brokers(image, now);
+        for session in brokers.sessions.values_mut() {
+            session.process = Process::Unknown;
         }
         brokers
     }
 
     /// Starts leases for new registrations and drops those of unregistered brokers.
-    fn know(&mut self, image: &Image, now: Monotonic) {
-        self.heard.retain(|&node, _| image.broker(node).is_some());
+    fn track_brokers(&mut self, image: &Image, now: Monotonic) {
+        self.sessions
+            .retain(|&node, _| image.broker(node).is_some());
         for (node, broker) in image.brokers() {
             let epoch = broker.epoch;
-            let heard = Heard {
+            let session = Session {
                 epoch,
                 process: Process::Running,
-                at: now,
+                renewed_at: now,
                 lease: self.lease,
                 revision: 0,
-                registered: image.revision(),
-                replaced: None,
+                registration_revision: image.revision(),
+                handover_revision: None,
             };
-            let known = self.heard.entry(node).or_insert(heard);
+            let known = self.sessions.entry(node).or_insert(session);
             if known.epoch != epoch {
-                *known = heard;
+                *known = session;
             }
         }
     }
@@ -132,7 +133,7 @@ impl Brokers {
     /// applies that request and then calls [`Self::respond`].
     ///
     /// Fails if the broker has to register again.
-    pub fn hear(
+    pub fn on_heartbeat(
         &mut self,
         image: &Image,
         now: Monotonic,
@@ -143,17 +144,19 @@ impl Brokers {
         let broker = broker.ok_or(DecideError::BrokerNotRegistered { node })?;
         let epoch = broker.epoch;
         if epoch != heartbeat.epoch {
-            let present = Some(epoch);
-            return Err(DecideError::StaleBrokerEpoch { node, present });
+            let current = Some(epoch);
+            return Err(DecideError::StaleBrokerEpoch { node, current });
         }
-        self.know(image, now);
-        let heard = self.heard.get_mut(&node).expect("it is known now");
-        heard.process = Process::Running;
-        heard.at = heard.at.max(now);
-        heard.lease = heartbeat.session_timeout.unwrap_or(self.lease);
-        heard.revision = heard.revision.max(heartbeat.revision);
+        self.track_brokers(image, now);
+        let session = self.sessions.get_mut(&node).expect("the broker is tracked");
+        session.process = Process::Running;
+        session.renewed_at = session.renewed_at.max(now);
+        session.lease = heartbeat.session_timeout.unwrap_or(self.lease);
+        session.revision = session.revision.max(heartbeat.revision);
         if broker.is_shutting_down {
-            heard.replaced.get_or_insert_with(|| image.revision());
+            session
+                .handover_revision
+                .get_or_insert_with(|| image.revision());
         }
         let step = self.next_step(image, broker, heartbeat);
         Ok(step.map(|step| Request::ChangeBroker { node, epoch, step }))
@@ -166,28 +169,28 @@ impl Brokers {
     /// After all nodes crash, the image still has every replica in the ISR. If they were removed
     /// one at a time, the first ones would be assumed to have missed records, and an election could
     /// not compare their logs.
-    pub fn hear_restart(
+    pub fn on_restart(
         &mut self,
         image: &Image,
         now: Monotonic,
         node: NodeId,
     ) -> Option<BTreeSet<NodeId>> {
-        self.know(image, now);
+        self.track_brokers(image, now);
         let others = |process| {
             let active = image.brokers().filter(|(_, broker)| broker.is_active());
             let others = active
                 .map(|(other, _)| other)
                 .filter(|&other| other != node);
-            let found = others.filter(|other| self.heard[other].process == process);
+            let found = others.filter(|other| self.sessions[other].process == process);
             found.collect::<BTreeSet<NodeId>>()
         };
         if others(Process::Unknown).is_empty() {
             return Some(others(Process::Restarting));
         }
-        let own = self.heard.get_mut(&node);
+        let own = self.sessions.get_mut(&node);
         if let Some(own) = own.filter(|it| it.process != Process::Running) {
             // This broker's lease must outlast the leases of the brokers that it is waiting for.
-            (own.process, own.at) = (Process::Restarting, now);
+            (own.process, own.renewed_at) = (Process::Restarting, now);
         }
         None
     }
@@ -203,10 +206,10 @@ impl Brokers {
         }
         let is_ready = !heartbeat.wants_fence && !heartbeat.wants_shutdown;
         if broker.is_fenced {
-            let takes_part = is_ready && !broker.is_shutting_down && self.is_caught_up(heartbeat);
-            takes_part.then_some(BrokerStep::Unfence)
+            let may_unfence = is_ready && !broker.is_shutting_down && self.is_caught_up(heartbeat);
+            may_unfence.then_some(BrokerStep::Unfence)
         } else if broker.is_shutting_down {
-            self.is_replaced(image, heartbeat.node)
+            self.is_handover_complete(image, heartbeat.node)
                 .then_some(BrokerStep::Fence)
         } else if heartbeat.wants_shutdown {
             Some(BrokerStep::ShutDown)
@@ -216,24 +219,28 @@ impl Brokers {
     }
 
     fn is_caught_up(&self, heartbeat: &Heartbeat) -> bool {
-        let heard = self.heard.get(&heartbeat.node);
-        heard.is_some_and(|heard| heartbeat.revision >= heard.registered)
+        let session = self.sessions.get(&heartbeat.node);
+        session.is_some_and(|session| heartbeat.revision >= session.registration_revision)
     }
 
     /// Returns whether all active brokers have seen the new leaders of a stopping broker's
     /// partitions.
-    fn is_replaced(&self, image: &Image, node: NodeId) -> bool {
-        let Some(replaced) = self.heard.get(&node).and_then(|heard| heard.replaced) else {
+    fn is_handover_complete(&self, image: &Image, node: NodeId) -> bool {
+        let Some(handover_revision) = self
+            .sessions
+            .get(&node)
+            .and_then(|session| session.handover_revision)
+        else {
             return false;
         };
         let mut others = image.brokers().filter(|(_, broker)| broker.is_active());
-        others.all(|(other, _)| self.heard[&other].revision >= replaced)
+        others.all(|(other, _)| self.sessions[&other].revision >= handover_revision)
             || mutants::is_on(Mutant::StopsBeforeOthersKnow)
     }
 
     /// Builds the response to a heartbeat. Call this after applying the request from
     /// [`Self::on_heartbeat`].
-    pub fn answer(&self, image: &Image, heartbeat: &Heartbeat) -> HeartbeatReply {
+    pub fn respond(&self, image: &Image, heartbeat: &Heartbeat) -> HeartbeatReply {
         let broker = image.broker(heartbeat.node);
         let is_fenced = broker.is_none_or(|broker| broker.is_fenced);
         HeartbeatReply {
@@ -249,20 +256,25 @@ impl Brokers {
     /// later and perhaps more slowly, and fencing one of them would trigger another such change.
     /// Leases are therefore extended by twice the length of the stall.
     pub fn allow_for_stall(&mut self, stall: Duration, now: Monotonic) {
-        let latest = now.after(stall.min(STALL_ALLOWANCE_MAX));
-        for heard in self.heard.values_mut() {
-            heard.at = heard.at.after(stall).after(stall).min(latest).max(heard.at);
+        let latest = now.after(stall.min(STALL_EXTENSION_MAX));
+        for session in self.sessions.values_mut() {
+            session.renewed_at = session
+                .renewed_at
+                .after(stall)
+                .after(stall)
+                .min(latest)
+                .max(session.renewed_at);
         }
     }
 
     /// Returns a fencing request for each broker whose lease has expired. The caller must decide,
     /// commit and apply each one before the next, so that partitions do not move to a broker that
     /// is about to be fenced.
-    pub fn silent(&mut self, image: &Image, now: Monotonic) -> Vec<Request> {
-        self.know(image, now);
-        let is_over = |heard: &Heard| heard.at.after(heard.lease) <= now;
-        let silent = leased(image).filter(|(node, _)| is_over(&self.heard[node]));
-        let fence = silent.map(|(node, broker)| Request::ChangeBroker {
+    pub fn fence_expired(&mut self, image: &Image, now: Monotonic) -> Vec<Request> {
+        self.track_brokers(image, now);
+        let is_expired = |session: &Session| session.renewed_at.after(session.lease) <= now;
+        let expired = leased(image).filter(|(node, _)| is_expired(&self.sessions[node]));
+        let fence = expired.map(|(node, broker)| Request::ChangeBroker {
             node,
             epoch: broker.epoch,
             step: BrokerStep::Fence,
@@ -272,8 +284,10 @@ impl Brokers {
 
     /// Returns the time at which the next lease expires, or `None` if no broker holds one.
     pub fn deadline(&self, image: &Image) -> Option<Monotonic> {
-        let heard = leased(image).filter_map(|(node, _)| self.heard.get(&node));
-        heard.map(|heard| heard.at.after(heard.lease)).min()
+        let sessions = leased(image).filter_map(|(node, _)| self.sessions.get(&node));
+        sessions
+            .map(|session| session.renewed_at.after(session.lease))
+            .min()
     }
 }
 

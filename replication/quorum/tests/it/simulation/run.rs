@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorum::{Mark, Member, Output, ReadId, Role, TICK};
+use quorum::{Member, Output, ReadId, Role, TICK, WriteId};
 use types::VoterId;
 use types::quorum::{EntryId, LogContent, Membership};
 
 use crate::simulation::disk::Disk;
+use crate::simulation::invariants::{Invariants, State};
 use crate::simulation::network::{Event, MILLISECOND, Network, SECOND};
-use crate::simulation::promises::{Promises, State};
 use crate::support::{founded_by, voter, voters};
 
 /// The number of applied entries between snapshots.
@@ -24,9 +24,9 @@ pub(crate) struct Process {
     snapshot: u64,
     is_syncing: bool,
     /// The latest write that is waiting for a sync.
-    wants_sync: Option<Mark>,
+    wants_sync: Option<WriteId>,
     /// A leader's snapshot that is being written.
-    installing: Option<(Mark, LogContent)>,
+    installing: Option<(WriteId, LogContent)>,
     decided: Option<EntryId>,
     /// The highest acknowledged index at the time that each read started.
     reads: BTreeMap<ReadId, u64>,
@@ -40,20 +40,20 @@ pub(crate) struct Node {
     /// The content of the disk while the node is down.
     log: LogContent,
     /// The number of times that the node has started.
-    life: u32,
+    generation: u32,
     pub(crate) stalled_until: u64,
 }
 
-pub(crate) struct Life {
+pub(crate) struct SimRun {
     seed: u64,
     pub(crate) network: Network,
     pub(crate) nodes: BTreeMap<VoterId, Node>,
-    pub(crate) promises: Promises,
+    pub(crate) invariants: Invariants,
     pub(crate) voter_count: usize,
     pub(crate) next_node: u64,
 }
 
-impl Drop for Life {
+impl Drop for SimRun {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}, {} voters", self.seed, self.voter_count);
@@ -61,18 +61,18 @@ impl Drop for Life {
     }
 }
 
-impl Life {
+impl SimRun {
     pub(crate) fn new(seed: u64, voter_count: u64) -> Self {
         let members = Membership {
             voters: voters(1..=voter_count),
             learners: voters(voter_count + 1..=voter_count + 2),
             ..Membership::default()
         };
-        let mut life = Self {
+        let mut sim = Self {
             seed,
             network: Network::new(seed),
             nodes: BTreeMap::new(),
-            promises: Promises::default(),
+            invariants: Invariants::default(),
             voter_count: members.voters.len(),
             next_node: 100,
         };
@@ -81,15 +81,15 @@ impl Life {
                 log: founded_by(members.clone()),
                 ..Node::default()
             };
-            life.nodes.insert(id, node);
-            life.network.at(0, Event::Start(id));
+            sim.nodes.insert(id, node);
+            sim.network.at(0, Event::Start(id));
         }
-        life.network.at(0, Event::Clients);
-        life
+        sim.network.at(0, Event::Clients);
+        sim
     }
 
     /// Runs with fault injection, and then checks that the quorum recovers.
-    pub(crate) fn live(&mut self) {
+    pub(crate) fn run(&mut self) {
         self.run_until(SECOND / 2);
         self.network.after(0, Event::Faults);
         self.network.after(0, Event::Operator);
@@ -99,7 +99,7 @@ impl Life {
 
     pub(crate) fn run_until(&mut self, end: u64) {
         while let Some(event) = self.network.next(end) {
-            self.happen(event);
+            self.handle(event);
         }
     }
 
@@ -109,21 +109,22 @@ impl Life {
             node.stalled_until = 0;
             self.network.after(0, Event::Start(id));
         }
-        let (healed, before) = (self.network.now, self.promises.acknowledged);
+        let (healed, before) = (self.network.now, self.invariants.acknowledged);
         loop {
             self.run_until(self.network.now + 10 * MILLISECOND);
             let leader = self
                 .leader()
                 .and_then(|id| self.nodes[&id].process.as_ref());
             let members = leader.map(|process| process.member.membership());
-            let has_all = |&id: &VoterId| {
+            let is_caught_up = |&id: &VoterId| {
                 let process = self.nodes[&id].process.as_ref();
                 process.is_some_and(|process| process.state.applied > before)
             };
-            let everyone = |members: &Membership| {
-                members.outgoing.is_empty() && members.voters.union(&members.learners).all(has_all)
+            let all_caught_up = |members: &Membership| {
+                members.outgoing.is_empty()
+                    && members.voters.union(&members.learners).all(is_caught_up)
             };
-            if self.promises.acknowledged > before && members.is_some_and(everyone) {
+            if self.invariants.acknowledged > before && members.is_some_and(all_caught_up) {
                 return;
             }
             assert!(
@@ -143,7 +144,7 @@ impl Life {
         leaders.next().map(|(&id, _)| id)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let target = match &event {
             Event::Deliver { to: id, .. }
             | Event::Tick(id, _)
@@ -152,7 +153,8 @@ impl Life {
             Event::Start(_) | Event::Clients | Event::Operator | Event::Faults => None,
         };
         let node = target.and_then(|id| self.nodes.get(&id));
-        let (life, stalled_until) = node.map_or((0, 0), |node| (node.life, node.stalled_until));
+        let (generation, stalled_until) =
+            node.map_or((0, 0), |node| (node.generation, node.stalled_until));
         if stalled_until > self.network.now {
             return self.network.at(stalled_until, event);
         }
@@ -160,20 +162,22 @@ impl Life {
             Event::Deliver { from, to, message } => self.input(to, |process| {
                 process.member.receive(from, &message).unwrap();
             }),
-            Event::Tick(id, of) if of == life => {
+            Event::Tick(id, of) if of == generation => {
                 let tick = u64::try_from(TICK.as_micros()).unwrap();
                 self.network.after(tick, event);
                 self.input(id, |process| process.member.tick());
             }
-            Event::Synced(id, of, units, mark) if of == life => {
-                self.input(id, |process| process.synced(units, mark));
+            Event::Synced(id, of, units, write_id) if of == generation => {
+                self.input(id, |process| process.synced(units, write_id));
             }
             Event::Tick(..) | Event::Synced(..) => {}
-            Event::Refused(id, whom) => self.input(id, |process| process.member.refused(whom)),
+            Event::Refused(id, down) => {
+                self.input(id, |process| process.member.on_connection_refused(down))
+            }
             Event::Start(id) => self.start(id),
             Event::Clients => self.clients(),
             Event::Operator => self.operate(),
-            Event::Faults => self.strike(),
+            Event::Faults => self.inject_faults(),
         }
     }
 
@@ -185,39 +189,39 @@ impl Life {
             return;
         };
         input(process);
-        let (mut last, mut gone) = (None, Vec::new());
+        let (mut last, mut removed) = (None, Vec::new());
         for output in process.member.outputs() {
             match output {
                 Output::Write(write) => {
-                    last = write.needs_sync.then_some(write.mark).max(last);
+                    last = write.needs_sync.then_some(write.write_id).max(last);
                     process.disk.write(write);
                 }
-                Output::Install(mark, content) => {
+                Output::Install(write_id, content) => {
                     process.disk.replace(content.clone());
-                    process.installing = Some((mark, content));
-                    self.promises.installs += 1;
-                    last = Some(mark);
+                    process.installing = Some((write_id, content));
+                    self.invariants.installs += 1;
+                    last = Some(write_id);
                 }
                 Output::Send(to, message) => self.network.send(id, to, message),
                 Output::Commit(entry, data) => {
                     process.state.apply(entry, &data);
-                    self.promises.applied(id, process.state);
+                    self.invariants.applied(id, process.state);
                     if process.decided == Some(entry) {
-                        self.promises.acknowledge(entry.index);
+                        self.invariants.acknowledge(entry.index);
                     }
                 }
                 Output::Read {
                     id: read,
                     is_confirmed,
                 } => {
-                    let asked_at = process.reads.remove(&read).unwrap();
+                    let started_at = process.reads.remove(&read).unwrap();
                     if is_confirmed {
-                        self.promises.read(process.state, asked_at);
+                        self.invariants.read(process.state, started_at);
                     }
                 }
                 Output::Members(members) => {
-                    let is_gone = |member: &VoterId| !members.contains(*member);
-                    gone.extend(process.known.extract_if(.., is_gone));
+                    let is_removed = |member: &VoterId| !members.contains(*member);
+                    removed.extend(process.known.extract_if(.., is_removed));
                 }
             }
         }
@@ -226,15 +230,15 @@ impl Life {
             .known
             .extend(members.voters.union(&members.learners));
         if process.member.role() == Role::Leader {
-            self.promises.leads(id, process.member.status().term);
+            self.invariants.leads(id, process.member.status().term);
         }
         process.snapshot_if_due();
         process.wants_sync = last.max(process.wants_sync);
-        process.sync(id, node.life, &mut self.network);
+        process.sync(id, node.generation, &mut self.network);
         // Shut down removed members as soon as the leader releases them.
-        let is_worst_moment = !gone.is_empty() && self.network.chance.percent(30);
-        for id in gone {
-            self.promises.removals += u64::from(self.nodes.remove(&id).is_some());
+        let is_worst_moment = !removed.is_empty() && self.network.rng.percent(30);
+        for id in removed {
+            self.invariants.removals += u64::from(self.nodes.remove(&id).is_some());
         }
         if is_worst_moment {
             self.power_loss(id, 100 * MILLISECOND);
@@ -246,10 +250,10 @@ impl Life {
             return;
         };
         if node.process.is_none() {
-            node.life += 1;
+            node.generation += 1;
             node.process = Some(Process::new(id, std::mem::take(&mut node.log)));
-            let phase = self.network.chance.within(0..25 * MILLISECOND);
-            self.network.after(phase, Event::Tick(id, node.life));
+            let phase = self.network.rng.within(0..25 * MILLISECOND);
+            self.network.after(phase, Event::Tick(id, node.generation));
             self.input(id, |_| ());
         }
     }
@@ -258,7 +262,7 @@ impl Life {
     pub(crate) fn power_loss(&mut self, id: VoterId, down_for: u64) {
         let node = self.nodes.get_mut(&id).unwrap();
         if let Some(mut process) = node.process.take() {
-            node.log = process.disk.power_loss(&mut self.network.chance);
+            node.log = process.disk.power_loss(&mut self.network.rng);
             self.network.after(down_for, Event::Start(id));
         }
     }
@@ -269,9 +273,9 @@ impl Life {
             if self.nodes[&id].stalled_until > self.network.now {
                 continue;
             }
-            let bits = self.network.chance.bits();
-            let acknowledged = self.promises.acknowledged;
-            self.input(id, |process| process.ask(bits, acknowledged));
+            let bits = self.network.rng.bits();
+            let acknowledged = self.invariants.acknowledged;
+            self.input(id, |process| process.submit(bits, acknowledged));
         }
         self.network.after(3 * MILLISECOND, Event::Clients);
     }
@@ -294,7 +298,7 @@ impl Process {
     }
 
     /// Proposes one decision at a time, based on the applied state, and sometimes starts a read.
-    fn ask(&mut self, bits: u64, acknowledged: u64) {
+    fn submit(&mut self, bits: u64, acknowledged: u64) {
         let (applied, term) = (self.state.applied, self.member.status().term);
         let is_free = |decided: EntryId| decided.index <= applied || decided.term != term;
         if self.decided.is_none_or(is_free) {
@@ -310,15 +314,15 @@ impl Process {
         }
     }
 
-    fn synced(&mut self, units: usize, mark: Mark) {
+    fn synced(&mut self, units: usize, write_id: WriteId) {
         self.is_syncing = false;
         self.disk.sync(units);
-        if let Some((_, content)) = self.installing.take_if(|(written, _)| *written <= mark) {
+        if let Some((_, content)) = self.installing.take_if(|(written, _)| *written <= write_id) {
             let snapshot = content.snapshot;
             self.state = State::decode(snapshot.last, &snapshot.state);
             self.snapshot = snapshot.last.index;
         }
-        self.member.persisted(mark);
+        self.member.persisted(write_id);
     }
 
     fn snapshot_if_due(&mut self) {
@@ -332,23 +336,23 @@ impl Process {
     }
 
     /// Starts a sync if one is needed and none is in progress.
-    fn sync(&mut self, id: VoterId, life: u32, network: &mut Network) {
+    fn sync(&mut self, id: VoterId, generation: u32, network: &mut Network) {
         if !self.is_syncing
-            && let Some(mark) = self.wants_sync.take()
+            && let Some(write_id) = self.wants_sync.take()
         {
             self.is_syncing = true;
-            let time = network.chance.within(network.sync.clone());
-            let event = Event::Synced(id, life, self.disk.unsynced(), mark);
+            let time = network.rng.within(network.sync.clone());
+            let event = Event::Synced(id, generation, self.disk.unsynced(), write_id);
             network.after(time, event);
         }
     }
 }
 
 /// Starts an empty node with an ID that has never been a member.
-pub(crate) fn newcomer(life: &mut Life) -> VoterId {
-    life.next_node += 1;
-    let id = voter(life.next_node);
-    life.nodes.insert(id, Node::default());
-    life.network.after(0, Event::Start(id));
+pub(crate) fn new_member(sim: &mut SimRun) -> VoterId {
+    sim.next_node += 1;
+    let id = voter(sim.next_node);
+    sim.nodes.insert(id, Node::default());
+    sim.network.after(0, Event::Start(id));
     id
 }

@@ -48,17 +48,17 @@ impl<'a> ActiveBrokers<'a> {
 
 /// A pending change to one partition.
 pub(crate) struct Change<'a> {
-    present: &'a Partition,
+    current: &'a Partition,
     pub(crate) next: Partition,
     /// A leader whose epoch must end, even if it is elected again.
     deposed: Option<NodeId>,
 }
 
 impl<'a> Change<'a> {
-    pub(crate) fn of(present: &'a Partition) -> Self {
+    pub(crate) fn of(current: &'a Partition) -> Self {
         Self {
-            present,
-            next: present.clone(),
+            current,
+            next: current.clone(),
             deposed: None,
         }
     }
@@ -75,7 +75,7 @@ impl<'a> Change<'a> {
     }
 
     /// Updates a replica according to the log condition that its broker reported.
-    pub(crate) fn found(&mut self, node: NodeId, condition: LogCondition) {
+    pub(crate) fn set_log_condition(&mut self, node: NodeId, condition: LogCondition) {
         let mut replicas = self.next.replicas.iter_mut();
         let Some(replica) = replicas.find(|replica| replica.node == node) else {
             return;
@@ -85,14 +85,14 @@ impl<'a> Change<'a> {
             LogCondition::Lost if !mutants::is_on(Mutant::LostLogCounts) => {
                 replica.state = ReplicaState::OutOfSync;
             }
-            LogCondition::Unsynced => self.distrust(node),
+            LogCondition::Unsynced => self.mark_unverified(node),
             LogCondition::Intact | LogCondition::Offline | LogCondition::Lost => {}
         }
     }
 
     /// Prevents a replica from leading until it has caught up or its log has been compared with the
     /// others. A sole replica is exempt, because there is nothing to compare it with.
-    pub(crate) fn distrust(&mut self, node: NodeId) {
+    pub(crate) fn mark_unverified(&mut self, node: NodeId) {
         let has_others = self.next.replicas.len() > 1;
         let state = self.next.replica(node).map(|replica| replica.state);
         if has_others && state >= Some(ReplicaState::Eligible) {
@@ -116,20 +116,20 @@ impl<'a> Change<'a> {
             };
         }
         self.next.leader = Some(node);
-        self.next.unclean_epoch = Some(self.present.leader_epoch.next());
+        self.next.unclean_epoch = Some(self.current.leader_epoch.next());
     }
 
     /// Returns the current state with the partition epoch bumped.
     pub(crate) fn unchanged(&self) -> Partition {
         Partition {
-            partition_epoch: self.present.partition_epoch.next(),
-            ..self.present.clone()
+            partition_epoch: self.current.partition_epoch.next(),
+            ..self.current.clone()
         }
     }
 
     /// Derives the new state of the partition, or returns `None` if nothing changes. `min_isr` is
     /// the configured `min.insync.replicas`.
-    pub(crate) fn settle(
+    pub(crate) fn reconcile(
         mut self,
         brokers: ActiveBrokers<'_>,
         min_isr: usize,
@@ -174,13 +174,13 @@ impl<'a> Change<'a> {
 
     /// Bumps the epochs. Returns `None` if nothing has changed.
     fn finish(mut self) -> Option<Partition> {
-        if self.deposed.is_some() || self.next.leader != self.present.leader {
-            self.next.leader_epoch = self.present.leader_epoch.next();
+        if self.deposed.is_some() || self.next.leader != self.current.leader {
+            self.next.leader_epoch = self.current.leader_epoch.next();
         }
-        if self.next == *self.present {
+        if self.next == *self.current {
             return None;
         }
-        self.next.partition_epoch = self.present.partition_epoch.next();
+        self.next.partition_epoch = self.current.partition_epoch.next();
         Some(self.next)
     }
 

@@ -20,17 +20,22 @@ use crate::quota::kind::{QuotaKind, QuotaValue};
 
 /// The quota that applies to a client, and the entity that its usage is charged to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Allowance {
+pub struct EffectiveQuota {
     pub kind: QuotaKind,
     /// The entity whose clients share the quota. Its names are always explicit, never the default.
-    pub holder: QuotaEntity,
+    pub entity: QuotaEntity,
     pub value: QuotaValue,
 }
 
 impl Image {
     /// Returns a client's quota of one kind, or `None` if it is unlimited. This costs one
     /// comparison if no quotas are set.
-    pub fn allowance(&self, user: &str, client_id: &str, kind: QuotaKind) -> Option<Allowance> {
+    pub fn effective_quota(
+        &self,
+        user: &str,
+        client_id: &str,
+        kind: QuotaKind,
+    ) -> Option<EffectiveQuota> {
         if self.quotas.is_empty() {
             return None;
         }
@@ -49,7 +54,7 @@ impl Image {
         user: &str,
         client_id: &str,
         kind: QuotaKind,
-    ) -> Option<Allowance> {
+    ) -> Option<EffectiveQuota> {
         let value = [named(client_id), EntityName::Default]
             .into_iter()
             .find_map(|client_id| {
@@ -58,30 +63,30 @@ impl Image {
             });
         if let Some(value) = value {
             let (user, client_id) = (named(user), named(client_id));
-            let holder = QuotaEntity::UserClientId { user, client_id };
-            return Some(Allowance {
+            let entity = QuotaEntity::UserClientId { user, client_id };
+            return Some(EffectiveQuota {
                 kind,
-                holder,
+                entity,
                 value,
             });
         }
         let value = self.quota(&QuotaEntity::User(of.clone()), kind)?;
-        let holder = QuotaEntity::User(named(user));
-        Some(Allowance {
+        let entity = QuotaEntity::User(named(user));
+        Some(EffectiveQuota {
             kind,
-            holder,
+            entity,
             value,
         })
     }
 
-    fn of_client_id(&self, client_id: &str, kind: QuotaKind) -> Option<Allowance> {
+    fn of_client_id(&self, client_id: &str, kind: QuotaKind) -> Option<EffectiveQuota> {
         let names = [named(client_id), EntityName::Default];
         let mut entities = names.into_iter().map(QuotaEntity::ClientId);
-        let value = entities.find_map(|entity| self.quota(&entity, kind))?;
-        let holder = QuotaEntity::ClientId(named(client_id));
-        Some(Allowance {
+        let value = entities.find_map(|key| self.quota(&key, kind))?;
+        let entity = QuotaEntity::ClientId(named(client_id));
+        Some(EffectiveQuota {
             kind,
-            holder,
+            entity,
             value,
         })
     }

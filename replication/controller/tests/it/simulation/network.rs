@@ -8,44 +8,46 @@ use controller::{DecideError, Heartbeat, Reply, Request};
 use types::{Incarnation, NodeId};
 
 use crate::simulation::node::Node;
-use crate::simulation::world::{LEASE, Mail, World};
+use crate::simulation::world::{LEASE, Message, World};
 
 impl World {
     /// Delivers a random in-flight request, and sometimes keeps a duplicate for later.
     pub(crate) fn deliver(&mut self) {
-        if self.mail.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
-        let index = self.chance.below(self.mail.len());
-        let mail = if !self.is_calm && self.chance.percent(40) {
-            self.mail[index].clone()
+        let index = self.rng.below(self.in_flight.len());
+        let message = if !self.is_healed && self.rng.percent(40) {
+            self.in_flight[index].clone()
         } else {
-            self.mail.swap_remove(index)
+            self.in_flight.swap_remove(index)
         };
-        self.take(mail);
+        self.handle(message);
     }
 
-    pub(crate) fn take(&mut self, mail: Mail) {
-        match mail {
-            Mail::Proposal(node, epoch, proposal) => self.take_proposal(node, epoch, &proposal),
-            Mail::Registration(start, mut registration) => {
+    pub(crate) fn handle(&mut self, message: Message) {
+        match message {
+            Message::Proposal(node, epoch, proposal) => {
+                self.handle_proposal(node, epoch, &proposal)
+            }
+            Message::Registration(start, mut registration) => {
                 // A stalled process retries with the epoch that the controller returned.
-                let present = self.image().broker(registration.node);
-                if present.is_some_and(|it| it.directories == registration.directories) {
-                    registration.replaces = present.map(|it| it.epoch);
+                let current = self.image().broker(registration.node);
+                if current.is_some_and(|it| it.directories == registration.directories) {
+                    registration.replaces = current.map(|it| it.epoch);
                 }
-                drop(self.take_registration(start, registration));
+                drop(self.handle_registration(start, registration));
             }
         }
     }
 
-    fn take_proposal(&mut self, node: NodeId, epoch: BrokerEpoch, proposal: &IsrProposal) {
+    fn handle_proposal(&mut self, node: NodeId, epoch: BrokerEpoch, proposal: &IsrProposal) {
         let id = proposal.partition;
-        if self.chance.percent(5) && !self.is_calm {
+        if self.rng.percent(5) && !self.is_healed {
             let members: Vec<NodeId> = proposal.isr.iter().map(|&(node, _)| node).collect();
-            let unlucky = self.chance.pick(&members).filter(|&it| it != node);
-            if let Some(node) = self.nodes.iter().position(|it| Some(it.id) == unlucky) {
-                self.accident(node);
+            let victim = self.rng.pick(&members).filter(|&it| it != node);
+            if let Some(node) = self.nodes.iter().position(|it| Some(it.id) == victim) {
+                self.restart_with_data_loss(node);
             }
         }
         let count = |world: &Self| world.image().partition(id).map(|it| it.partition_epoch);
@@ -56,28 +58,28 @@ impl World {
             proposals: vec![proposal.clone()],
         };
         if let Ok(Reply::AlterPartitions(results)) = self.commit(&request) {
-            let present = Some(proposal.partition_epoch);
+            let current = Some(proposal.partition_epoch);
             match &results[0] {
-                Ok(_) => assert_eq!(before, present, "a proposal to an earlier state was taken"),
+                Ok(_) => assert_eq!(before, current, "a stale proposal was accepted"),
                 Err(DecideError::IneligibleReplica { .. }) => {
                     assert!(
                         count(self) > before,
-                        "a refused proposal may still be taken"
+                        "a rejected proposal can still be accepted"
                     );
-                    if self.chance.percent(80) {
-                        self.forget(node, proposal);
+                    if self.rng.percent(80) {
+                        self.clear_proposal(node, proposal);
                     }
                 }
                 Err(_) => {}
             }
         }
-        if self.chance.percent(20) && !self.is_calm {
-            self.strike(id);
+        if self.rng.percent(20) && !self.is_healed {
+            self.crash_leader(id);
         }
     }
 
     /// Clears a leader's pending proposal after the controller rejected it.
-    pub(crate) fn forget(&mut self, leader: NodeId, refused: &IsrProposal) {
+    pub(crate) fn clear_proposal(&mut self, leader: NodeId, refused: &IsrProposal) {
         let node = self
             .nodes
             .iter_mut()
@@ -89,18 +91,18 @@ impl World {
         }
     }
 
-    pub(crate) fn take_registration(
+    pub(crate) fn handle_registration(
         &mut self,
         start: u64,
         registration: Registration,
     ) -> Result<BrokerEpoch, DecideError> {
-        let (node, length) = (registration.node, self.machine.log.len());
+        let (node, length) = (registration.node, self.harness.log.len());
         let reply = self.commit(&Request::RegisterBroker(registration))?;
         let Reply::RegisterBroker(epoch) = reply else {
             unreachable!("{reply:?}");
         };
-        if self.machine.log.len() > length {
-            self.replaced.remove(&node);
+        if self.harness.log.len() > length {
+            self.handover_revisions.remove(&node);
             let last = self.accepted.insert(node, start);
             let is_later = last.is_none_or(|last| last <= start);
             assert!(is_later, "an earlier process of broker {node} took over");
@@ -109,22 +111,22 @@ impl World {
     }
 
     pub(crate) fn register(&mut self, node: usize) {
-        let is_fenced = self.chance.percent(60);
-        let is_late = self.chance.percent(30);
+        let is_fenced = self.rng.percent(60);
+        let is_late = self.rng.percent(30);
         let this = &self.nodes[node];
         let process = this.process.as_ref().unwrap();
         let (start, registration) = (process.start, this.registration(process, is_fenced));
         if is_late {
-            self.mail
-                .push(Mail::Registration(start, registration.clone()));
+            self.in_flight
+                .push(Message::Registration(start, registration.clone()));
         }
-        let told = self.take_registration(start, registration.clone());
-        if self.chance.percent(20) {
+        let result = self.handle_registration(start, registration.clone());
+        if self.rng.percent(20) {
             return; // The response is lost.
         }
         let Node { disk, process, .. } = &mut self.nodes[node];
         let process = process.as_mut().unwrap();
-        match told {
+        match result {
             Ok(epoch) => {
                 process.epoch = Some(epoch);
                 process.leading.clear();
@@ -133,12 +135,12 @@ impl World {
                 };
                 disk.lost.retain(|log| !reported(log));
             }
-            Err(DecideError::StaleBrokerEpoch { present, .. }) => process.replaces = present,
+            Err(DecideError::StaleBrokerEpoch { current, .. }) => process.replaces = current,
             Err(_) => {}
         }
     }
 
-    pub(crate) fn beat(&mut self, node: usize) {
+    pub(crate) fn send_heartbeat(&mut self, node: usize) {
         let id = self.nodes[node].id;
         let Some(process) = &self.nodes[node].process else {
             return;
@@ -156,7 +158,7 @@ impl World {
         };
         match self
             .brokers
-            .hear(self.machine.image(), self.now, &heartbeat)
+            .on_heartbeat(self.harness.image(), self.now, &heartbeat)
         {
             Err(_) => {
                 let process = self.nodes[node].process.as_mut().unwrap();
@@ -169,13 +171,13 @@ impl World {
                 self.commit(&request).unwrap();
                 let broker = self.image().broker(id).unwrap();
                 if broker.is_shutting_down && !broker.is_fenced {
-                    self.replaced.insert(id, self.image().revision());
+                    self.handover_revisions.insert(id, self.image().revision());
                 }
             }
         }
-        let heard = self.heard.entry((id, epoch)).or_insert((self.now, 0));
-        *heard = (self.now, heard.1.max(heartbeat.revision));
-        let reply = self.brokers.answer(self.machine.image(), &heartbeat);
+        let last = self.heartbeats.entry((id, epoch)).or_insert((self.now, 0));
+        *last = (self.now, last.1.max(heartbeat.revision));
+        let reply = self.brokers.respond(self.harness.image(), &heartbeat);
         if reply.should_shut_down {
             self.stop(node);
         }
@@ -184,32 +186,38 @@ impl World {
     /// Completes a controlled shutdown, checking that all active brokers have seen the new leaders.
     pub(crate) fn stop(&mut self, node: usize) {
         let id = self.nodes[node].id;
-        if let Some(revision) = self.replaced.remove(&id) {
+        if let Some(revision) = self.handover_revisions.remove(&id) {
             for (other, broker) in self.image().brokers().filter(|(_, it)| it.is_active()) {
-                let known = self.heard.get(&(other, broker.epoch)).map_or(0, |it| it.1);
+                let known = self
+                    .heartbeats
+                    .get(&(other, broker.epoch))
+                    .map_or(0, |it| it.1);
                 assert!(
                     known >= revision,
-                    "broker {other} still asks {id}, which stops"
+                    "broker {other} has not seen the shutdown of {id}"
                 );
             }
         }
-        self.kill_well(node);
+        self.stop_cleanly(node);
     }
 
-    pub(crate) fn pass_time(&mut self, ms: u64) {
+    pub(crate) fn advance_time(&mut self, ms: u64) {
         self.now = self.now.after(Duration::from_millis(ms));
-        for request in self.brokers.silent(self.machine.image(), self.now) {
+        for request in self.brokers.fence_expired(self.harness.image(), self.now) {
             let Request::ChangeBroker { node, epoch, .. } = request else {
                 unreachable!("{request:?}");
             };
-            let heard = self.heard.get(&(node, epoch)).map_or(self.since, |it| it.0);
-            let silence = self.now.since(heard.max(self.since));
+            let last = self
+                .heartbeats
+                .get(&(node, epoch))
+                .map_or(self.active_since, |it| it.0);
+            let silence = self.now.since(last.max(self.active_since));
             assert!(
                 silence >= LEASE,
                 "broker {node} is fenced after {silence:?}"
             );
             self.commit(&request).unwrap();
-            self.replaced.remove(&node); // A fenced broker may stop immediately.
+            self.handover_revisions.remove(&node); // A fenced broker may stop immediately.
         }
     }
 }
