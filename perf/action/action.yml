@@ -5,10 +5,10 @@ inputs:
     description: The revision to compare with
     default: ${{ github.event.pull_request.base.sha || 'HEAD~1' }}
   head:
-    description: The revision that is judged
+    description: The revision under test
     default: HEAD
   config:
-    description: The file of scenarios; by default perf.toml or perf/scenarios.toml
+    description: The scenario file, by default perf.toml or perf/scenarios.toml
     default: ""
   scenarios:
     description: Only these scenarios, separated by commas
@@ -17,10 +17,10 @@ inputs:
     description: Only scenarios of this kind, load or count
     default: ""
   allow:
-    description: Fail only if something is worse by more than so many percent
+    description: Fail only if a scenario is worse by more than this percentage
     default: "0"
   comment:
-    description: Whether to comment the result on the pull request; needs the permission pull-requests write
+    description: Whether to post the result as a pull request comment. Requires write permission for pull-requests
     default: "false"
   token:
     description: The token for the comment
@@ -37,7 +37,7 @@ runs:
       run: |
         command -v valgrind >/dev/null || { sudo apt-get update -q; sudo apt-get install -q -y --no-install-recommends valgrind; }
         source=$(cd "$GITHUB_ACTION_PATH/../.." && pwd)
-        # The toolchain of those sources, in their folder; the builds of the repository use its own.
+        # Build in the action's directory to pick up its toolchain. The repository under test uses its own.
         (cd "$source" && CARGO_TARGET_DIR="$RUNNER_TEMP/riverrun-perf" cargo build --release --locked --bin riverrun-perf --bin riverrun-bench)
     - name: Compare
       id: compare
@@ -70,7 +70,7 @@ runs:
         GH_TOKEN: ${{ inputs.token }}
         NUMBER: ${{ github.event.pull_request.number }}
       run: gh pr comment "$NUMBER" --repo "$GITHUB_REPOSITORY" --edit-last --create-if-none --body-file "$RUNNER_TEMP/performance.md"
-    - name: Judge
+    - name: Check the verdict
       shell: bash
       env:
         VERDICT: ${{ steps.compare.outputs.verdict }}

@@ -9,37 +9,35 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::cache::Cache;
+use crate::cache::{Cache, TempDir, copy_tree};
 use crate::config::Recipe;
 use crate::error::Error;
-use crate::folder::{self, Temporary};
-use crate::interrupt::Interrupt;
-use crate::process::run;
+use crate::process::{Interrupt, run};
 use crate::repository::{Repository, Revision};
 use crate::template::fill;
 
 /// The time limit for a build.
-const BUILD_MAX: Duration = Duration::from_hours(2);
+const BUILD_TIMEOUT: Duration = Duration::from_hours(2);
 
 /// The cached artifacts of a build.
 #[derive(Clone, Debug)]
 pub(crate) struct Build {
     /// The directory that contains all artifacts.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     /// The first artifact in the recipe's `keep` list.
     pub(crate) binary: PathBuf,
 }
 
 /// The last lines of output of a failed build.
 #[derive(Clone, Debug)]
-pub(crate) struct Unbuildable(pub(crate) String);
+pub(crate) struct BuildFailure(pub(crate) String);
 
 /// Builds each revision at most once, even if the build fails.
 pub(crate) struct Builds<'a> {
     repository: &'a Repository,
     cache: &'a Cache,
     interrupt: &'a Interrupt,
-    failed: BTreeMap<PathBuf, Unbuildable>,
+    failed: BTreeMap<PathBuf, BuildFailure>,
 }
 
 impl<'a> Builds<'a> {
@@ -61,27 +59,27 @@ impl<'a> Builds<'a> {
         &mut self,
         revision: &Revision,
         (name, recipe): (&str, &Recipe),
-    ) -> Result<Result<Build, Unbuildable>, Error> {
+    ) -> Result<Result<Build, BuildFailure>, Error> {
         let mut hasher = DefaultHasher::new();
         recipe.hash(&mut hasher);
         let key = format!("{}-{:016x}", revision.tree, hasher.finish());
-        let folder = self.cache.builds().join(key);
-        if let Some(failed) = self.failed.get(&folder) {
+        let dir = self.cache.builds().join(key);
+        if let Some(failed) = self.failed.get(&dir) {
             return Ok(Err(failed.clone()));
         }
-        let kept = |path: &str| folder.join(file_name(path));
+        let kept = |path: &str| dir.join(file_name(path));
         let binary = recipe.keep.first().map(|path| kept(path));
         let build = Build {
-            folder: folder.clone(),
+            dir: dir.clone(),
             binary: binary.unwrap_or_default(),
         };
-        if folder.exists() {
+        if dir.exists() {
             return Ok(Ok(build));
         }
         eprintln!("building {name} of {}", revision.short());
-        if let Err(unbuildable) = self.build(revision, recipe, &folder)? {
-            self.failed.insert(folder, unbuildable.clone());
-            return Ok(Err(unbuildable));
+        if let Err(failure) = self.build(revision, recipe, &dir)? {
+            self.failed.insert(dir, failure.clone());
+            return Ok(Err(failure));
         }
         Ok(Ok(build))
     }
@@ -90,8 +88,8 @@ impl<'a> Builds<'a> {
         &self,
         revision: &Revision,
         recipe: &Recipe,
-        folder: &Path,
-    ) -> Result<Result<(), Unbuildable>, Error> {
+        dir: &Path,
+    ) -> Result<Result<(), BuildFailure>, Error> {
         let source = self.cache.source();
         self.repository.check_out(revision, &source)?;
         let text = source.to_string_lossy();
@@ -103,24 +101,26 @@ impl<'a> Builds<'a> {
             .current_dir(&source)
             .env("CARGO_TARGET_DIR", source.join("target"))
             .envs(&recipe.environment);
-        let output = Temporary::new(&self.cache.runs())?;
-        let finished = run(&mut command, output.path(), BUILD_MAX, self.interrupt)?;
+        let output = TempDir::new(&self.cache.runs())?;
+        let finished = run(&mut command, output.path(), BUILD_TIMEOUT, self.interrupt)?;
         if !finished.status.success() {
-            return Ok(Err(Unbuildable(finished.tail())));
+            return Ok(Err(BuildFailure(finished.tail())));
         }
         // Copy and then rename, so that a killed process cannot leave an incomplete cache entry.
-        let kept = Temporary::new(&self.cache.runs())?;
-        let whole = kept.path().join("kept");
-        std::fs::create_dir(&whole).map_err(Error::file(&whole))?;
+        let kept = TempDir::new(&self.cache.runs())?;
+        let staged = kept.path().join("kept");
+        std::fs::create_dir(&staged).map_err(Error::file(&staged))?;
         for path in &recipe.keep {
             let from = source.join(path);
             if !from.exists() {
-                return Ok(Err(Unbuildable(format!("the build made no {path}"))));
+                return Ok(Err(BuildFailure(format!(
+                    "the build did not produce {path}"
+                ))));
             }
-            folder::copy(&from, &whole.join(file_name(path)))?;
+            copy_tree(&from, &staged.join(file_name(path)))?;
         }
         self.cache.make_room(1)?;
-        std::fs::rename(&whole, folder).map_err(Error::file(folder))?;
+        std::fs::rename(&staged, dir).map_err(Error::file(dir))?;
         Ok(Ok(()))
     }
 }

@@ -1,4 +1,4 @@
-//! Parses callgrind's output into instruction counts per function.
+//! Counts instructions with valgrind's callgrind, whose output has this format:
 //!
 //! ```text
 //!   fn=(7) storage::log::append     a function, later abbreviated to fn=(7)
@@ -12,15 +12,25 @@
 //! See "Callgrind Format Specification" in the valgrind manual.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
-use crate::pattern::matches;
+use crate::builds::Build;
+use crate::cache::TempDir;
+use crate::config::Count;
+use crate::error::Error;
+use crate::process::{Interrupt, run};
+use crate::template::fill;
 
 /// The number of passes that propagate exclusions from callers to callees. Functions deeper in the
 /// call graph than this are still counted.
-const ROUNDS: usize = 64;
+const PASSES: usize = 64;
 
 /// The index of a function, in order of first appearance.
-type Number = usize;
+type FunctionId = usize;
 
 /// The instruction counts of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,7 +46,7 @@ struct Calls {
     names: Vec<String>,
     own: Vec<f64>,
     /// The inclusive cost of calls, by caller and callee.
-    spent: BTreeMap<(Number, Number), f64>,
+    spent: BTreeMap<(FunctionId, FunctionId), f64>,
 }
 
 impl Profile {
@@ -66,7 +76,7 @@ impl Calls {
         let mut known = BTreeMap::new();
         let (mut function, mut callee) = (None, None);
         let mut lines = text.lines();
-        let mut is_whole = false;
+        let mut is_complete = false;
         while let Some(line) = lines.next() {
             if let Some(named) = line.strip_prefix("fn=") {
                 function = Some(calls.number(named, &mut known)?);
@@ -76,22 +86,26 @@ impl Calls {
                 let inclusive = cost(lines.next()?)?;
                 *calls.spent.entry((function?, callee?)).or_insert(0.0) += inclusive;
             } else if line.starts_with("totals:") {
-                is_whole = line.len() > "totals:".len();
+                is_complete = line.len() > "totals:".len();
             } else if line.starts_with(|c: char| c.is_ascii_digit() || "+-*".contains(c)) {
                 *calls.own.get_mut(function?)? += cost(line)?;
             }
         }
-        is_whole.then_some(calls)
+        is_complete.then_some(calls)
     }
 
     /// Parses the definition `(id) name`, or resolves a later reference `(id)`.
-    fn number(&mut self, named: &str, known: &mut BTreeMap<String, Number>) -> Option<Number> {
+    fn number(
+        &mut self,
+        named: &str,
+        known: &mut BTreeMap<String, FunctionId>,
+    ) -> Option<FunctionId> {
         let (id, name) = named.strip_prefix('(')?.split_once(')')?;
         if name.is_empty() {
             return known.get(id).copied();
         }
         let number = self.names.len();
-        self.names.push(plain(name.trim_start()).to_owned());
+        self.names.push(normalize(name.trim_start()).to_owned());
         self.own.push(0.0);
         known.insert(id.to_owned(), number);
         Some(number)
@@ -106,7 +120,7 @@ impl Calls {
         if except.is_empty() {
             return excluded;
         }
-        for _ in 0..ROUNDS {
+        for _ in 0..PASSES {
             // For each function: its total cost, and the part that is due to excluded callers.
             let mut spent = vec![(0.0, 0.0); self.names.len()];
             for (&(caller, callee), cost) in &self.spent {
@@ -134,7 +148,7 @@ fn cost(line: &str) -> Option<f64> {
 }
 
 /// Strips the recursion depth, and the hash suffix of a Rust symbol, which differs between builds.
-fn plain(name: &str) -> &str {
+fn normalize(name: &str) -> &str {
     let recursion = name.rsplit_once('\'');
     let recursion = recursion.filter(|(_, level)| level.bytes().all(|it| it.is_ascii_digit()));
     let name = recursion.map_or(name, |(name, _)| name);
@@ -142,6 +156,104 @@ fn plain(name: &str) -> &str {
     let is_hash = |it: &str| it.len() == 16 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
     hash.filter(|(_, hash)| is_hash(hash))
         .map_or(name, |(name, _)| name)
+}
+
+/// Returns whether `pattern` matches all of `name`. As in valgrind, `*` matches any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let Some(mut name) = name.strip_prefix(start) else {
+        return false;
+    };
+    let mut parts: Vec<&str> = rest.split('*').collect();
+    let end = parts.pop().unwrap_or_default();
+    for part in parts {
+        match name.split_once(part) {
+            Some((_, after)) => name = after,
+            None => return false,
+        }
+    }
+    name.ends_with(end)
+}
+
+/// The time limit for a program under valgrind.
+const COUNT_TIMEOUT: Duration = Duration::from_mins(20);
+
+/// Makes glibc use loops for `memcpy` and `memset`. Callgrind counts `rep movsb` once per byte,
+/// although it is no slower than a loop.
+const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x7fffffffffffffff:\
+                      glibc.cpu.x86_rep_stosb_threshold=0x7fffffffffffffff";
+
+/// Runs count scenarios.
+///
+/// A count does not depend on the load of the machine. The external inputs that could affect it,
+/// namely the environment and the lengths of all paths, are the same in every run.
+pub(crate) struct Counter<'a> {
+    /// The parent of the temporary directories.
+    pub(crate) runs: PathBuf,
+    pub(crate) interrupt: &'a Interrupt,
+}
+
+impl Counter<'_> {
+    /// Runs the scenario once. The inner error is the output of a program that failed.
+    pub(crate) fn run(
+        &self,
+        count: &Count,
+        build: &Build,
+        number: usize,
+    ) -> Result<Result<Profile, String>, Error> {
+        let dir = TempDir::new(&self.runs)?;
+        let data = dir.path().join("data");
+        fs::create_dir(&data).map_err(Error::file(&data))?;
+        let profile = dir.path().join("profile");
+        let [binary, kept, data_text, out] = [&build.binary, &build.dir, &data, &profile]
+            .map(|path| path.to_string_lossy().into_owned());
+        let number = number.to_string();
+        let values = [
+            ("binary", &*binary),
+            ("build", &*kept),
+            ("data", &*data_text),
+            ("run", &*number),
+        ];
+        let mut command = Command::new("valgrind");
+        command
+            .args(["--tool=callgrind", "--dump-instr=no"])
+            .arg(format!("--callgrind-out-file={out}"))
+            .args(count.only.iter().map(|it| format!("--toggle-collect={it}")))
+            .arg("--")
+            .args(count.run.iter().map(|argument| fill(argument, &values)))
+            .current_dir(&data)
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .env("HOME", &data)
+            .env("GLIBC_TUNABLES", TUNABLES)
+            .env("LC_ALL", "C");
+        let finished = run(&mut command, dir.path(), COUNT_TIMEOUT, self.interrupt);
+        let finished = finished.map_err(|error| match error {
+            Error::Start { source, .. } if source.kind() == io::ErrorKind::NotFound => {
+                let advice = "counting instructions needs valgrind (Debian: apt install valgrind)";
+                Error::Usage(advice.to_owned())
+            }
+            error => error,
+        })?;
+        if !finished.status.success() {
+            return Ok(Err(without_valgrind(&finished.tail())));
+        }
+        let text = fs::read(&profile).map_err(Error::file(&profile))?;
+        let profile = Profile::parse(&String::from_utf8_lossy(&text), &count.except);
+        let profile = profile.filter(|profile| profile.instructions > 0.0);
+        Ok(profile.ok_or_else(|| match &count.only {
+            Some(only) => format!("nothing was counted: does a function match {only}?"),
+            None => "nothing was counted".to_owned(),
+        }))
+    }
+}
+
+/// Removes valgrind's own messages from `text`.
+fn without_valgrind(text: &str) -> String {
+    let own = text.lines().filter(|line| !line.starts_with("=="));
+    own.collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -192,7 +304,7 @@ totals: 2060
     }
 
     #[test]
-    fn instructions_belong_to_the_function_that_has_them() {
+    fn functions_are_charged_their_self_cost() {
         let all = [
             ("disk::write", 100.0),
             ("memcpy", 1500.0),
@@ -202,15 +314,33 @@ totals: 2060
     }
 
     #[test]
-    fn what_does_not_count_takes_its_calls_with_it() {
+    fn excluding_a_function_also_excludes_its_calls() {
         let left = [("memcpy", 600.0), ("storage::append", 460.0)];
         assert_eq!(functions(&["disk::*"]), (1060.0, named(&left)));
     }
 
     #[test]
-    fn a_text_that_was_cut_short_is_no_profile() {
+    fn a_truncated_profile_is_rejected() {
         for size in 0..TEXT.len() - " 2060\n".len() {
             assert_eq!(Profile::parse(&TEXT[..size], &[]), None, "{size} bytes");
+        }
+    }
+
+    #[test]
+    fn a_star_matches_any_text() {
+        for (pattern, name, is_match) in [
+            ("append", "append", true),
+            ("append", "append2", false),
+            ("disk::*", "disk::write", true),
+            ("disk::*", "a::disk::write", false),
+            ("*disk*", "a::disk::write", true),
+            ("*::write", "disk::write::write", true),
+            ("a*b*c", "a1b2b3c", true),
+            ("a*b*c", "acb", false),
+            ("aa*aa", "aaa", false),
+            ("*", "", true),
+        ] {
+            assert_eq!(matches(pattern, name), is_match, "{pattern} {name}");
         }
     }
 }

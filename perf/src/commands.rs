@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use crate::args::{Bisect, Calibrate, Command, Compare, Format, History, Setup};
 use crate::bisect::bisect;
 use crate::cache::Cache;
+use crate::comparator::{Comparator, Revisions};
 use crate::config::Config;
 use crate::error::Error;
 use crate::history;
-use crate::interrupt::Interrupt;
-use crate::judge::{Judge, Revisions};
+use crate::process::Interrupt;
 use crate::report::{Comparison, markdown, percent, text};
 use crate::repository::Repository;
 
@@ -28,14 +28,14 @@ pub(crate) fn run(command: &Command) -> Result<bool, Error> {
 }
 
 fn compare(options: &Compare) -> Result<bool, Error> {
-    let comparison = with_judge(&options.setup, |judge| {
-        let base = judge.revision(&options.base)?;
-        let head = judge.revision(&options.head)?;
+    let comparison = with_comparator(&options.setup, |comparator| {
+        let base = comparator.revision(&options.base)?;
+        let head = comparator.revision(&options.head)?;
         let revisions = Revisions {
             base: &base,
             head: &head,
         };
-        judge.compare(revisions, 1)
+        comparator.compare(revisions, 1)
     })?;
     let line = serde_json::to_string(&comparison)?;
     if let Some(file) = &options.append {
@@ -52,26 +52,29 @@ fn compare(options: &Compare) -> Result<bool, Error> {
 }
 
 fn calibrate(options: &Calibrate) -> Result<bool, Error> {
-    let comparison: Comparison = with_judge(&options.setup, |judge| {
-        let revision = judge.revision(&options.revision)?;
+    let comparison: Comparison = with_comparator(&options.setup, |comparator| {
+        let revision = comparator.revision(&options.revision)?;
         let revisions = Revisions {
             base: &revision,
             head: &revision,
         };
-        judge.compare(revisions, 1)
+        comparator.compare(revisions, 1)
     })?;
     print!("{}", text(&comparison));
     Ok(true)
 }
 
 fn find(options: &Bisect) -> Result<bool, Error> {
-    let found = with_judge(&options.setup, |judge| {
-        bisect(judge, &options.good, &options.bad)
+    let found = with_comparator(&options.setup, |comparator| {
+        bisect(comparator, &options.good, &options.bad)
     })?;
     let commit = found.comparison.head.commit.as_deref().unwrap_or_default();
     println!("the first commit with the change is {commit}");
     for revision in &found.skipped {
-        println!("or, as it could not be judged, {}", revision.short());
+        println!(
+            "or possibly {}, which could not be classified",
+            revision.short()
+        );
     }
     print!("\n{}", text(&found.comparison));
     Ok(true)
@@ -94,15 +97,15 @@ fn show(options: &History) -> Result<bool, Error> {
 }
 
 /// Opens the repository, the scenario file and the cache, and passes a [`Comparator`] to `work`.
-fn with_judge<T>(
+fn with_comparator<T>(
     setup: &Setup,
-    work: impl FnOnce(&mut Judge<'_>) -> Result<T, Error>,
+    work: impl FnOnce(&mut Comparator<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let interrupt = Interrupt::listen().map_err(Error::file(Path::new("signals")))?;
     let repository = Repository::find(&setup.repo)?;
     let config = Config::read(&config_file(setup, &repository)?)?;
-    let cache = Cache::open(&cache_folder(setup, &repository))?;
-    work(&mut Judge::new(
+    let cache = Cache::open(&cache_dir(setup, &repository))?;
+    work(&mut Comparator::new(
         setup,
         &repository,
         &cache,
@@ -117,16 +120,16 @@ fn config_file(setup: &Setup, repository: &Repository) -> Result<PathBuf, Error>
     }
     let mut files = CONFIGS.iter().map(|file| repository.top().join(file));
     files.find(|file| file.exists()).ok_or_else(|| {
-        let places = CONFIGS.join(" or ");
+        let paths = CONFIGS.join(" or ");
         Error::Usage(format!(
-            "the repository has no {places}; --config names another file"
+            "the repository has no {paths}; --config names another file"
         ))
     })
 }
 
-fn cache_folder(setup: &Setup, repository: &Repository) -> PathBuf {
-    if let Some(folder) = &setup.cache {
-        return folder.clone();
+fn cache_dir(setup: &Setup, repository: &Repository) -> PathBuf {
+    if let Some(dir) = &setup.cache {
+        return dir.clone();
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
     let target = target.unwrap_or_else(|| repository.top().join("target"));

@@ -143,7 +143,7 @@ impl Config {
         }
         if let Some(name) = config.load.keys().find(|it| config.count.contains_key(*it)) {
             return Err(format!(
-                "both [load.{name}] and [count.{name}]: a name has one scenario"
+                "both [load.{name}] and [count.{name}]: scenario names must be unique"
             ));
         }
         let needs_name = |build: &Option<Spanned<String>>| build.is_none();
@@ -156,7 +156,7 @@ impl Config {
             ));
         }
         if let Some((name, _)) = config.build.iter().find(|(_, it)| it.keep.is_empty()) {
-            return Err(format!("[build.{name}] keeps nothing"));
+            return Err(format!("[build.{name}] has an empty `keep` list"));
         }
         Ok(config)
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_needs_little() {
+    fn a_minimal_load_scenario_uses_defaults() {
         let load = "[load.produce]\nstart = [\"{binary}\", \"{listen}\"]\nload = [\"produce\"]\n";
         let config = Config::parse(&format!("{BUILD}{load}")).unwrap();
         let load = &config.load["produce"];
@@ -198,33 +198,39 @@ mod tests {
     }
 
     #[test]
-    fn the_repository_s_own_scenarios_can_be_read() {
+    fn the_bundled_scenario_file_is_valid() {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios.toml");
         let config = Config::read(&file).unwrap();
         assert!(!config.load.is_empty() && !config.count.is_empty());
     }
 
     #[test]
-    fn an_unknown_key_is_told_with_its_line() {
-        let told = problem("[load.a]\nstart = [\"x\"]\nlaod = []\n");
-        assert!(told.contains("line 6") && told.contains("`laod`"), "{told}");
-    }
-
-    #[test]
-    fn an_unknown_placeholder_is_told_with_its_line() {
-        let told = problem("[load.a]\nload = []\nstart = [\"x\", \"{prot}\"]\n");
+    fn an_unknown_key_is_reported_with_its_line() {
+        let message = problem("[load.a]\nstart = [\"x\"]\nlaod = []\n");
         assert!(
-            told.contains("line 6") && told.contains("no {prot} here"),
-            "{told}"
+            message.contains("line 6") && message.contains("`laod`"),
+            "{message}"
         );
-        let told = problem("[count.a]\nrun = [\"x\", \"{listen}\"]\n");
-        assert!(told.contains("line 5") && told.contains("{run}"), "{told}");
     }
 
     #[test]
-    fn a_build_that_is_not_there_is_told_with_its_line() {
-        let told = problem("[count.a]\nrun = [\"x\"]\nbuild = \"other\"\n");
-        assert_eq!(told, "line 6: there is no [build.other]");
+    fn an_unknown_placeholder_is_reported_with_its_line() {
+        let message = problem("[load.a]\nload = []\nstart = [\"x\", \"{prot}\"]\n");
+        assert!(
+            message.contains("line 6") && message.contains("unknown placeholder {prot}"),
+            "{message}"
+        );
+        let message = problem("[count.a]\nrun = [\"x\", \"{listen}\"]\n");
+        assert!(
+            message.contains("line 5") && message.contains("{run}"),
+            "{message}"
+        );
+    }
+
+    #[test]
+    fn an_unknown_build_is_reported_with_its_line() {
+        let message = problem("[count.a]\nrun = [\"x\"]\nbuild = \"other\"\n");
+        assert_eq!(message, "line 6: there is no [build.other]");
     }
 
     #[test]

@@ -25,15 +25,15 @@ pub(crate) enum Error {
         source: io::Error,
     },
     /// A program exceeded its time limit.
-    #[error("{program} did not end within {seconds} s")]
-    TooLong { program: String, seconds: u64 },
+    #[error("{program} did not exit within {seconds} s")]
+    Timeout { program: String, seconds: u64 },
     /// A Git command failed.
     #[error("git: {0}")]
     Git(String),
     #[error("{0:?} is not a revision of this repository")]
     Revision(String),
     /// Another process holds the cache lock.
-    #[error("another riverrun-perf uses {}", .0.display())]
+    #[error("another riverrun-perf is using {}", .0.display())]
     Busy(PathBuf),
     /// The head revision failed to build, or a run failed.
     #[error("{what} of {revision} failed:\n{output}")]
@@ -45,7 +45,7 @@ pub(crate) enum Error {
     /// The options conflict with each other or with the scenario file.
     #[error("{0}")]
     Usage(String),
-    #[error("not a result in JSON")]
+    #[error("invalid JSON")]
     Json(#[from] serde_json::Error),
     /// SIGINT or SIGTERM was received.
     #[error("interrupted")]

@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::broker::{Broken, Broker};
+use crate::broker::{Broker, BrokerFailure};
 use crate::builds::Build;
+use crate::cache::TempDir;
 use crate::config::{Limits, Load};
 use crate::error::Error;
-use crate::folder::Temporary;
-use crate::interrupt::Interrupt;
-use crate::process::run;
+use crate::process::{Interrupt, run};
 
 /// The time limit for one call of the load generator.
-const LOAD_MAX: Duration = Duration::from_mins(20);
+const LOAD_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Runs load scenarios.
-pub(crate) struct Loader<'a> {
+pub(crate) struct LoadRunner<'a> {
     pub(crate) generator: PathBuf,
     pub(crate) limits: Limits,
     /// The parent of the temporary directories.
@@ -27,7 +26,7 @@ pub(crate) struct Loader<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadResult {
     /// The load generator's JSON output.
     result: Value,
     /// Set if the run must be discarded.
@@ -45,34 +44,38 @@ pub(crate) enum Disturbance {
     OtherPrograms,
 }
 
-impl Loaded {
+impl LoadResult {
     #[cfg(test)]
     pub(crate) fn of(result: Value, disturbed: Option<Disturbance>) -> Self {
         Self { result, disturbed }
     }
 
     /// Looks up a figure by JSON pointer.
-    pub(crate) fn figure(&self, place: &str) -> Option<f64> {
-        self.result.pointer(place)?.as_f64()
+    pub(crate) fn figure(&self, pointer: &str) -> Option<f64> {
+        self.result.pointer(pointer)?.as_f64()
     }
 }
 
-impl Loader<'_> {
-    pub(crate) fn run(&self, load: &Load, build: &Build) -> Result<Result<Loaded, Broken>, Error> {
+impl LoadRunner<'_> {
+    pub(crate) fn run(
+        &self,
+        load: &Load,
+        build: &Build,
+    ) -> Result<Result<LoadResult, BrokerFailure>, Error> {
         let broker = match Broker::start(load, build, &self.runs, self.interrupt)? {
             Ok(broker) => broker,
-            Err(broken) => return Ok(Err(broken)),
+            Err(failure) => return Ok(Err(failure)),
         };
         let mut result = None;
         for arguments in load.prepare.iter().chain([&load.measure]) {
             match self.generate(arguments, &broker)? {
-                Ok(told) => result = Some(told),
-                Err(problem) => return Ok(Err(broker.broken(&problem))),
+                Ok(output) => result = Some(output),
+                Err(problem) => return Ok(Err(broker.failure(&problem))),
             }
         }
-        broker.end()?;
+        broker.stop()?;
         let result = result.unwrap_or_default();
-        Ok(Ok(Loaded {
+        Ok(Ok(LoadResult {
             disturbed: disturbance(&result, self.limits),
             result,
         }))
@@ -89,8 +92,8 @@ impl Loader<'_> {
             .args(arguments)
             .args(["--json", "--broker", &broker.address.to_string()])
             .args(["--pid", &broker.process().to_string()]);
-        let folder = Temporary::new(&self.runs)?;
-        let finished = run(&mut command, folder.path(), LOAD_MAX, self.interrupt)?;
+        let dir = TempDir::new(&self.runs)?;
+        let finished = run(&mut command, dir.path(), LOAD_TIMEOUT, self.interrupt)?;
         let last = finished.stdout.lines().last().unwrap_or_default();
         Ok(match serde_json::from_str(last) {
             Ok(result) if finished.status.success() => Ok(result),
@@ -104,12 +107,13 @@ impl Loader<'_> {
 
 /// Returns the reason to discard a result, if there is one.
 fn disturbance(result: &Value, limits: Limits) -> Option<Disturbance> {
-    let number = |place: &str| result.pointer(place).and_then(Value::as_f64);
+    let number = |pointer: &str| result.pointer(pointer).and_then(Value::as_f64);
     if result.pointer("/slip/valid") == Some(&Value::Bool(false)) {
         return Some(Disturbance::GeneratorLate);
     }
-    let whole = number("/seconds")? * number("/environment/cores")?;
-    let is_above = |place: &str, limit: f64| number(place).is_some_and(|it| it > limit * whole);
+    let cpu_seconds = number("/seconds")? * number("/environment/cores")?;
+    let is_above =
+        |pointer: &str, limit: f64| number(pointer).is_some_and(|it| it > limit * cpu_seconds);
     if is_above("/machine/steal_s", limits.steal) {
         Some(Disturbance::Steal)
     } else if is_above("/machine/other_cpu_s", limits.other) {
@@ -136,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_counts_on_a_quiet_machine_with_a_generator_in_time() {
+    fn steal_other_programs_and_a_late_generator_invalidate_a_run() {
         assert_eq!(disturbed(0.9, 2.9, true), None);
         assert_eq!(disturbed(1.1, 0.0, true), Some(Disturbance::Steal));
         assert_eq!(disturbed(0.0, 3.1, true), Some(Disturbance::OtherPrograms));
@@ -144,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generator_that_does_not_tell_is_believed() {
+    fn a_result_without_machine_data_is_valid() {
         assert_eq!(
             disturbance(&json!({"seconds": 1.0}), Limits::default()),
             None

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_that_of_runs_of_one_side_in_a_row() {
+    fn noise_comes_from_consecutive_runs_of_one_side() {
         // Runs in order: A 1, B 2, B 4, A 8, A 16, B 32.
         let mut pairs = Pairs::default();
         pairs.add(0, 1.0, 2.0);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_that_is_missing_has_no_neighbours() {
+    fn no_noise_is_sampled_across_a_missing_pair() {
         let mut pairs = Pairs::default();
         pairs.add(0, 1.0, 1.0);
         pairs.add(1, 0.0, 1.0);

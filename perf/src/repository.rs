@@ -60,15 +60,15 @@ impl Revision {
 
 impl Repository {
     /// Finds the repository that contains `dir`.
-    pub(crate) fn find(folder: &Path) -> Result<Self, Error> {
-        let ask = |what: &str| {
+    pub(crate) fn find(dir: &Path) -> Result<Self, Error> {
+        let query = |what: &str| {
             let mut command = git();
-            command.arg("-C").arg(folder).args(["rev-parse", what]);
+            command.arg("-C").arg(dir).args(["rev-parse", what]);
             output(&mut command).map(PathBuf::from)
         };
         Ok(Self {
-            top: ask("--show-toplevel")?,
-            git_dir: ask("--absolute-git-dir")?,
+            top: query("--show-toplevel")?,
+            git_dir: query("--absolute-git-dir")?,
         })
     }
 
@@ -87,7 +87,7 @@ impl Repository {
         let unknown = |_| Error::Revision(name.to_owned());
         let find = |kind: &str| {
             let name = format!("{name}^{{{kind}}}");
-            self.ask([
+            self.query([
                 "rev-parse",
                 "--verify",
                 "--quiet",
@@ -96,7 +96,7 @@ impl Repository {
             ])
         };
         let commit = find("commit").map_err(unknown)?;
-        let subject = self.ask(["log", "-1", "--format=%s", &commit, "--"])?;
+        let subject = self.query(["log", "-1", "--format=%s", &commit, "--"])?;
         Ok(Revision {
             name: name.to_owned(),
             tree: find("tree").map_err(unknown)?,
@@ -124,29 +124,29 @@ impl Repository {
 
     /// Checks out a revision into `dir`. Unchanged files and untracked files, such as build output,
     /// are left alone.
-    pub(crate) fn check_out(&self, revision: &Revision, folder: &Path) -> Result<(), Error> {
+    pub(crate) fn check_out(&self, revision: &Revision, dir: &Path) -> Result<(), Error> {
         let mut command = self.git();
         command
-            .env("GIT_INDEX_FILE", folder.with_extension("index"))
+            .env("GIT_INDEX_FILE", dir.with_extension("index"))
             .arg("--work-tree")
-            .arg(folder)
+            .arg(dir)
             .args(["read-tree", "--reset", "-u", &revision.tree]);
-        output(command.current_dir(folder)).map(drop)
+        output(command.current_dir(dir)).map(drop)
     }
 
     /// Returns the commits that are reachable from `bad` but not from any of `good`, best midpoint
     /// first.
-    pub(crate) fn halves(&self, bad: &str, good: &[String]) -> Result<Vec<String>, Error> {
+    pub(crate) fn candidates(&self, bad: &str, good: &[String]) -> Result<Vec<String>, Error> {
         let mut arguments = vec!["rev-list".to_owned(), "--bisect-all".to_owned()];
         arguments.push(bad.to_owned());
         arguments.extend(good.iter().map(|commit| format!("^{commit}")));
         arguments.push("--".to_owned());
-        let listed = self.ask(&arguments)?;
+        let listed = self.query(&arguments)?;
         let commits = listed.lines().filter_map(|line| line.split(' ').next());
         Ok(commits.map(str::to_owned).collect())
     }
 
-    fn ask<A: AsRef<OsStr>>(
+    fn query<A: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> Result<String, Error> {
@@ -183,8 +183,8 @@ fn output(command: &mut Command) -> Result<String, Error> {
         source,
     })?;
     if !output.status.success() {
-        let told = String::from_utf8_lossy(&output.stderr);
-        return Err(Error::Git(told.trim().to_owned()));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(Error::Git(stderr.trim().to_owned()));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     Ok(text.trim_end_matches('\n').to_owned())

@@ -22,11 +22,11 @@ pub(crate) fn median(values: &[f64]) -> Option<f64> {
 /// Returns the bootstrap confidence interval of the median. It misses the true median with
 /// probability `alpha`.
 pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
-    let medians = medians_of_draws(values, values.len(), |value, _| value)?;
+    let medians = bootstrap_medians(values, values.len(), |value, _| value)?;
     let tail = alpha / 2.0;
     Some(Interval {
-        low: at(&medians, tail)?,
-        high: at(&medians, 1.0 - tail)?,
+        low: quantile(&medians, tail)?,
+        high: quantile(&medians, 1.0 - tail)?,
     })
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn interval(values: &[f64], alpha: f64) -> Option<Interval> {
 /// `noise` holds log-ratios between runs of the same build. Their signs are arbitrary, so they are
 /// randomized.
 pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
-    let medians = medians_of_draws(noise, count, |value, random| {
+    let medians = bootstrap_medians(noise, count, |value, random| {
         if random.next() & 1 == 0 {
             value
         } else {
@@ -45,7 +45,7 @@ pub(crate) fn visible(noise: &[f64], count: usize, alpha: f64) -> Option<f64> {
     })?;
     let mut sizes: Vec<f64> = medians.iter().map(|median| median.abs()).collect();
     sizes.sort_by(f64::total_cmp);
-    at(&sizes, 1.0 - alpha)
+    quantile(&sizes, 1.0 - alpha)
 }
 
 /// Returns the minimum number of pairs. With fewer, the probability that all of them fall on the
@@ -62,7 +62,7 @@ pub(crate) fn pairs_min(alpha: f64) -> usize {
 
 /// Repeatedly samples `count` values with replacement, and returns the sorted medians of the
 /// samples.
-fn medians_of_draws(
+fn bootstrap_medians(
     values: &[f64],
     count: usize,
     change: impl Fn(f64, &mut Random) -> f64,
@@ -74,9 +74,9 @@ fn medians_of_draws(
     let mut drawn = vec![0.0; count];
     let mut medians = Vec::with_capacity(RESAMPLES);
     for _ in 0..RESAMPLES {
-        for place in &mut drawn {
+        for slot in &mut drawn {
             let value = values[random.below(values.len())];
-            *place = change(value, &mut random);
+            *slot = change(value, &mut random);
         }
         drawn.sort_by(f64::total_cmp);
         medians.push(middle(&drawn)?);
@@ -86,7 +86,7 @@ fn medians_of_draws(
 }
 
 /// Returns the value below which the fraction `share` of all values lies.
-fn at(sorted: &[f64], share: f64) -> Option<f64> {
+fn quantile(sorted: &[f64], share: f64) -> Option<f64> {
     let last = sorted.len().checked_sub(1)?;
     #[expect(
         clippy::cast_possible_truncation,
@@ -126,7 +126,7 @@ impl Random {
 
     /// Returns a number in `0..end`. `end` must not be zero.
     pub(crate) fn below(&mut self, end: usize) -> usize {
-        let end = u128::try_from(end).expect("memory is addressed with 64 bits");
+        let end = u128::try_from(end).expect("usize has at most 64 bits");
         let wide = u128::from(self.next()) * end;
         usize::try_from(wide >> 64).expect("the product's upper half is below the factor")
     }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_are_enough_when_all_on_one_side_is_rare() {
+    fn the_minimum_number_of_pairs_follows_the_sign_test() {
         // All n values fall on the same side with probability 2 / 2^n.
         assert_eq!(pairs_min(0.05), 6);
         assert_eq!(pairs_min(0.01), 8);
@@ -176,13 +176,13 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_of_a_few_values_reaches_from_the_least_to_the_most() {
+    fn the_interval_of_a_small_sample_spans_its_range() {
         let interval = interval(&[0.1, 0.2, 0.4], 0.01).unwrap();
         assert!(near(interval.low, 0.1) && near(interval.high, 0.4));
     }
 
     #[test]
-    fn the_interval_covers_the_median_as_often_as_it_says() {
+    fn the_interval_has_its_nominal_coverage() {
         let mut random = Random(7);
         let trials = 400;
         let covered = (0..trials).filter(|_| {
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_visible_shrinks_with_more_pairs_and_has_the_right_size() {
+    fn the_detection_threshold_matches_theory() {
         let mut random = Random(3);
         let noise: Vec<f64> = (0..2000).map(|_| random.normal() * 0.05).collect();
         let [few, many] = [10, 40].map(|count| visible(&noise, count, 0.05).unwrap());

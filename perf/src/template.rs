@@ -51,14 +51,15 @@ fn command<'de, D: Deserializer<'de>>(
 ) -> Result<Vec<String>, D::Error> {
     let arguments = Vec::<String>::deserialize(deserializer)?;
     if arguments.first().is_none_or(String::is_empty) {
-        return Err(D::Error::custom("a command has a program"));
+        return Err(D::Error::custom("a command must start with a program"));
     }
     for argument in &arguments {
         let mut rest = argument.as_str();
         while let Some((_, name, after)) = next(rest) {
             if !known.contains(&name) {
                 let known = known.join("}, {");
-                let problem = format!("no {{{name}}} here, only {{{known}}}");
+                let problem =
+                    format!("unknown placeholder {{{name}}}, expected one of {{{known}}}");
                 return Err(D::Error::custom(problem));
             }
             rest = after;
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_in_is_not_looked_at_again() {
+    fn substituted_values_are_not_expanded_again() {
         let values = [("data", "{port}"), ("port", "1")];
         assert_eq!(fill("{data}", &values), "{port}");
     }

@@ -7,22 +7,34 @@
 //!   inconclusive  anything else; more pairs or a quieter machine would help
 //! ```
 
-use std::fmt;
-
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::statistics::{Interval, interval, median, pairs_min, visible};
 
 /// The probability that a comparison of equally fast revisions has any false verdict.
 pub(crate) const ALPHA: f64 = 0.01;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
     Better,
     Worse,
     Same,
     Inconclusive,
+    /// The base cannot run the scenario.
+    New,
+}
+
+impl Verdict {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Better => "better",
+            Self::Worse => "worse",
+            Self::Same => "same",
+            Self::Inconclusive => "inconclusive",
+            Self::New => "new at head",
+        }
+    }
 }
 
 /// The thresholds for one kind of scenario.
@@ -53,10 +65,9 @@ impl Rule {
 }
 
 /// A verdict and its supporting statistics. Ratios are head divided by base.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Judgement {
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Assessment {
     pub(crate) verdict: Verdict,
-    pub(crate) ratio: f64,
     pub(crate) low: f64,
     pub(crate) high: f64,
     /// The smallest change that is distinguishable from noise, as a ratio.
@@ -64,7 +75,7 @@ pub(crate) struct Judgement {
     pub(crate) pairs: usize,
 }
 
-impl Judgement {
+impl Assessment {
     /// Assesses log-ratios, or returns `None` if there are none.
     ///
     /// `noise` holds sets of log-ratios between runs of the same build, and a change must exceed
@@ -79,10 +90,10 @@ impl Judgement {
         let alpha = ALPHA / crate::statistics::real(scenarios.max(1));
         let middle = median(ratios)?;
         let Interval { low, high } = interval(ratios, alpha)?;
-        let shown = noise
+        let thresholds = noise
             .iter()
             .filter_map(|noise| visible(noise, ratios.len(), alpha));
-        let visible = shown.fold(rule.visible_min, f64::max);
+        let visible = thresholds.fold(rule.visible_min, f64::max);
         let is_enough = !rule.is_noisy || ratios.len() >= pairs_min(alpha);
         let margin = rule.same_within;
         let verdict = if is_enough && low > 0.0 && middle > visible {
@@ -96,22 +107,10 @@ impl Judgement {
         };
         Some(Self {
             verdict,
-            ratio: middle.exp(),
             low: low.exp(),
             high: high.exp(),
             visible: visible.exp(),
             pairs: ratios.len(),
-        })
-    }
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Better => "better",
-            Self::Worse => "worse",
-            Self::Same => "same",
-            Self::Inconclusive => "inconclusive",
         })
     }
 }
@@ -132,18 +131,18 @@ mod tests {
     ];
 
     /// Returns the verdict for noisy runs in which the head costs more by the log-ratio `change`.
-    fn judged(change: f64, pairs: usize, mut noise: impl FnMut() -> f64) -> Verdict {
-        let mut taken = Pairs::default();
+    fn simulate(change: f64, pairs: usize, mut noise: impl FnMut() -> f64) -> Verdict {
+        let mut measured = Pairs::default();
         for pair in 0..pairs {
-            taken.add(pair, noise().exp(), (change + noise()).exp());
+            measured.add(pair, noise().exp(), (change + noise()).exp());
         }
-        let (ratios, own) = (taken.ratios(), taken.noise());
-        let judged = Judgement::of(&ratios, &[&own], Rule::LOAD, 1);
-        judged.unwrap().verdict
+        let (ratios, own) = (measured.ratios(), measured.noise());
+        let assessment = Assessment::of(&ratios, &[&own], Rule::LOAD, 1);
+        assessment.unwrap().verdict
     }
 
-    fn count(trials: usize, wanted: &[Verdict], mut judge: impl FnMut() -> Verdict) -> usize {
-        (0..trials).filter(|_| wanted.contains(&judge())).count()
+    fn count(trials: usize, wanted: &[Verdict], mut trial: impl FnMut() -> Verdict) -> usize {
+        (0..trials).filter(|_| wanted.contains(&trial())).count()
     }
 
     #[test]
@@ -151,9 +150,9 @@ mod tests {
         let wrong = [Verdict::Better, Verdict::Worse];
         let mut random = Random(11);
         // On a quiet machine, the CPU time of identical runs varies by 4 %.
-        let quiet = count(400, &wrong, || judged(0.0, 10, || random.normal() * 0.04));
+        let quiet = count(400, &wrong, || simulate(0.0, 10, || random.normal() * 0.04));
         let busy = count(400, &wrong, || {
-            judged(0.0, 10, || RECORDED[random.below(RECORDED.len())])
+            simulate(0.0, 10, || RECORDED[random.below(RECORDED.len())])
         });
         // At an error rate of 1 %, there is a 2 % probability of more than one false verdict in 20
         // comparisons.
@@ -161,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn ten_pairs_show_ten_percent_of_processor_time() {
+    fn ten_pairs_detect_a_ten_percent_change_in_cpu_time() {
         let mut random = Random(12);
         let found = count(200, &[Verdict::Worse], || {
-            judged(1.1_f64.ln(), 10, || random.normal() * 0.04)
+            simulate(1.1_f64.ln(), 10, || random.normal() * 0.04)
         });
         assert!(found >= 180, "{found} of 200");
         let better = count(200, &[Verdict::Better], || {
-            judged(-(1.1_f64.ln()), 10, || random.normal() * 0.04)
+            simulate(-(1.1_f64.ln()), 10, || random.normal() * 0.04)
         });
         assert!(better >= 180, "{better} of 200");
     }
@@ -177,18 +176,18 @@ mod tests {
     fn quiet_runs_of_equal_cost_are_the_same() {
         let mut random = Random(13);
         let same = count(100, &[Verdict::Same], || {
-            judged(0.0, 20, || random.normal() * 0.02)
+            simulate(0.0, 20, || random.normal() * 0.02)
         });
         assert!(same >= 95, "{same} of 100");
     }
 
     #[test]
-    fn a_change_below_what_noise_shows_is_not_claimed() {
+    fn a_change_below_the_noise_is_not_reported() {
         let ratios = [0.03; 10];
         let noise = [0.05; 10];
         let verdict = |noise: &[&[f64]]| {
-            let judged = Judgement::of(&ratios, noise, Rule::LOAD, 1);
-            judged.unwrap().verdict
+            let assessment = Assessment::of(&ratios, noise, Rule::LOAD, 1);
+            assessment.unwrap().verdict
         };
         assert_eq!(verdict(&[]), Verdict::Worse);
         assert_eq!(verdict(&[&noise]), Verdict::Same);
@@ -199,8 +198,8 @@ mod tests {
     fn instructions_need_few_pairs_and_show_small_changes() {
         let verdict = |ratio: f64| {
             let ratios = [ratio - 0.0005, ratio, ratio + 0.0005];
-            let judged = Judgement::of(&ratios, &[], Rule::COUNT, 4);
-            judged.unwrap().verdict
+            let assessment = Assessment::of(&ratios, &[], Rule::COUNT, 4);
+            assessment.unwrap().verdict
         };
         let verdicts = [0.03, 0.003, 0.001, 0.0, -0.003].map(verdict);
         let (worse, same) = (Verdict::Worse, Verdict::Same);

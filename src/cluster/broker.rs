@@ -8,16 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use controller::request::{ProducerIdBlock, Resignation};
 use controller::{Reply, Request};
-use replica::Rivals;
+use replica::LeadershipCheck;
 use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{
     BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
     TopicPartition,
 };
 use wire::cluster::calls::{
-    AllocateProducerIds, AlterPartitions, Forward, Heartbeat, LogEnd, PassOn, Proposal,
-    ReadTimestamps, RecordPlace, RegisterBroker, Resign, ResignedPartition, TakeOffline,
-    TellLeader, TellLogEnds,
+    AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, LogEnd, Proposal,
+    QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker, ReportLogEnds, Resign,
+    ResignedPartition, TakeOffline,
 };
 
 use super::calls::{CallError, Calls};
@@ -296,7 +296,7 @@ impl Broker {
 
     /// Tells the controller how far logs reach whose partitions have no leader.
     pub async fn tell_log_ends(&self, logs: Vec<LogEnd>) {
-        let call = TellLogEnds {
+        let call = ReportLogEnds {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             logs,
         };
@@ -325,20 +325,24 @@ impl Broker {
     ///
     /// *Errors*: [`CallError`].
     pub async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
-        let call = PassOn { request };
+        let call = ForwardToLeader { request };
         let answered = self.calls.ask(node, &call, PATIENCE).await;
         answered.map(|answered| answered.body)
     }
 
     /// Makes sure that this node still leads a partition, by asking the other replicas for its leader; `false` if
     /// another one may lead.
-    pub async fn still_leads(self: &Rc<Self>, partition: TopicPartition, rivals: &Rivals) -> bool {
+    pub async fn still_leads(
+        self: &Rc<Self>,
+        partition: TopicPartition,
+        leadership_check: &LeadershipCheck,
+    ) -> bool {
         let loyal = Rc::new(RefCell::new(BTreeSet::new()));
         let answered = Rc::new(Watch::new(0));
         let asking = TaskGroup::new();
-        for &node in &rivals.nodes {
+        for &node in &leadership_check.nodes {
             let (broker, loyal) = (Rc::clone(self), Rc::clone(&loyal));
-            let (answered, epoch) = (Rc::clone(&answered), rivals.leader_epoch);
+            let (answered, epoch) = (Rc::clone(&answered), leadership_check.leader_epoch);
             asking.spawn(Queue::Latency, async move {
                 if broker.knows_no_newer(node, partition, epoch).await {
                     loyal.borrow_mut().insert(node);
@@ -348,10 +352,10 @@ impl Broker {
         }
         loop {
             let more = answered.changed();
-            if rivals.are_ruled_out(&loyal.borrow()) {
+            if leadership_check.is_confirmed(&loyal.borrow()) {
                 return true;
             }
-            if answered.get() == rivals.nodes.len() {
+            if answered.get() == leadership_check.nodes.len() {
                 return false;
             }
             more.await;
@@ -364,7 +368,7 @@ impl Broker {
         partition: TopicPartition,
         epoch: LeaderEpoch,
     ) -> bool {
-        let call = TellLeader {
+        let call = QueryLeader {
             topic_id: partition.topic,
             partition: partition.partition.get(),
         };
@@ -386,11 +390,11 @@ impl Broker {
         places: Vec<Place>,
     ) -> Result<Vec<(Place, TimestampMs)>, CallError> {
         let call = ReadTimestamps {
-            places: places.into_iter().map(place_message).collect(),
+            offsets: places.into_iter().map(place_message).collect(),
         };
         let answered = self.calls.ask(node, &call, PATIENCE).await?;
         let found = answered.found.iter();
-        let found = found.filter_map(|it| Some((place_of(&it.place)?, TimestampMs(it.timestamp))));
+        let found = found.filter_map(|it| Some((place_of(&it.record)?, TimestampMs(it.timestamp))));
         Ok(found.collect())
     }
 
@@ -453,8 +457,8 @@ impl Broker {
 }
 
 /// Names a place to another node.
-pub fn place_message((partition, offset): Place) -> RecordPlace {
-    RecordPlace {
+pub fn place_message((partition, offset): Place) -> RecordOffset {
+    RecordOffset {
         topic_id: partition.topic,
         partition: partition.partition.get(),
         offset: offset.get(),
@@ -462,7 +466,7 @@ pub fn place_message((partition, offset): Place) -> RecordPlace {
 }
 
 /// Returns the place that another node means; `None` if there can be no such place.
-pub fn place_of(message: &RecordPlace) -> Option<Place> {
+pub fn place_of(message: &RecordOffset) -> Option<Place> {
     let partition = TopicPartition {
         topic: message.topic_id,
         partition: PartitionIndex::new(message.partition)?,

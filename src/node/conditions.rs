@@ -1,7 +1,7 @@
 //! What a start found of the logs that metadata places on this node.
 
 use controller::Image;
-use replica::{BrokerEpoch, Loss, Recovered, Shutdown, keeps_place};
+use replica::{BrokerEpoch, Loss, Recovered, Shutdown, check_recovered_log};
 use types::{Incarnation, NodeId};
 
 use crate::config::{NodeConfig, TopicConfig};
@@ -66,7 +66,7 @@ impl Conditions {
                 let shutdown = Shutdown::Unclean {
                     is_same_boot: !has_lost_power,
                 };
-                keeps_place(shutdown, BrokerEpoch(0), Some(&recovered))
+                check_recovered_log(shutdown, BrokerEpoch(0), Some(&recovered))
             }
             None if directories.is_complete => {
                 // It was never begun, or nothing of it outlived a power failure: nobody can tell.

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use coordinator::GroupError;
 use peer::Admitted;
 use runtime::{LocalQueue, Queue, Responder};
-use server::Arrival;
+use server::IncomingConnection;
 use types::{ShardId, TopicPartition};
 
 use crate::cluster::CallError;
@@ -99,7 +99,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
 }
 
 /// Serves a client's connection to its end.
-fn adopt(node: &Rc<Worker>, arrival: Box<Arrival>, responder: Responder<ShardResponse>) {
+fn adopt(node: &Rc<Worker>, arrival: Box<IncomingConnection>, responder: Responder<ShardResponse>) {
     let tasks = &node.shard.tasks;
     let node = Rc::clone(node);
     // A task of its own size: there may be many thousands.
@@ -179,10 +179,10 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
         ShardRequest::Control(..)
         | ShardRequest::DescribeQuorum
         | ShardRequest::Forward(..)
-        | ShardRequest::PassOn(..)
+        | ShardRequest::ForwardToLeader(..)
         | ShardRequest::RuleOut(..)
         | ShardRequest::Propose(_)
-        | ShardRequest::TellLogEnds(_)
+        | ShardRequest::ReportLogEnds(_)
         | ShardRequest::Resign(_)
         | ShardRequest::Throttle { .. }
         | ShardRequest::OutOfService(_) => answer_of_cluster(shard, ask).await,
@@ -202,11 +202,11 @@ async fn answer(node: &Rc<Worker>, ask: ShardRequest) -> ShardResponse {
 
 /// Makes sure that this shard leads a partition, whatever other nodes have done meanwhile.
 async fn still_leads(shard: &Shard, partition: TopicPartition) -> bool {
-    let Some(rivals) = shard.replicas.rivals(partition) else {
+    let Some(leadership_check) = shard.replicas.leadership_check(partition) else {
         let partition = shard.partition(partition);
         return partition.is_some_and(|it| !it.has_others() && it.role() != Role::Follower);
     };
-    let rule_out = ShardRequest::RuleOut(partition, rivals);
+    let rule_out = ShardRequest::RuleOut(partition, leadership_check);
     let answered = shard.mesh.call(ShardId(0), rule_out).await.await;
     matches!(answered, Ok(ShardResponse::Leads(true)))
 }
@@ -229,13 +229,15 @@ async fn answer_of_cluster(shard: &Shard, ask: ShardRequest) -> ShardResponse {
                 None => None,
             })
         }
-        ShardRequest::PassOn(node, request) => ShardResponse::PassedOn(match shard.broker.get() {
-            Some(broker) => broker.pass_on(node, *request).await,
-            None => Err(CallError::NotController),
-        }),
-        ShardRequest::RuleOut(partition, rivals) => {
+        ShardRequest::ForwardToLeader(node, request) => {
+            ShardResponse::ForwardedToLeader(match shard.broker.get() {
+                Some(broker) => broker.pass_on(node, *request).await,
+                None => Err(CallError::NotController),
+            })
+        }
+        ShardRequest::RuleOut(partition, leadership_check) => {
             ShardResponse::Leads(match shard.broker.get() {
-                Some(broker) => broker.still_leads(partition, &rivals).await,
+                Some(broker) => broker.still_leads(partition, &leadership_check).await,
                 None => false,
             })
         }
@@ -249,7 +251,7 @@ async fn answer_of_cluster(shard: &Shard, ask: ShardRequest) -> ShardResponse {
             }
             ShardResponse::Done
         }
-        ShardRequest::TellLogEnds(logs) => {
+        ShardRequest::ReportLogEnds(logs) => {
             if let Some(broker) = shard.broker.get() {
                 broker.tell_log_ends(logs).await;
             }

@@ -12,8 +12,8 @@ use controller::Image;
 use controller::request::Resignation;
 use coordinator::GroupError;
 use peer::{Admitted, Identity};
-use replica::Rivals;
-use server::Arrival;
+use replica::LeadershipCheck;
+use server::IncomingConnection;
 use storage::{FirstSequence, KnownLogs, Layout, Replayed, Shutdown};
 use types::{
     ByteCount, Monotonic, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicPartition,
@@ -49,7 +49,7 @@ pub struct Opening {
 pub enum ShardRequest {
     /// Own this connection, which is new or was another shard's. Answered when it is over; the ticket goes
     /// back to the first shard.
-    Adopt(Box<Arrival>),
+    Adopt(Box<IncomingConnection>),
     /// Append these batches, in this order.
     Append {
         /// The batches.
@@ -94,18 +94,18 @@ pub enum ShardRequest {
     /// Forward a client's request to the controller before a deadline; the first shard does.
     Forward(Box<Forward>, Monotonic),
     /// Make sure that no newer leader of a partition has committed anything; the first shard does.
-    RuleOut(TopicPartition, Rivals),
+    RuleOut(TopicPartition, LeadershipCheck),
     /// Make sure that you lead this partition, whatever other nodes have done meanwhile.
     StillLead(TopicPartition),
     /// Have another node serve a client's request for partitions that it has taken over; the first shard does.
-    PassOn(NodeId, Box<Forward>),
+    ForwardToLeader(NodeId, Box<Forward>),
     /// Take no more batches for partitions that other nodes can take over. Answered when those that were
     /// taken are committed, or will not be soon.
     HandOver,
     /// Propose in-sync replicas to the controller; the first shard does.
     Propose(Vec<Proposal>),
     /// Tell the controller how far logs reach whose partitions have no leader; the first shard does.
-    TellLogEnds(Vec<LogEnd>),
+    ReportLogEnds(Vec<LogEnd>),
     /// Give up this node's part in partitions, because of its disk; the first shard does.
     Resign(Vec<(TopicPartition, Resignation)>),
     /// Give records to a follower over this connection. Answered when it is over.
@@ -165,8 +165,8 @@ pub enum ShardResponse {
     Controlled(Result<controller::Reply, ControlError>),
     /// To [`ShardRequest::Forward`]: the answer's body; `None` if no controller responded in time.
     Forwarded(Option<Bytes>),
-    /// To [`ShardRequest::PassOn`]: the answer's body.
-    PassedOn(Result<Bytes, CallError>),
+    /// To [`ShardRequest::ForwardToLeader`]: the answer's body.
+    ForwardedToLeader(Result<Bytes, CallError>),
     /// To [`ShardRequest::RuleOut`] and [`ShardRequest::StillLead`].
     Leads(bool),
     /// To [`ShardRequest::DescribeQuorum`].

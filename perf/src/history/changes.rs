@@ -7,12 +7,12 @@ use crate::statistics::{median, real};
 
 /// The penalty for a split is `PENALTY + PENALTY_PER_LOG * ln(length)`, in units of the noise
 /// variance. It is tuned so that fewer than 1 in 50 constant series are split.
-const CUT: f64 = 8.0;
-const CUT_PER_LOG: f64 = 3.0;
+const PENALTY: f64 = 8.0;
+const PENALTY_PER_LOG: f64 = 3.0;
 
 /// Converts the median distance between two normally distributed values to their standard
 /// deviation.
-const BY_DISTANCE: f64 = 1.0484;
+const SIGMA_PER_DISTANCE: f64 = 1.0484;
 
 /// Returns the first index of each new segment. `noise` is a lower bound for the standard
 /// deviation, and `length` is the minimum length of a segment.
@@ -20,22 +20,25 @@ pub(super) fn changes(values: &[f64], noise: f64, length: usize) -> Vec<usize> {
     let count = values.len();
     let distances = values.windows(2).map(|pair| (pair[1] - pair[0]).abs());
     let distance = median(&distances.collect::<Vec<_>>()).unwrap_or(0.0);
-    let variance = noise.max(distance * BY_DISTANCE).powi(2);
+    let variance = noise.max(distance * SIGMA_PER_DISTANCE).powi(2);
     if variance == 0.0 || length == 0 {
         return Vec::new();
     }
-    let cut = CUT + CUT_PER_LOG * real(count.max(1)).ln();
+    let penalty = PENALTY + PENALTY_PER_LOG * real(count.max(1)).ln();
     let sums = Sums::of(values);
     // For each prefix: its lowest total cost, and the start of its last segment.
     let mut best = vec![(0.0, 0)];
     for end in 1..=count {
         let starts = (0..end).filter(|start| end - start >= length || *start == 0);
-        let price = |start: usize| {
+        let total_cost = |start: usize| {
             let (before, _) = best[start];
-            let cut = if start == 0 { 0.0 } else { cut };
-            (before + cut + sums.squares(start, end) / variance, start)
+            let penalty = if start == 0 { 0.0 } else { penalty };
+            (
+                before + penalty + sums.squares(start, end) / variance,
+                start,
+            )
         };
-        let cheapest = starts.map(price).min_by(|a, b| a.0.total_cmp(&b.0));
+        let cheapest = starts.map(total_cost).min_by(|a, b| a.0.total_cmp(&b.0));
         best.push(cheapest.unwrap_or((f64::INFINITY, 0)));
     }
     let mut changes = Vec::new();
@@ -86,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_alone_has_hardly_ever_a_change() {
+    fn pure_noise_rarely_has_a_change_point() {
         let mut random = Random(5);
         let found = (0..200).filter(|_| {
             let values = series(&mut random, &[(60, 0.0)]);
@@ -96,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_five_times_the_noise_is_found_where_it_is() {
+    fn a_five_sigma_step_is_located_exactly() {
         let mut random = Random(6);
         let exact = (0..100).filter(|_| {
             let values = series(&mut random, &[(25, 0.0), (20, 0.1), (15, 0.0)]);
@@ -114,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn one_wild_value_is_no_change_where_levels_last() {
+    fn a_single_outlier_is_not_a_change() {
         let mut values = vec![0.0; 20];
         values[9] = 1.0;
         assert_eq!(changes(&values, 0.1, 3), Vec::<usize>::new());

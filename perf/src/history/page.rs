@@ -38,41 +38,41 @@ pub(crate) fn page(all: &[Series]) -> String {
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>Performance</title>\n\
          <style>\n{STYLE}</style>\n<h1>Performance</h1>\n\
-         <p>Lower is better. A dashed line marks a change that lasted. Point at a result to see its revision.</p>\n\
+         <p>Lower is better. A dashed line marks a lasting change. Hover over a point to see its revision.</p>\n\
          {sections}</html>\n"
     )
 }
 
 fn section(series: &Series) -> String {
     let costs = || series.points.iter().map(|point| point.cost);
-    let (least, most) = (
+    let (min, max) = (
         costs().fold(f64::INFINITY, f64::min),
         costs().fold(0.0, f64::max),
     );
     let changes: String = series
         .changes
         .iter()
-        .map(|change| told(change, &series.points[change.at]))
+        .map(|change| list_item(change, &series.points[change.at]))
         .collect();
     let changes = if changes.is_empty() {
-        "<p>No change that lasted.</p>\n".to_owned()
+        "<p>No lasting changes.</p>\n".to_owned()
     } else {
         format!("<ul>\n{changes}</ul>\n")
     };
     let latest = series.points.last().map_or(0.0, |point| point.cost);
     format!(
-        "<h2>{}</h2>\n<p>{}: {} at last, {} to {} in all; {}</p>\n{}{changes}",
+        "<h2>{}</h2>\n<p>{}: latest {}, range {} to {}; {}</p>\n{}{changes}",
         escaped(&series.scenario),
         escaped(title(&series.figure)),
         number(latest),
-        number(least),
-        number(most),
+        number(min),
+        number(max),
         escaped(&series.processor),
-        chart(series, least, most),
+        chart(series, min, max),
     )
 }
 
-fn told(change: &Change, point: &Point) -> String {
+fn list_item(change: &Change, point: &Point) -> String {
     let class = if change.ratio > 1.0 {
         "worse"
     } else {
@@ -86,13 +86,13 @@ fn told(change: &Change, point: &Point) -> String {
     )
 }
 
-fn chart(series: &Series, least: f64, most: f64) -> String {
+fn chart(series: &Series, min: f64, max: f64) -> String {
     let count = real(series.points.len());
     // Span at least 2 %, so that a flat series also looks flat.
-    let span = (most - least).max(least * 0.02);
+    let span = (max - min).max(min * 0.02);
     let x = |index: usize| (real(index) + 0.5) * WIDTH / count;
     let y = |cost: f64| {
-        let share = (cost - f64::midpoint(least, most)) / span + 0.5;
+        let share = (cost - f64::midpoint(min, max)) / span + 0.5;
         HEIGHT - MARGIN - share * (HEIGHT - 2.0 * MARGIN)
     };
     let points = || series.points.iter().enumerate();
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_subject_becomes_part_of_the_page() {
+    fn text_is_escaped_for_html() {
         let series = Series {
             scenario: "a\"b".to_owned(),
             figure: "instructions".to_owned(),

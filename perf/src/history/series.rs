@@ -66,7 +66,11 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
         for scenario in &comparison.scenarios {
             let Some(cost) = &scenario.cost else { continue };
             let processor = comparison.machine.processor.clone();
-            let key = (scenario.name.clone(), cost.told.figure.clone(), processor);
+            let key = (
+                scenario.name.clone(),
+                cost.compared.figure.clone(),
+                processor,
+            );
             let (_, points) = all.entry(key).or_insert((scenario.kind, Vec::new()));
             let point = |revision: &Revision, cost_of| Point {
                 revision: revision.short().to_owned(),
@@ -75,9 +79,9 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
                 visible: cost.visible.ln(),
             };
             if points.is_empty() {
-                points.push(point(&comparison.base, cost.told.base));
+                points.push(point(&comparison.base, cost.compared.base));
             }
-            points.push(point(&comparison.head, cost.told.head));
+            points.push(point(&comparison.head, cost.compared.head));
         }
     }
     let mut series = Vec::new();
@@ -86,7 +90,7 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
             scenario,
             figure,
             processor,
-            changes: found(kind, &points),
+            changes: significant_changes(kind, &points),
             points,
         });
     }
@@ -94,7 +98,7 @@ fn series(comparisons: &[Comparison]) -> Vec<Series> {
 }
 
 /// Finds the changes that exceed the average detection threshold of the points.
-fn found(kind: Kind, points: &[Point]) -> Vec<Change> {
+fn significant_changes(kind: Kind, points: &[Point]) -> Vec<Change> {
     let costs: Vec<f64> = points.iter().map(|point| point.cost.ln()).collect();
     let visible: f64 = points.iter().map(|point| point.visible).sum();
     let visible = visible / real(points.len().max(1));
@@ -131,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn a_change_has_its_place_and_its_size() {
+    fn changes_have_an_index_and_a_ratio() {
         let points = points(&[100.0, 100.01, 100.0, 103.0, 103.0, 51.5]);
-        let changes = found(Kind::Count, &points);
+        let changes = significant_changes(Kind::Count, &points);
         let rounded = changes.iter().map(|it| (it.at, (it.ratio * 100.0).round()));
         let rounded: Vec<_> = rounded.collect();
         assert_eq!(rounded, [(3, 103.0), (5, 50.0)]);

@@ -1,22 +1,23 @@
 //! Formats a comparison as a pull request comment.
 
-use super::figures::{change, evidence, functions, sides};
-use super::result::{Comparison, Ruling, Scenario};
+use super::result::{Comparison, Scenario};
+use super::text::{change, evidence, functions, sides};
+use crate::verdict::Verdict;
 
 /// Renders a comparison as GitHub-flavored Markdown.
 pub(crate) fn markdown(comparison: &Comparison) -> String {
-    let count = |ruling| {
+    let count = |verdict| {
         let all = comparison.scenarios.iter();
-        all.filter(|scenario| scenario.verdict == ruling).count()
+        all.filter(|scenario| scenario.verdict == verdict).count()
     };
-    let rulings = [
-        Ruling::Worse,
-        Ruling::Better,
-        Ruling::Same,
-        Ruling::Inconclusive,
-        Ruling::New,
+    let verdicts = [
+        Verdict::Worse,
+        Verdict::Better,
+        Verdict::Same,
+        Verdict::Inconclusive,
+        Verdict::New,
     ];
-    let counts = rulings.map(|ruling| (count(ruling), ruling.word()));
+    let counts = verdicts.map(|verdict| (count(verdict), verdict.word()));
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<String> = counts
         .map(|(count, word)| format!("{count} {word}"))
@@ -39,22 +40,22 @@ pub(crate) fn markdown(comparison: &Comparison) -> String {
 
 fn row(scenario: &Scenario) -> String {
     let verdict = match scenario.verdict {
-        it @ (Ruling::Worse | Ruling::Better) => format!("**{}**", it.word()),
+        it @ (Verdict::Worse | Verdict::Better) => format!("**{}**", it.word()),
         it => it.word().to_owned(),
     };
     let cells = scenario.cost.as_ref().map(|cost| {
-        let told = &cost.told;
-        [change(told), sides(told), evidence(cost)].map(|cell| escaped(&cell))
+        let compared = &cost.compared;
+        [change(compared), sides(compared), evidence(cost)].map(|cell| escaped(&cell))
     });
     let cells = cells.unwrap_or_default().join(" | ");
     format!("| {} | {verdict} | {cells} |\n", escaped(&scenario.name))
 }
 
 fn details(scenario: &Scenario) -> String {
-    let told = scenario.told.iter();
-    let told = told.map(|told| format!("{}, {}", sides(told), change(told)));
+    let figures = scenario.secondary.iter();
+    let figures = figures.map(|it| format!("{}, {}", sides(it), change(it)));
     let notes = scenario.notes.iter().map(|note| note.replace('\n', " "));
-    let lines = told.chain(functions(scenario)).chain(notes);
+    let lines = figures.chain(functions(scenario)).chain(notes);
     let line = |line: String| format!("- {}: {}\n", escaped(&scenario.name), escaped(&line));
     lines.map(line).collect()
 }

@@ -53,53 +53,18 @@ pub(crate) enum Kind {
     Count,
 }
 
-/// A verdict, or why there is none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Ruling {
-    Better,
-    Worse,
-    Same,
-    Inconclusive,
-    /// The base cannot do it.
-    New,
-}
-
-impl From<Verdict> for Ruling {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Better => Self::Better,
-            Verdict::Worse => Self::Worse,
-            Verdict::Same => Self::Same,
-            Verdict::Inconclusive => Self::Inconclusive,
-        }
-    }
-}
-
-impl Ruling {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Better => "better",
-            Self::Worse => "worse",
-            Self::Same => "same",
-            Self::Inconclusive => "inconclusive",
-            Self::New => "new at head",
-        }
-    }
-}
-
 /// The result of one scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) kind: Kind,
-    pub(crate) verdict: Ruling,
+    pub(crate) verdict: Verdict,
     /// Absent if nothing could be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cost: Option<Cost>,
     /// Figures that do not affect the verdict.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) told: Vec<Told>,
+    #[serde(rename = "told", default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) secondary: Vec<FigureComparison>,
     /// The functions whose instruction counts changed most.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) functions: Vec<Change>,
@@ -112,7 +77,7 @@ pub(crate) struct Scenario {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Cost {
     #[serde(flatten)]
-    pub(crate) told: Told,
+    pub(crate) compared: FigureComparison,
     /// The smallest change that is distinguishable from noise, as a ratio.
     pub(crate) visible: f64,
     pub(crate) pairs: usize,
@@ -121,7 +86,7 @@ pub(crate) struct Cost {
 /// One figure compared between revisions: the median of each side, and the median of the per-pair
 /// ratios with its confidence interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct FigureComparison {
     /// A JSON pointer into the load generator's result, or `instructions`.
     pub(crate) figure: String,
     pub(crate) base: f64,
@@ -143,7 +108,7 @@ impl Scenario {
     /// Returns whether the verdict is `worse` and the cost rose by more than the fraction
     /// `allowed`.
     pub(crate) fn is_worse_by(&self, allowed: f64) -> bool {
-        let ratio = self.cost.as_ref().map_or(1.0, |cost| cost.told.ratio);
-        self.verdict == Ruling::Worse && ratio > 1.0 + allowed
+        let ratio = self.cost.as_ref().map_or(1.0, |cost| cost.compared.ratio);
+        self.verdict == Verdict::Worse && ratio > 1.0 + allowed
     }
 }

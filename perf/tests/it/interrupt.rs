@@ -3,13 +3,13 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::support::Lab;
+use crate::support::Fixture;
 
 /// Interrupts a comparison while one of its children is running. The child first writes its PID to
 /// a FIFO.
 fn interrupted_in(name: &str, config: &str) {
-    let lab = Lab::new(name);
-    let pipe = lab.folder.join("pipe");
+    let fixture = Fixture::new(name);
+    let pipe = fixture.dir.join("pipe");
     assert!(
         Command::new("mkfifo")
             .arg(&pipe)
@@ -18,8 +18,8 @@ fn interrupted_in(name: &str, config: &str) {
             .success()
     );
     let wait = format!("echo $$ > '{}'; exec sleep 600", pipe.display());
-    lab.write("perf.toml", &config.replace("WAIT", &wait));
-    let mut command = lab.command("compare");
+    fixture.write("perf.toml", &config.replace("WAIT", &wait));
+    let mut command = fixture.command("compare");
     command.args(["--base", "HEAD", "--head", "HEAD"]);
     let comparison = command.stderr(Stdio::piped()).spawn().unwrap();
     // Blocks until the child has started.
@@ -36,21 +36,21 @@ fn interrupted_in(name: &str, config: &str) {
     let output = comparison.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{output:?}");
     assert!(!fs::exists(format!("/proc/{started}")).unwrap());
-    let runs = lab.repository().join("target/perf/runs");
+    let runs = fixture.repository().join("target/perf/runs");
     assert_eq!(fs::read_dir(runs).unwrap().count(), 0);
-    assert_eq!(lab.git(["worktree", "list"]).lines().count(), 1);
-    assert_eq!(lab.git(["status", "--porcelain"]), " M perf.toml\n");
+    assert_eq!(fixture.git(["worktree", "list"]).lines().count(), 1);
+    assert_eq!(fixture.git(["status", "--porcelain"]), " M perf.toml\n");
 }
 
 #[test]
-fn an_interrupted_build_ends() {
+fn an_interrupt_stops_a_build() {
     let config = "[build.all]\ncommand = [\"sh\", \"-c\", \"WAIT\"]\nkeep = [\"cost\"]\n\
                   [count.work]\nrun = [\"true\"]\n";
     interrupted_in("build", config);
 }
 
 #[test]
-fn an_interrupted_broker_ends() {
+fn an_interrupt_stops_a_broker() {
     let config = "[build.all]\ncommand = [\"true\"]\nkeep = [\"cost\"]\n\
                   [load.work]\nstart = [\"sh\", \"-c\", \"WAIT\"]\nload = []\n";
     interrupted_in("broker", config);

@@ -8,9 +8,8 @@
     reason = "a test fails by panicking, also in a function that it calls"
 )]
 
-mod count;
+mod bisect_history;
+mod compare;
 mod interrupt;
-mod load;
 mod misuse;
-mod search;
 mod support;

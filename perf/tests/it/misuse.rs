@@ -1,59 +1,59 @@
 //! Invalid usage, and names that would be dangerous in a shell.
 
-use crate::support::Lab;
+use crate::support::Fixture;
 
 #[test]
-fn a_mistake_in_the_configuration_is_told_with_its_line() {
-    let lab = Lab::new("configuration");
-    lab.write(
+fn a_configuration_error_is_reported_with_its_line() {
+    let fixture = Fixture::new("configuration");
+    fixture.write(
         "perf.toml",
         "[build.all]\ncommand = [\"make\"]\nkept = []\n",
     );
-    let told = lab.compare("HEAD", "HEAD", &[]);
-    assert_eq!(told.code, Some(2));
-    let line = told.stderr.contains("line 3") && told.stderr.contains("`kept`");
-    assert!(line, "{told:?}");
+    let outcome = fixture.compare("HEAD", "HEAD", &[]);
+    assert_eq!(outcome.code, Some(2));
+    let line = outcome.stderr.contains("line 3") && outcome.stderr.contains("`kept`");
+    assert!(line, "{outcome:?}");
 }
 
 #[test]
 fn an_unknown_scenario_or_revision_is_refused() {
-    let lab = Lab::new("unknown");
-    let told = lab.compare("HEAD", "HEAD", &["--scenarios", "sleep"]);
+    let fixture = Fixture::new("unknown");
+    let outcome = fixture.compare("HEAD", "HEAD", &["--scenarios", "sleep"]);
     assert!(
-        told.code == Some(2) && told.stderr.contains("no scenario \"sleep\""),
-        "{told:?}"
+        outcome.code == Some(2) && outcome.stderr.contains("no scenario \"sleep\""),
+        "{outcome:?}"
     );
     for name in ["nowhere", "", "HEAD..HEAD", "HEAD:cost"] {
-        let told = lab.compare("HEAD", name, &[]);
+        let outcome = fixture.compare("HEAD", name, &[]);
         assert!(
-            told.code == Some(2) && told.stderr.contains("not a revision"),
-            "{told:?}"
+            outcome.code == Some(2) && outcome.stderr.contains("not a revision"),
+            "{outcome:?}"
         );
     }
-    let mut command = lab.command("compare");
+    let mut command = fixture.command("compare");
     command.args(["--base=--output=pwned", "--head=HEAD"]);
     assert_eq!(command.output().unwrap().status.code(), Some(2));
-    assert!(!lab.repository().join("pwned").exists());
+    assert!(!fixture.repository().join("pwned").exists());
 }
 
 #[test]
-fn names_of_branches_and_files_are_no_commands() {
-    let lab = Lab::new("hostile $(touch pwned); `touch pwned`");
+fn branch_and_file_names_are_not_run_by_a_shell() {
+    let fixture = Fixture::new("hostile $(touch pwned); `touch pwned`");
     let branch = "$(touch${IFS}pwned);touch${IFS}pwned";
-    lab.write("a file; touch pwned", "");
-    lab.write("$(touch pwned)", "");
-    lab.commit("100");
-    lab.git(["branch", branch]);
-    let told = lab.compare(branch, "HEAD", &[]);
-    assert_eq!(told.code, Some(0), "{told:?}");
-    let found = find(&lab.folder, "pwned");
+    fixture.write("a file; touch pwned", "");
+    fixture.write("$(touch pwned)", "");
+    fixture.commit("100");
+    fixture.git(["branch", branch]);
+    let outcome = fixture.compare(branch, "HEAD", &[]);
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+    let found = find(&fixture.dir, "pwned");
     assert_eq!(found, Vec::<std::path::PathBuf>::new());
 }
 
 /// Recursively finds the files with exactly this name.
-fn find(folder: &std::path::Path, name: &str) -> Vec<std::path::PathBuf> {
+fn find(dir: &std::path::Path, name: &str) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(find(&path, name));

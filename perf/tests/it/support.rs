@@ -37,26 +37,26 @@ printf 'fn=(1) work\n1 %s\ntotals: %s\n' "$count" "$count" > "$out"
 "#;
 
 /// A repository and the stub programs. They are removed on drop unless the test failed.
-pub(crate) struct Lab {
-    pub(crate) folder: PathBuf,
+pub(crate) struct Fixture {
+    pub(crate) dir: PathBuf,
 }
 
-impl Lab {
+impl Fixture {
     /// Creates a repository whose first commit costs 100.
     pub(crate) fn new(name: &str) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("perf {name}"));
-        if folder.exists() {
-            fs::remove_dir_all(&folder).unwrap();
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("perf {name}"));
+        if dir.exists() {
+            fs::remove_dir_all(&dir).unwrap();
         }
-        let lab = Self { folder };
-        fs::create_dir_all(lab.repository()).unwrap();
-        fs::create_dir_all(lab.folder.join("bin")).unwrap();
-        lab.program("generator", GENERATOR);
-        lab.program("valgrind", VALGRIND);
-        lab.git(["init", "--quiet", "--initial-branch=main"]);
-        lab.write("perf.toml", &Self::config());
-        lab.commit("100");
-        lab
+        let fixture = Self { dir };
+        fs::create_dir_all(fixture.repository()).unwrap();
+        fs::create_dir_all(fixture.dir.join("bin")).unwrap();
+        fixture.program("generator", GENERATOR);
+        fixture.program("valgrind", VALGRIND);
+        fixture.git(["init", "--quiet", "--initial-branch=main"]);
+        fixture.write("perf.toml", &Self::config());
+        fixture.commit("100");
+        fixture
     }
 
     /// Returns a scenario file with one scenario of each kind.
@@ -81,7 +81,7 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
     }
 
     pub(crate) fn repository(&self) -> PathBuf {
-        self.folder.join("the repository")
+        self.dir.join("the repository")
     }
 
     /// Writes a file in the repository.
@@ -109,7 +109,7 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
     }
 
     fn program(&self, name: &str, text: &str) {
-        let path = self.folder.join("bin").join(name);
+        let path = self.dir.join("bin").join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -118,7 +118,7 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
     pub(crate) fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
         let path = std::env::var("PATH").unwrap();
-        let own = self.folder.join("bin");
+        let own = self.dir.join("bin");
         command
             .arg(subcommand)
             .arg("--repo")
@@ -131,30 +131,30 @@ run = ["sh", "{{build}}/work.sh", "{{binary}}"]
     }
 
     /// Runs `compare` with the additional arguments `more`.
-    pub(crate) fn compare(&self, base: &str, head: &str, more: &[&str]) -> Told {
+    pub(crate) fn compare(&self, base: &str, head: &str, more: &[&str]) -> Outcome {
         let mut command = self.command("compare");
         command.args(["--base", base, "--head", head]).args(more);
-        Told::of(&command.output().unwrap())
+        Outcome::of(&command.output().unwrap())
     }
 }
 
-impl Drop for Lab {
+impl Drop for Fixture {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            fs::remove_dir_all(&self.folder).unwrap();
+            fs::remove_dir_all(&self.dir).unwrap();
         }
     }
 }
 
 /// The exit code and output of one invocation.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Told {
+impl Outcome {
     pub(crate) fn of(output: &Output) -> Self {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         Self {

@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use types::Offset;
 
-use crate::action::{Action, Now, Ticket};
 use crate::deleted::TopicsDeleted;
 use crate::error::{AppendFailure, GroupError};
 use crate::group::{Group, milliseconds};
-use crate::lanes::{Lanes, Task};
-use crate::logged::Logged;
 use crate::mutants::{self, Mutant};
+use crate::persistent::PersistentState;
+use crate::queues::{GroupQueues, Task};
 use crate::record::Record;
-use crate::request::{OffsetFetch, Request, Stability, Token};
-use crate::response::Response;
-use crate::rules::{self, Absence, Effect, Outbox, Room, Scope, Takes, Write};
+use crate::request::{OffsetFetch, Request, RequestId, Stability};
+use crate::response::{Action, AppendId, Now, Response};
+use crate::rules::{self, Capacity, Effect, Outbox, Reservation, Scope, UnknownGroup, Write};
 use crate::settings::Settings;
 use crate::snapshot::{self, SnapshotError};
 use crate::text::GroupId;
@@ -31,15 +30,15 @@ use crate::timers::{TimerKey, Timers};
 ///    capacity reserved by the writes in flight.
 pub struct Coordinator {
     settings: Settings,
-    logged: Logged,
+    persistent: PersistentState,
     is_loaded: bool,
     groups: BTreeMap<GroupId, Group>,
     members_bytes: usize,
-    taken: Takes,
+    reserved: Reservation,
     timers: Timers,
-    lanes: Lanes,
-    writes: VecDeque<(Ticket, GroupId, Write)>,
-    next_ticket: u64,
+    queues: GroupQueues,
+    writes: VecDeque<(AppendId, GroupId, Write)>,
+    next_append_id: u64,
     /// The last group checked by the current retention pass, if one is in progress.
     expired_to: Option<GroupId>,
 }
@@ -47,7 +46,7 @@ pub struct Coordinator {
 impl Coordinator {
     /// Creates a coordinator with an empty state, ready to replay a log.
     pub fn new(settings: Settings) -> Self {
-        Self::with_logged(settings, Logged::default())
+        Self::with_state(settings, PersistentState::default())
     }
 
     /// Creates a coordinator from a snapshot written by release 0.1.0. The caller must replay the
@@ -59,29 +58,29 @@ impl Coordinator {
         settings: Settings,
         snapshot: &[u8],
     ) -> Result<(Self, Offset), SnapshotError> {
-        let (logged, end) = snapshot::decode(snapshot)?;
-        Ok((Self::with_logged(settings, logged), end))
+        let (persistent, end) = snapshot::decode(snapshot)?;
+        Ok((Self::with_state(settings, persistent), end))
     }
 
-    fn with_logged(settings: Settings, logged: Logged) -> Self {
+    fn with_state(settings: Settings, persistent: PersistentState) -> Self {
         Self {
             settings,
-            logged,
+            persistent,
             is_loaded: false,
             groups: BTreeMap::new(),
             members_bytes: 0,
-            taken: Takes::default(),
+            reserved: Reservation::default(),
             timers: Timers::default(),
-            lanes: Lanes::default(),
+            queues: GroupQueues::default(),
             writes: VecDeque::new(),
-            next_ticket: 0,
+            next_append_id: 0,
             expired_to: None,
         }
     }
 
     /// Returns the durable state of all groups.
-    pub fn logged(&self) -> &Logged {
-        &self.logged
+    pub fn persistent(&self) -> &PersistentState {
+        &self.persistent
     }
 
     /// Replays a record of the log.
@@ -89,8 +88,11 @@ impl Coordinator {
     /// Panics once [`Self::load_next`] has returned `None`. From then on this coordinator writes
     /// the log, and `committed` applies the records.
     pub fn apply(&mut self, record: Record) {
-        assert!(!self.is_loaded, "replay comes before service");
-        self.logged.apply(record);
+        assert!(
+            !self.is_loaded,
+            "records are replayed only before loading completes"
+        );
+        self.persistent.apply(record);
     }
 
     /// Activates the next group after the log has been replayed, and starts the session timers of
@@ -100,13 +102,13 @@ impl Coordinator {
     pub fn load_next(&mut self, now: Now) -> Option<Vec<Action>> {
         assert!(!self.is_loaded, "a log is loaded once");
         let last = self.groups.last_key_value().map(|(id, _)| id);
-        let Some(id) = self.logged.group_behind(last).cloned() else {
+        let Some(id) = self.persistent.group_after(last).cloned() else {
             self.is_loaded = true;
             self.arm_retention(now);
             return None;
         };
         let mut actions = Vec::new();
-        self.wake(&id);
+        self.reconcile_group(&id);
         self.in_scope(now, &id, &mut actions, |scope| {
             for member in scope.group.member_ids() {
                 if !mutants::is_on(Mutant::SessionsForgottenAtLoad) {
@@ -125,19 +127,33 @@ impl Coordinator {
     ///
     /// The cost is logarithmic in the number of groups and members. A rebalance is linear in the
     /// size of its group.
-    pub fn request(&mut self, now: Now, token: Token, request: Request) -> Vec<Action> {
+    pub fn request(&mut self, now: Now, request_id: RequestId, request: Request) -> Vec<Action> {
         let mut actions = Vec::new();
-        if let Some(response) = self.answer_at_once(&request) {
-            actions.push(Action::Reply { token, response });
+        if let Some(response) = self.respond_immediately(&request) {
+            actions.push(Action::Reply {
+                request_id,
+                response,
+            });
             return actions;
         }
         if let Request::TopicsDeleted(deleted) = &request {
-            self.forget_topics(now, deleted, &mut actions);
+            self.delete_topic_offsets(now, deleted, &mut actions);
             let response = Response::TopicsDeleted(Ok(()));
-            actions.push(Action::Reply { token, response });
+            actions.push(Action::Reply {
+                request_id,
+                response,
+            });
         } else {
-            let group = request.group().expect("it is about one group").clone();
-            self.admit(now, &group, Task::Request(token, request), &mut actions);
+            let group = request
+                .group()
+                .expect("all other requests have a group")
+                .clone();
+            self.admit(
+                now,
+                &group,
+                Task::Request(request_id, request),
+                &mut actions,
+            );
         }
         actions
     }
@@ -145,18 +161,18 @@ impl Coordinator {
     /// Reports that the records of an append are durable.
     ///
     /// Panics if appends are not reported in the order in which they were issued (invariant 2).
-    pub fn committed(&mut self, now: Now, ticket: Ticket) -> Vec<Action> {
-        let (group, write) = self.take_write(ticket);
+    pub fn committed(&mut self, now: Now, append_id: AppendId) -> Vec<Action> {
+        let (group, write) = self.take_write(append_id);
         let mut actions = Vec::new();
         for record in write.records {
             if !self.mutant_skips(&record) {
-                self.logged.apply(record);
+                self.persistent.apply(record);
             }
         }
-        self.wake(&group);
+        self.reconcile_group(&group);
         match write.effect {
             Effect::None => {}
-            Effect::Resume(task) => self.lanes.put_first(&group, task),
+            Effect::Resume(task) => self.queues.push_front(&group, task),
             Effect::Stabilise(assignments) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
                     scope.stabilise(&assignments);
@@ -168,46 +184,54 @@ impl Coordinator {
                 });
             }
         }
-        actions.extend(
-            write
-                .reply
-                .map(|(token, response)| Action::Reply { token, response }),
-        );
-        self.lanes.leave(&group, write.hold);
-        self.proceed(now, &group, &mut actions);
+        actions.extend(write.reply.map(|(request_id, response)| Action::Reply {
+            request_id,
+            response,
+        }));
+        self.queues.unlock(&group, write.lock_scope);
+        self.run_queued(now, &group, &mut actions);
         actions
     }
 
     /// Reports that the records of an append will never be durable.
     ///
     /// Panics if appends are not reported in the order in which they were issued (invariant 2).
-    pub fn failed(&mut self, now: Now, ticket: Ticket, failure: AppendFailure) -> Vec<Action> {
-        let (group, write) = self.take_write(ticket);
+    pub fn failed(&mut self, now: Now, append_id: AppendId, failure: AppendFailure) -> Vec<Action> {
+        let (group, write) = self.take_write(append_id);
         let error = GroupError::from(failure);
         let mut actions = Vec::new();
-        self.lanes.leave(&group, write.hold);
+        self.queues.unlock(&group, write.lock_scope);
         match write.effect {
-            Effect::Resume(Task::Request(token, request)) => {
-                let response = Response::refusal(&request, error);
-                actions.push(Action::Reply { token, response });
+            Effect::Resume(Task::Request(request_id, request)) => {
+                let response = Response::error_for(&request, error);
+                actions.push(Action::Reply {
+                    request_id,
+                    response,
+                });
             }
             Effect::Resume(_) | Effect::None => {}
             Effect::Stabilise(_) => {
                 self.in_scope(now, &group, &mut actions, |scope| {
-                    scope.refuse_assignments(error);
+                    scope.reject_assignments(error);
                 });
             }
             Effect::Replace(replacement) => {
-                let response = Response::refused_join(replacement.join.member, error);
-                let token = replacement.token;
-                actions.push(Action::Reply { token, response });
+                let response = Response::join_error(replacement.join.member, error);
+                let request_id = replacement.request_id;
+                actions.push(Action::Reply {
+                    request_id,
+                    response,
+                });
             }
         }
-        if let Some((token, response)) = write.reply {
+        if let Some((request_id, response)) = write.reply {
             let response = response.failed(error);
-            actions.push(Action::Reply { token, response });
+            actions.push(Action::Reply {
+                request_id,
+                response,
+            });
         }
-        self.proceed(now, &group, &mut actions);
+        self.run_queued(now, &group, &mut actions);
         actions
     }
 
@@ -250,44 +274,47 @@ impl Coordinator {
         let mut outbox = Outbox::default();
         for (_, _, write) in std::mem::take(&mut self.writes) {
             match write.effect {
-                Effect::Resume(Task::Request(token, request)) => {
-                    outbox.reply(token, Response::refusal(&request, error));
+                Effect::Resume(Task::Request(request_id, request)) => {
+                    outbox.reply(request_id, Response::error_for(&request, error));
                 }
                 Effect::Replace(replaced) => {
-                    let response = Response::refused_join(replaced.join.member, error);
-                    outbox.reply(replaced.token, response);
+                    let response = Response::join_error(replaced.join.member, error);
+                    outbox.reply(replaced.request_id, response);
                 }
                 Effect::Resume(_) | Effect::None | Effect::Stabilise(_) => {}
             }
-            if let Some((token, response)) = write.reply {
-                outbox.reply(token, response.failed(error));
+            if let Some((request_id, response)) = write.reply {
+                outbox.reply(request_id, response.failed(error));
             }
         }
-        for task in self.lanes.take_all() {
-            if let Task::Request(token, request) = task {
-                outbox.reply(token, Response::refusal(&request, error));
+        for task in self.queues.take_all() {
+            if let Task::Request(request_id, request) = task {
+                outbox.reply(request_id, Response::error_for(&request, error));
             }
         }
         for group in self.groups.values_mut() {
             for id in group.member_ids() {
-                if let Some(token) = group.take_joining(&id) {
-                    outbox.reply(token, Response::refused_join(id.clone(), error));
+                if let Some(request_id) = group.take_joining(&id) {
+                    outbox.reply(request_id, Response::join_error(id.clone(), error));
                 }
-                if let Some(token) = group.take_syncing(&id) {
-                    outbox.reply(token, Response::Sync(Err(error)));
+                if let Some(request_id) = group.take_syncing(&id) {
+                    outbox.reply(request_id, Response::Sync(Err(error)));
                 }
             }
         }
         let replies = outbox.replies.into_iter();
-        let actions = replies.map(|(token, response)| Action::Reply { token, response });
+        let actions = replies.map(|(request_id, response)| Action::Reply {
+            request_id,
+            response,
+        });
         actions.collect()
     }
 
     /// Returns the response to a request that bypasses the group's queue: any request during
     /// loading, a read of durable state, or an invalid request.
-    fn answer_at_once(&self, request: &Request) -> Option<Response> {
+    fn respond_immediately(&self, request: &Request) -> Option<Response> {
         if !self.is_loaded {
-            return Some(Response::refusal(request, GroupError::Loading));
+            return Some(Response::error_for(request, GroupError::Loading));
         }
         match request {
             Request::OffsetFetch(fetch) if fetch.stability == Stability::Optional => {
@@ -303,8 +330,8 @@ impl Coordinator {
             | Request::Heartbeat(_)
             | Request::Leave(_)
             | Request::OffsetDelete(_) => {
-                let error = self.judge(request)?;
-                Some(Response::refusal(request, error))
+                let error = self.validate(request)?;
+                Some(Response::error_for(request, error))
             }
             Request::OffsetCommit(_)
             | Request::OffsetFetch(_)
@@ -315,7 +342,7 @@ impl Coordinator {
 
     /// Runs the checks that need no group state: the group ID is not empty, and the session timeout
     /// is in range.
-    fn judge(&self, request: &Request) -> Option<GroupError> {
+    fn validate(&self, request: &Request) -> Option<GroupError> {
         // A group with an empty ID may have offsets, but no members.
         if request.group().is_some_and(GroupId::is_empty) {
             return Some(GroupError::InvalidGroupId);
@@ -331,26 +358,31 @@ impl Coordinator {
     }
 
     fn fetch(&self, fetch: &OffsetFetch) -> Response {
-        let logged = self.logged.group(&fetch.group);
-        Response::OffsetFetch(Ok(rules::fetch(logged, &fetch.wanted)))
+        let persistent = self.persistent.group(&fetch.group);
+        Response::OffsetFetch(Ok(rules::fetch(persistent, &fetch.wanted)))
     }
 
-    fn forget_topics(&mut self, now: Now, deleted: &TopicsDeleted, actions: &mut Vec<Action>) {
-        let groups = self.logged.groups();
-        let concerned = groups.filter(|(_, group)| deleted.concerns(&group.offsets));
+    fn delete_topic_offsets(
+        &mut self,
+        now: Now,
+        deleted: &TopicsDeleted,
+        actions: &mut Vec<Action>,
+    ) {
+        let groups = self.persistent.groups();
+        let affected = groups.filter(|(_, group)| deleted.affects(&group.offsets));
         // Commits that are in flight or queued may also be for these topics.
-        let busy = self.lanes.groups();
-        let ids: BTreeSet<GroupId> = concerned.map(|(id, _)| id).chain(busy).cloned().collect();
+        let busy = self.queues.groups();
+        let ids: BTreeSet<GroupId> = affected.map(|(id, _)| id).chain(busy).cloned().collect();
         for id in ids {
-            self.admit(now, &id, Task::Forget(deleted.clone()), actions);
+            self.admit(now, &id, Task::TopicsDeleted(deleted.clone()), actions);
         }
     }
 
     /// Expires the offsets of one group and schedules the next group. Checking all groups in one
     /// call would take too long.
     fn expire_offsets(&mut self, now: Now, actions: &mut Vec<Action>) {
-        let behind = self.expired_to.take();
-        let Some(id) = self.logged.group_behind(behind.as_ref()).cloned() else {
+        let previous = self.expired_to.take();
+        let Some(id) = self.persistent.group_after(previous.as_ref()).cloned() else {
             return self.arm_retention(now);
         };
         self.admit(now, &id, Task::Expire, actions);
@@ -366,46 +398,54 @@ impl Coordinator {
 
     /// Runs a task now if possible, and queues it otherwise.
     fn admit(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
-        if self.lanes.is_open_for(group, &task) {
+        if self.queues.can_run(group, &task) {
             return self.run(now, group, task, actions);
         }
         // Only requests are limited. Other tasks are bounded by the state that they refer to.
-        let is_full = self.lanes.waiting_count(group) >= self.settings.group_waiting_max;
+        let is_full = self.queues.waiting_count(group) >= self.settings.group_waiting_max;
         match task {
-            Task::Request(token, request) if is_full => {
-                let response = Response::refusal(&request, GroupError::NotAvailable);
-                actions.push(Action::Reply { token, response });
+            Task::Request(request_id, request) if is_full => {
+                let response = Response::error_for(&request, GroupError::NotAvailable);
+                actions.push(Action::Reply {
+                    request_id,
+                    response,
+                });
             }
-            task => self.lanes.wait(group, task),
+            task => self.queues.push_back(group, task),
         }
     }
 
     /// Runs the group's queued tasks until one is blocked.
-    fn proceed(&mut self, now: Now, group: &GroupId, actions: &mut Vec<Action>) {
-        while let Some(task) = self.lanes.next(group) {
+    fn run_queued(&mut self, now: Now, group: &GroupId, actions: &mut Vec<Action>) {
+        while let Some(task) = self.queues.next(group) {
             self.run(now, group, task, actions);
         }
     }
 
     fn run(&mut self, now: Now, group: &GroupId, task: Task, actions: &mut Vec<Action>) {
         match task {
-            Task::Request(token, Request::OffsetFetch(fetch)) => {
+            Task::Request(request_id, Request::OffsetFetch(fetch)) => {
                 let response = self.fetch(&fetch);
-                actions.push(Action::Reply { token, response });
+                actions.push(Action::Reply {
+                    request_id,
+                    response,
+                });
             }
-            Task::Request(token, request) if !self.groups.contains_key(group) => {
+            Task::Request(request_id, request) if !self.groups.contains_key(group) => {
                 let mut outbox = Outbox::default();
-                let mut absence = Absence {
+                let mut unknown = UnknownGroup {
                     now,
                     settings: &self.settings,
-                    room: self.room(),
+                    capacity: self.capacity(),
                     outbox: &mut outbox,
                 };
-                absence.request(token, request);
-                self.carry_out(group, outbox, actions);
+                unknown.request(request_id, request);
+                self.flush_outbox(group, outbox, actions);
             }
-            Task::Request(token, request) => {
-                self.in_scope(now, group, actions, |scope| scope.request(token, request));
+            Task::Request(request_id, request) => {
+                self.in_scope(now, group, actions, |scope| {
+                    scope.request(request_id, request)
+                });
             }
             // The timer was reset while this task was queued, so it fires later.
             Task::Timer(key) if self.timers.is_set(&key) => {}
@@ -413,24 +453,26 @@ impl Coordinator {
             Task::Expire => self.in_scope(now, group, actions, |scope| {
                 scope.expire_offsets();
             }),
-            Task::Forget(deleted) => {
-                self.in_scope(now, group, actions, |scope| scope.forget_topics(&deleted));
+            Task::TopicsDeleted(deleted) => {
+                self.in_scope(now, group, actions, |scope| {
+                    scope.delete_topic_offsets(&deleted)
+                });
             }
         }
     }
 
-    fn room(&self) -> Room {
-        let left = usize::saturating_sub;
-        Room {
-            groups: left(
+    fn capacity(&self) -> Capacity {
+        let remaining = usize::saturating_sub;
+        Capacity {
+            groups: remaining(
                 self.settings.groups_max,
-                self.logged.group_count() + self.taken.groups,
+                self.persistent.group_count() + self.reserved.groups,
             ),
-            offsets: left(
+            offsets: remaining(
                 self.settings.offsets_max,
-                self.logged.places() + self.taken.offsets,
+                self.persistent.weight() + self.reserved.offsets,
             ),
-            members_bytes: left(
+            members_bytes: remaining(
                 self.settings.members_bytes_max.as_usize(),
                 self.members_bytes,
             ),
@@ -446,56 +488,62 @@ impl Coordinator {
         actions: &mut Vec<Action>,
         rule: impl FnOnce(&mut Scope<'_>),
     ) {
-        let room = self.room();
+        let capacity = self.capacity();
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
-        let logged = self.logged.group(id).expect("what runs is logged"); // invariant 1
+        let persistent = self
+            .persistent
+            .group(id)
+            .expect("an active group has persistent state"); // invariant 1
         let mut outbox = Outbox::default();
         let size_before = group.size_bytes();
         rule(&mut Scope {
             now,
             settings: &self.settings,
-            room,
+            capacity,
             id,
             group,
-            logged,
+            persistent,
             timers: &mut self.timers,
             outbox: &mut outbox,
         });
         // invariant 4
         self.members_bytes = self.members_bytes - size_before + group.size_bytes();
-        self.carry_out(id, outbox, actions);
+        self.flush_outbox(id, outbox, actions);
     }
 
-    fn carry_out(&mut self, group: &GroupId, outbox: Outbox, actions: &mut Vec<Action>) {
+    fn flush_outbox(&mut self, group: &GroupId, outbox: Outbox, actions: &mut Vec<Action>) {
         let replies = outbox.replies.into_iter();
-        actions.extend(replies.map(|(token, response)| Action::Reply { token, response }));
+        actions.extend(replies.map(|(request_id, response)| Action::Reply {
+            request_id,
+            response,
+        }));
         if let Some(write) = outbox.write {
-            let ticket = Ticket(self.next_ticket);
-            self.next_ticket += 1;
+            let append_id = AppendId(self.next_append_id);
+            self.next_append_id += 1;
             let records = write.records.iter().map(Record::encode).collect();
-            actions.push(Action::Append { ticket, records });
-            self.lanes.enter(group, write.hold);
-            self.taken.groups += write.takes.groups;
-            self.taken.offsets += write.takes.offsets;
-            self.writes.push_back((ticket, group.clone(), write));
+            actions.push(Action::Append { append_id, records });
+            self.queues.lock(group, write.lock_scope);
+            self.reserved.groups += write.reservation.groups;
+            self.reserved.offsets += write.reservation.offsets;
+            self.writes.push_back((append_id, group.clone(), write));
         }
     }
 
-    fn take_write(&mut self, ticket: Ticket) -> (GroupId, Write) {
-        let (first, group, write) = self.writes.pop_front().expect("a ticket was given out");
-        assert_eq!(first, ticket); // invariant 2
-        self.taken.groups -= write.takes.groups;
-        self.taken.offsets -= write.takes.offsets;
+    fn take_write(&mut self, append_id: AppendId) -> (GroupId, Write) {
+        let (first, group, write) = self.writes.pop_front().expect("an append is in flight");
+        assert_eq!(first, append_id); // invariant 2
+        self.reserved.groups -= write.reservation.groups;
+        self.reserved.offsets -= write.reservation.offsets;
         (group, write)
     }
 
     /// Creates or removes the in-memory group to match the persistent state.
-    fn wake(&mut self, id: &GroupId) {
-        if let Some(logged) = self.logged.group(id) {
+    fn reconcile_group(&mut self, id: &GroupId) {
+        if let Some(persistent) = self.persistent.group(id) {
             if !self.groups.contains_key(id) {
-                let group = Group::from_logged(logged);
+                let group = Group::from_persistent(persistent);
                 self.members_bytes += group.size_bytes();
                 self.groups.insert(id.clone(), group);
             }
@@ -515,8 +563,8 @@ impl Coordinator {
         else {
             return false;
         };
-        let known = self.logged.group(group);
-        let stands = known.is_some_and(|group| group.offset(topic, *partition).is_some());
-        mutants::is_on(Mutant::FirstCommitStays) && stands
+        let known = self.persistent.group(group);
+        let exists = known.is_some_and(|group| group.offset(topic, *partition).is_some());
+        mutants::is_on(Mutant::FirstCommitStays) && exists
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use types::{PartitionIndex, TopicId, TopicName};
 
-use crate::logged::Offsets;
+use crate::persistent::Offsets;
 use crate::record::CommittedOffset;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct TopicDeleted {
 }
 
 impl TopicDeleted {
-    fn takes(&self, committed: &CommittedOffset) -> bool {
+    fn covers(&self, committed: &CommittedOffset) -> bool {
         let id = committed.topic_id;
         id == self.topic_id || (id.is_zero() && !self.is_replaced)
     }
@@ -43,19 +43,19 @@ impl TopicsDeleted {
     }
 
     /// Returns whether this committed offset must be deleted.
-    pub(crate) fn takes(&self, topic: &TopicName, committed: &CommittedOffset) -> bool {
-        self.named(topic).iter().any(|it| it.takes(committed))
+    pub(crate) fn covers(&self, topic: &TopicName, committed: &CommittedOffset) -> bool {
+        self.named(topic).iter().any(|it| it.covers(committed))
     }
 
     /// Returns whether `offsets` contains the name of any deleted topic.
-    pub(crate) fn concerns(&self, offsets: &Offsets) -> bool {
-        self.concerned(offsets).next().is_some()
+    pub(crate) fn affects(&self, offsets: &Offsets) -> bool {
+        self.affected(offsets).next().is_some()
     }
 
     /// Returns the entries of `offsets` that have the name of a deleted topic.
     ///
     /// The cost is linear in the smaller of the two collections and logarithmic in the larger one.
-    pub(crate) fn concerned<'a>(
+    pub(crate) fn affected<'a>(
         &'a self,
         offsets: &'a Offsets,
     ) -> impl Iterator<Item = (&'a TopicName, &'a BTreeMap<PartitionIndex, CommittedOffset>)> {

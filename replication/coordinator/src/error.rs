@@ -5,7 +5,7 @@
 pub enum GroupError {
     /// `COORDINATOR_LOAD_IN_PROGRESS`: the log is still being replayed. In this state Kafka returns
     /// no error for heartbeats.
-    #[error("the coordinator is reading its log")]
+    #[error("the coordinator is loading its log")]
     Loading,
     /// `COORDINATOR_NOT_AVAILABLE`: an append failed, or the group's queue is full.
     #[error("the coordinator is not available")]

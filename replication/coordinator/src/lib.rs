@@ -38,39 +38,35 @@
 //! Start reading at [`Coordinator`]. The `rules` module handles each request type, and [`record`]
 //! has the log format, which is Kafka's.
 
-mod action;
 mod coordinator;
 mod deleted;
 mod error;
 mod group;
-mod lanes;
-mod logged;
 pub mod mutants;
-mod placement;
+mod persistent;
+mod queues;
 pub mod record;
 mod request;
 mod response;
 mod rules;
 mod settings;
 mod snapshot;
-mod subscription;
 mod text;
 mod timers;
 
-pub use action::{Action, Now, Ticket};
 pub use coordinator::Coordinator;
 pub use deleted::{TopicDeleted, TopicsDeleted};
 pub use error::{AppendFailure, GroupError};
-pub use logged::{Logged, LoggedGroup, Offsets};
+pub use persistent::{Offsets, PersistentGroup, PersistentState};
 pub use record::{Record, RecordBytes};
 pub use request::{
     Claim, Heartbeat, Join, KnownMember, Leave, LeavingMember, List, MissingGroup, NewOffset,
-    OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request, SkipAssignment, Stability, Sync,
-    Token, Wanted, WantedTopic,
+    OffsetCommit, OffsetDelete, OffsetFetch, Protocol, Request, RequestId, SkipAssignment,
+    Stability, Sync, Wanted, WantedTopic,
 };
 pub use response::{
-    Described, DescribedMember, FetchedTopic, GroupState, JoinRefusal, Joined, JoinedMember,
-    Listed, Response, Synced,
+    Action, AppendId, Described, DescribedMember, FetchedTopic, GroupState, JoinError, Joined,
+    JoinedMember, Listed, Now, Response, Synced,
 };
 pub use settings::Settings;
 pub use snapshot::SnapshotError;

@@ -10,7 +10,7 @@ use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
 
 /// Identifies a request. The caller chooses it, and it is returned with exactly one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct RequestId(pub u64);
 
 /// A request. Its response is the [`Response`](crate::Response) variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,16 +1,47 @@
 //! The coordinator's output: actions for the caller, and responses for clients.
 
-use types::{PartitionIndex, TopicName};
+use types::{Monotonic, PartitionIndex, TimestampMs, TopicName};
 
 use crate::error::GroupError;
-use crate::record::CommittedOffset;
-use crate::request::Request;
+use crate::record::{CommittedOffset, RecordBytes};
+use crate::request::{Request, RequestId};
 use crate::text::{Blob, GroupId, InstanceId, MemberId, Text};
+
+/// The current time on both clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    /// Used for timers.
+    pub monotonic: Monotonic,
+    /// Used for timestamps in records.
+    pub wall: TimestampMs,
+}
+
+/// Identifies an append until it succeeds or fails. IDs increase with each append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AppendId(pub u64);
+
+/// An action for the caller to execute. Actions must be executed in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Append the records atomically as one batch. Call `committed` once they are durable, or
+    /// `failed` if they never will be.
+    Append {
+        /// The ID to pass to `committed` or `failed`.
+        append_id: AppendId,
+        /// Never empty.
+        records: Vec<RecordBytes>,
+    },
+    /// Send a response, or drop it if the client has disconnected.
+    Reply {
+        request_id: RequestId,
+        response: Response,
+    },
+}
 
 /// The response to the [`Request`] variant of the same name. Lists are in request order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    Join(Result<Joined, JoinRefusal>),
+    Join(Result<Joined, JoinError>),
     Sync(Result<Synced, GroupError>),
     Heartbeat(Result<(), GroupError>),
     /// A top-level error, or one result per member.
@@ -59,7 +90,7 @@ pub struct JoinedMember {
 
 /// A failed JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinRefusal {
+pub struct JoinError {
     /// The member ID in the response. With [`GroupError::MemberIdRequired`], the client must rejoin
     /// with it.
     pub member: MemberId,
@@ -144,9 +175,9 @@ pub struct Listed {
 
 impl Response {
     /// Builds a response to `request` with a top-level error.
-    pub(crate) fn refusal(request: &Request, error: GroupError) -> Self {
+    pub(crate) fn error_for(request: &Request, error: GroupError) -> Self {
         match request {
-            Request::Join(join) => Self::refused_join(join.member.clone(), error),
+            Request::Join(join) => Self::join_error(join.member.clone(), error),
             Request::Sync(_) => Self::Sync(Err(error)),
             Request::Heartbeat(_) => Self::Heartbeat(Err(error)),
             Request::Leave(_) => Self::Leave(Err(error)),
@@ -160,14 +191,14 @@ impl Response {
         }
     }
 
-    pub(crate) fn refused_join(member: MemberId, error: GroupError) -> Self {
-        Self::Join(Err(JoinRefusal { member, error }))
+    pub(crate) fn join_error(member: MemberId, error: GroupError) -> Self {
+        Self::Join(Err(JoinError { member, error }))
     }
 
     /// Converts a response that was waiting for an append into an error, because the append failed.
     pub(crate) fn failed(self, error: GroupError) -> Self {
         match self {
-            Self::Join(_) => Self::refused_join(MemberId::default(), error),
+            Self::Join(_) => Self::join_error(MemberId::default(), error),
             Self::Sync(_) => Self::Sync(Err(error)),
             Self::Heartbeat(_) => Self::Heartbeat(Err(error)),
             Self::Leave(_) => Self::Leave(Err(error)),

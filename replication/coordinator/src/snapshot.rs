@@ -7,7 +7,7 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize};
 use types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
-use crate::logged::{Logged, LoggedGroup};
+use crate::persistent::{PersistentGroup, PersistentState};
 use crate::record::{CommittedOffset, GroupMetadata, Malformed, MemberMetadata};
 use crate::text::Blob;
 
@@ -15,7 +15,7 @@ const MAGIC: [u8; 8] = *b"rr-group";
 /// The only version ever written.
 const VERSION: u32 = 1;
 /// The header size, which is a multiple of the archive's alignment.
-const HEAD_SIZE: usize = 32;
+const HEADER_SIZE: usize = 32;
 
 /// A snapshot could not be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -94,15 +94,15 @@ struct OffsetV1 {
 }
 
 /// Decodes an untrusted snapshot. Returns the state and the first offset that it does not cover.
-pub(crate) fn decode(bytes: &[u8]) -> Result<(Logged, Offset), SnapshotError> {
-    let Some((head, archive)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
+pub(crate) fn decode(bytes: &[u8]) -> Result<(PersistentState, Offset), SnapshotError> {
+    let Some((header, archive)) = bytes.split_first_chunk::<HEADER_SIZE>() else {
         return Err(SnapshotError::NotASnapshot);
     };
-    let (magic, head) = split::<8>(head);
-    let (version, head) = split::<4>(head);
-    let (want, head) = split::<4>(head);
-    let (length, head) = split::<8>(head);
-    let (end, _) = split::<8>(head);
+    let (magic, header) = split::<8>(header);
+    let (version, header) = split::<4>(header);
+    let (want, header) = split::<4>(header);
+    let (length, header) = split::<8>(header);
+    let (end, _) = split::<8>(header);
     if magic != MAGIC {
         return Err(SnapshotError::NotASnapshot);
     }
@@ -128,14 +128,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Logged, Offset), SnapshotError> {
     aligned.extend_from_slice(archive);
     let state = rkyv::from_bytes::<StateV1, rkyv::rancor::Error>(&aligned)
         .map_err(SnapshotError::Damaged)?;
-    let mut logged = Logged::default();
+    let mut persistent = PersistentState::default();
     for group in state.groups {
         let id = parsed(&group.id)?;
-        if !logged.restore(&id, LoggedGroup::try_from(group)?) {
+        if !persistent.restore(&id, PersistentGroup::try_from(group)?) {
             return Err(Malformed { what: "groups" }.into());
         }
     }
-    Ok((logged, end))
+    Ok((persistent, end))
 }
 
 /// The checksum covers everything except the magic number and the version.
@@ -146,10 +146,10 @@ fn checksum(length: u64, end: Offset, archive: &[u8]) -> u32 {
 }
 
 /// Splits a field off the header, which must be long enough.
-fn split<const N: usize>(head: &[u8]) -> ([u8; N], &[u8]) {
-    let (field, rest) = head
+fn split<const N: usize>(header: &[u8]) -> ([u8; N], &[u8]) {
+    let (field, rest) = header
         .split_first_chunk::<N>()
-        .expect("the fields fit the head");
+        .expect("the fields fit in the header");
     (*field, rest)
 }
 
@@ -193,7 +193,7 @@ impl TryFrom<MetadataV1> for GroupMetadata {
     }
 }
 
-impl TryFrom<GroupV1> for LoggedGroup {
+impl TryFrom<GroupV1> for PersistentGroup {
     type Error = Malformed;
 
     fn try_from(stored: GroupV1) -> Result<Self, Malformed> {

@@ -6,6 +6,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use types::PartitionIndex;
+
 /// The maximum string length in Kafka's records, in bytes. Lengths are stored as int16.
 pub const TEXT_SIZE_MAX: usize = 32_767;
 
@@ -14,7 +16,7 @@ pub type Blob = Arc<[u8]>;
 
 /// A string is too long to store in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a text has {length} bytes; the maximum is {TEXT_SIZE_MAX}")]
+#[error("a string has {length} bytes; the maximum is {TEXT_SIZE_MAX}")]
 pub struct TextTooLong {
     /// The length in bytes.
     pub length: usize,
@@ -111,13 +113,31 @@ impl fmt::Display for Uuid {
         let versioned = (number & !(0xf << 76)) | (0x4 << 76);
         let number = (versioned & !(0x3 << 62)) | (0x2 << 62);
         let digits = format!("{number:032x}");
-        for (place, digit) in digits.chars().enumerate() {
-            if matches!(place, 8 | 12 | 16 | 20) {
+        for (index, digit) in digits.chars().enumerate() {
+            if matches!(index, 8 | 12 | 16 | 20) {
                 f.write_str("-")?;
             }
             write!(f, "{digit}")?;
         }
         Ok(())
+    }
+}
+
+impl GroupId {
+    /// Returns the partition of `__consumer_offsets` that stores this group, which also determines
+    /// its coordinator.
+    ///
+    /// As in Kafka's `GroupCoordinatorService.partitionFor`, this is the absolute value of Java's
+    /// string hash, modulo the partition count. Panics if the count is not positive.
+    pub fn partition(&self, partition_count: i32) -> PartitionIndex {
+        assert!(partition_count > 0, "a topic has partitions");
+        let units = self.as_str().encode_utf16();
+        let hash = units.fold(0_i32, |hash, unit| {
+            hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+        });
+        // `i32::MIN` has no absolute value, and Kafka maps it to 0.
+        let index = hash.checked_abs().unwrap_or(0) % partition_count;
+        PartitionIndex::new(index).expect("the hash is not negative")
     }
 }
 
@@ -134,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_ids_fit_a_record_whatever_stands_in_front() {
+    fn a_long_id_prefix_is_truncated() {
         let long = "ä".repeat(TEXT_SIZE_MAX);
         let id = MemberId::generate(&long, [7; 16]);
         assert!(id.as_str().len() <= TEXT_SIZE_MAX);
@@ -145,11 +165,26 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_no_record_holds_is_refused() {
+    fn an_oversized_string_is_rejected() {
         let length = TEXT_SIZE_MAX + 1;
         assert_eq!(
             "x".repeat(length).parse::<GroupId>(),
             Err(TextTooLong { length })
         );
+    }
+
+    #[test]
+    fn groups_map_to_the_same_partitions_as_in_kafka() {
+        for (group, index) in [
+            ("", 0),
+            ("billing", 9),
+            ("console-consumer-12345", 6),
+            ("größe-日本-😀", 29),
+            // This name hashes to `i32::MIN`.
+            ("polygenelubricants", 0),
+        ] {
+            let group: GroupId = group.parse().expect("short");
+            assert_eq!(group.partition(50).get(), index, "{group}");
+        }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Timers {
 struct Timer {
     deadline: Monotonic,
     /// The time under which the timer is stored in `order`.
-    placed: Monotonic,
+    queued_at: Monotonic,
 }
 
 impl Timers {
@@ -43,24 +43,30 @@ impl Timers {
     pub(crate) fn set(&mut self, key: TimerKey, deadline: Monotonic) {
         if let Some(timer) = self.timers.get_mut(&key) {
             timer.deadline = deadline;
-            if timer.placed <= deadline {
+            if timer.queued_at <= deadline {
                 return;
             }
             self.cancel(&key);
         }
-        self.place(key, deadline);
+        self.insert_timer(key, deadline);
     }
 
-    fn place(&mut self, key: TimerKey, deadline: Monotonic) {
+    fn insert_timer(&mut self, key: TimerKey, deadline: Monotonic) {
         self.order.insert((deadline, key.clone()));
-        let placed = deadline;
-        self.timers.insert(key, Timer { deadline, placed });
+        let queued_at = deadline;
+        self.timers.insert(
+            key,
+            Timer {
+                deadline,
+                queued_at,
+            },
+        );
     }
 
     pub(crate) fn cancel(&mut self, key: &TimerKey) {
         if let Some((key, timer)) = self.timers.remove_entry(key) {
-            let held = self.order.remove(&(timer.placed, key));
-            assert!(held, "both maps hold the same timers");
+            let was_queued = self.order.remove(&(timer.queued_at, key));
+            assert!(was_queued, "both maps hold the same timers");
         }
     }
 
@@ -71,7 +77,7 @@ impl Timers {
     /// Returns the time of the next call to [`Self::take_due`], which is at or before the next
     /// deadline.
     pub(crate) fn next(&self) -> Option<Monotonic> {
-        self.order.first().map(|(placed, _)| *placed)
+        self.order.first().map(|(queued_at, _)| *queued_at)
     }
 
     /// Removes and returns the first timer that is due.
@@ -82,7 +88,7 @@ impl Timers {
             if timer.deadline <= now {
                 return Some(key);
             }
-            self.place(key, timer.deadline);
+            self.insert_timer(key, timer.deadline);
         }
         None
     }
@@ -117,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_are_taken_in_the_order_of_time() {
+    fn timers_fire_in_deadline_order() {
         let mut timers = Timers::default();
         timers.set(session("g", "a"), at(30));
         timers.set(session("g", "b"), at(20));
@@ -130,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_that_is_moved_away_comes_when_it_was_set_for_last() {
+    fn a_postponed_timer_fires_at_its_latest_deadline() {
         let mut timers = Timers::default();
         timers.set(session("g", "a"), at(10));
         timers.set(session("g", "b"), at(25));
@@ -149,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_takes_its_timers_along_and_no_others() {
+    fn cancelling_a_group_leaves_other_timers() {
         let mut timers = Timers::default();
         for group in ["f", "g", "h"] {
             timers.set(session(group, "a"), at(1));

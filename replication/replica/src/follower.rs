@@ -4,24 +4,22 @@ use std::time::Duration;
 
 use types::{LeaderEpoch, Monotonic, NodeId, Offset};
 
-use crate::fetch::{Fetch, LeaderMarks};
-use crate::log::{EpochEnd, EpochStart, LogMarks};
+use crate::model::{Durability, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition};
 use crate::mutants::{self, Mutant};
-use crate::partition::{Durability, Partition};
 
 /// The maximum backoff after a failed fetch, and the backoff after an inconsistent response.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 /// A follower's timeouts for fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct FetchTimeouts {
     /// The time to wait for a response. It must exceed the time for which the leader may delay a
     /// fetch.
-    pub answer: Duration,
+    pub response: Duration,
     /// The backoff after the first failed fetch in an epoch. It is short because the usual cause is
     /// that the new leader has not applied its metadata yet. It doubles with each failure, up to 50
     /// ms.
-    pub refusal: Duration,
+    pub initial_backoff: Duration,
 }
 
 /// A log operation for the caller to execute. The follower is paused until the caller calls
@@ -51,7 +49,7 @@ pub struct Halted {
 
 /// The state that a follower's log copies from the leader in addition to records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Inheritance {
+pub struct InheritedState {
     /// Records below this offset must be deleted.
     pub log_start: Offset,
     /// Must be stored before records are appended, because the copy lacks the same tombstones as
@@ -93,19 +91,19 @@ pub struct Follower {
     log: LogMarks,
     high_watermark: Offset,
     /// The leader's latest offsets. `None` until the log has matched in this epoch.
-    told: Option<LeaderMarks>,
+    leader_marks: Option<LeaderMarks>,
     is_electable: bool,
     /// Whether a nonzero persisted end has been sent to the leader of this epoch.
-    has_promised: bool,
+    has_reported_progress: bool,
     /// The leader's `tombstones_removed_to` when records were last copied in this epoch.
     copied_with: Option<Offset>,
     fetch_count: u64,
     /// The log start offset and persisted end that were last sent to the leader.
     reported: (Offset, Offset),
     /// The backoff for the next failed fetch.
-    retry_after: Duration,
+    backoff: Duration,
     state: State,
-    patience: Patience,
+    timeouts: FetchTimeouts,
 }
 
 impl Follower {
@@ -114,7 +112,7 @@ impl Follower {
         partition: &Partition<'_>,
         log: LogMarks,
         high_watermark: Offset,
-        patience: Patience,
+        timeouts: FetchTimeouts,
         now: Monotonic,
     ) -> Self {
         log.check();
@@ -125,23 +123,26 @@ impl Follower {
             unclean_epoch: partition.unclean_epoch,
             log,
             high_watermark: high_watermark.min(log.end).max(log.start),
-            told: None,
+            leader_marks: None,
             is_electable: partition.is_electable,
-            has_promised: false,
+            has_reported_progress: false,
             copied_with: None,
             fetch_count: 0,
             reported: (Offset::ZERO, Offset::ZERO),
-            retry_after: patience.refusal,
+            backoff: timeouts.initial_backoff,
             state: State::Idle(now),
-            patience,
+            timeouts,
         }
     }
 
     /// Applies committed partition metadata. Updates must arrive in the order of the metadata log.
     ///
     /// Panics if the leader epoch decreases.
-    pub fn commit(&mut self, partition: &Partition<'_>, now: Monotonic) {
-        assert!(partition.leader_epoch >= self.epoch, "epochs rise");
+    pub fn update_metadata(&mut self, partition: &Partition<'_>, now: Monotonic) {
+        assert!(
+            partition.leader_epoch >= self.epoch,
+            "leader epochs never decrease"
+        );
         self.durability = partition.durability;
         self.unclean_epoch = partition.unclean_epoch;
         self.is_electable = partition.is_electable;
@@ -149,8 +150,12 @@ impl Follower {
             return;
         }
         (self.epoch, self.leader) = (partition.leader_epoch, partition.leader);
-        (self.told, self.has_promised, self.copied_with) = (None, false, None);
-        self.retry_after = self.patience.refusal;
+        (
+            self.leader_marks,
+            self.has_reported_progress,
+            self.copied_with,
+        ) = (None, false, None);
+        self.backoff = self.timeouts.initial_backoff;
         if self.state != State::Writing {
             self.state = State::Idle(now);
         }
@@ -161,30 +166,30 @@ impl Follower {
     /// Call this after every other method, and at the [`Self::deadline`].
     pub fn poll(&mut self, now: Monotonic) -> Option<Fetch> {
         self.leader?;
-        let promised_end = if mutants::is_on(Mutant::FollowerPromisesWritten) {
+        let persisted_end = if mutants::is_on(Mutant::FollowerPromisesWritten) {
             self.log.end
-        } else if self.copied_with.is_none() && self.may_start_lower() {
+        } else if self.copied_with.is_none() && self.may_restart_lower() {
             Offset::ZERO // invariant 4
         } else {
-            self.log.promised_end
+            self.log.persisted_end
         };
         let wants_records = match self.state {
             State::Idle(at) | State::Fetching(at) if at <= now => true,
-            State::Fetching(_) if (self.log.start, promised_end) != self.reported => false,
+            State::Fetching(_) if (self.log.start, persisted_end) != self.reported => false,
             _ => return None,
         };
         if wants_records {
             self.fetch_count += 1;
-            self.state = State::Fetching(now.after(self.patience.answer));
+            self.state = State::Fetching(now.after(self.timeouts.response));
         }
-        self.reported = (self.log.start, promised_end);
-        self.has_promised |= promised_end > Offset::ZERO;
+        self.reported = (self.log.start, persisted_end);
+        self.has_reported_progress |= persisted_end > Offset::ZERO;
         Some(Fetch {
             number: self.fetch_count,
             leader_epoch: self.epoch,
             offset: self.log.end,
             last_epoch: self.log.record_epoch,
-            promised_end,
+            persisted_end,
             log_start: self.log.start,
             wants_records,
         })
@@ -199,19 +204,21 @@ impl Follower {
         }
     }
 
-    /// Handles a response with [`Relation::Matches`].
+    /// Handles a response with `Relation::Matches`.
     pub fn matched(&mut self, fetch: &Fetch, leader: &LeaderMarks, now: Monotonic) -> Option<Step> {
         if fetch.leader_epoch != self.epoch || self.state == State::Halted {
             return None;
         }
-        let is_first = self.told.is_none();
+        let is_first = self.leader_marks.is_none();
         if is_first && !fetch.wants_records {
             return None;
         }
-        let told = self.told.get_or_insert(*leader);
-        told.high_watermark = told.high_watermark.max(leader.high_watermark);
-        told.log_start = told.log_start.max(leader.log_start);
-        told.tombstones_removed_to = told.tombstones_removed_to.max(leader.tombstones_removed_to);
+        let marks = self.leader_marks.get_or_insert(*leader);
+        marks.high_watermark = marks.high_watermark.max(leader.high_watermark);
+        marks.log_start = marks.log_start.max(leader.log_start);
+        marks.tombstones_removed_to = marks
+            .tombstones_removed_to
+            .max(leader.tombstones_removed_to);
         self.advance();
         if !fetch.wants_records || self.state == State::Writing {
             return None;
@@ -223,8 +230,8 @@ impl Follower {
             }
             return None;
         }
-        let is_cut_blindly = is_first && mutants::is_on(Mutant::TruncatedToWatermark);
-        let step = if is_cut_blindly && self.high_watermark < self.log.end {
+        let truncates_blindly = is_first && mutants::is_on(Mutant::TruncatedToWatermark);
+        let step = if truncates_blindly && self.high_watermark < self.log.end {
             let (to, keeps_copy) = (self.high_watermark, false);
             Step::Truncate { to, keeps_copy }
         } else if self.is_outdated(leader) {
@@ -246,8 +253,9 @@ impl Follower {
     /// the deleted records by then.
     fn is_outdated(&self, leader: &LeaderMarks) -> bool {
         if self.log.is_empty() {
-            let may = self.may_start_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
-            return may && self.log.start > leader.log_start;
+            let may_restart =
+                self.may_restart_lower() || mutants::is_on(Mutant::ElectableFollowerEmptied);
+            return may_restart && self.log.start > leader.log_start;
         }
         let removed_to = leader.tombstones_removed_to;
         let is_new = self.copied_with.is_none_or(|known| {
@@ -259,11 +267,11 @@ impl Follower {
 
     /// Returns whether the log is empty and may restart at a lower offset to match the leader's log
     /// start offset (invariant 4).
-    fn may_start_lower(&self) -> bool {
-        self.log.is_empty() && !self.is_electable && !self.has_promised
+    fn may_restart_lower(&self) -> bool {
+        self.log.is_empty() && !self.is_electable && !self.has_reported_progress
     }
 
-    /// Handles a response with [`Relation::Diverges`]. `theirs` is the diverging epoch from the
+    /// Handles a response with `Relation::Diverges`. `theirs` is the diverging epoch from the
     /// response, and `ours` is the end of that epoch, or of the one before it, in the local log.
     ///
     /// Fails with [`Halted`] if committed records would be truncated. The follower then stops until
@@ -276,19 +284,19 @@ impl Follower {
         ours: Offset,
         now: Monotonic,
     ) -> Result<Option<Step>, Halted> {
-        if !self.is_latest(fetch) && !self.is_late_answer_taken(fetch) {
+        if !self.is_latest(fetch) && !self.accepts_stale_response(fetch) {
             return Ok(None);
         }
         let to = theirs.end.min(ours);
         if to >= self.log.end {
             // There is nothing to truncate. Back off, because an immediate retry would get the same
             // response.
-            self.state = State::Idle(now.after(RETRY_AFTER));
+            self.state = State::Idle(now.after(BACKOFF_MAX));
             return Ok(None);
         }
-        let cuts_committed = to < self.high_watermark;
+        let truncates_committed = to < self.high_watermark;
         let is_new_loss = self.log.position().last_epoch < self.unclean_epoch;
-        if cuts_committed && !is_new_loss && self.durability == Durability::Synced {
+        if truncates_committed && !is_new_loss && self.durability == Durability::Synced {
             self.state = State::Halted;
             let high_watermark = self.high_watermark;
             return Err(Halted { to, high_watermark });
@@ -305,19 +313,24 @@ impl Follower {
         }))
     }
 
-    fn is_late_answer_taken(&self, fetch: &Fetch) -> bool {
+    fn accepts_stale_response(&self, fetch: &Fetch) -> bool {
         let is_on = mutants::is_on(Mutant::TruncatedByLateAnswer);
         is_on && fetch.leader_epoch == self.epoch && self.state != State::Writing
     }
 
-    /// Handles a response with [`Relation::StartsLater`].
-    pub fn outrun(&mut self, fetch: &Fetch, leader: &LeaderMarks, now: Monotonic) -> Option<Step> {
+    /// Handles a response with `Relation::StartsLater`.
+    pub fn out_of_range(
+        &mut self,
+        fetch: &Fetch,
+        leader: &LeaderMarks,
+        now: Monotonic,
+    ) -> Option<Step> {
         if !self.is_latest(fetch) {
             return None;
         }
         let at = leader.log_start;
         if at <= self.log.end {
-            self.state = State::Idle(now.after(RETRY_AFTER));
+            self.state = State::Idle(now.after(BACKOFF_MAX));
             return None;
         }
         self.state = State::Writing;
@@ -326,23 +339,23 @@ impl Follower {
     }
 
     /// Handles an error response or a lost connection by backing off.
-    pub fn refused(&mut self, fetch: &Fetch, now: Monotonic) {
+    pub fn fetch_failed(&mut self, fetch: &Fetch, now: Monotonic) {
         if self.is_latest(fetch) {
-            self.state = State::Idle(now.after(self.retry_after));
-            self.retry_after = (self.retry_after * 2).min(RETRY_AFTER);
+            self.state = State::Idle(now.after(self.backoff));
+            self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         }
     }
 
     fn is_latest(&self, fetch: &Fetch) -> bool {
-        let is_waited_for = matches!(self.state, State::Fetching(_));
-        is_waited_for && (fetch.leader_epoch, fetch.number) == (self.epoch, self.fetch_count)
+        let is_in_flight = matches!(self.state, State::Fetching(_));
+        is_in_flight && (fetch.leader_epoch, fetch.number) == (self.epoch, self.fetch_count)
     }
 
     /// Reports that a step has finished, possibly only in part. The follower continues from the
     /// state in `log`.
-    pub fn carried_out(&mut self, log: LogMarks, now: Monotonic) {
+    pub fn step_completed(&mut self, log: LogMarks, now: Monotonic) {
         self.high_watermark = self.high_watermark.min(log.end).max(log.start);
-        self.moved(log);
+        self.update_log(log);
         if self.state == State::Writing {
             self.state = State::Idle(now);
         }
@@ -350,15 +363,15 @@ impl Follower {
 
     /// Reports that the persisted end has advanced, or that [`Self::inherited_state`] has been
     /// applied to the log.
-    pub fn moved(&mut self, log: LogMarks) {
+    pub fn update_log(&mut self, log: LogMarks) {
         log.check();
         self.log = log;
         self.advance();
     }
 
     fn advance(&mut self) {
-        if let Some(told) = self.told {
-            let known = told.high_watermark.min(self.log.promised_end);
+        if let Some(marks) = self.leader_marks {
+            let known = marks.high_watermark.min(self.log.persisted_end);
             self.high_watermark = self.high_watermark.max(known);
         }
     }
@@ -379,27 +392,27 @@ impl Follower {
 
     /// Returns the state that the log must copy from the leader. It is returned until
     /// [`Self::update_log`] shows that it has been applied.
-    pub fn inheritance(&self) -> Inheritance {
+    pub fn inherited_state(&self) -> InheritedState {
         let log = &self.log;
-        let mut inheritance = Inheritance {
+        let mut inherited_state = InheritedState {
             log_start: log.start,
             tombstones_removed_to: log.tombstones_removed_to,
             epoch: None,
         };
-        let Some(told) = self.told else {
-            return inheritance;
+        let Some(marks) = self.leader_marks else {
+            return inherited_state;
         };
-        inheritance.log_start = told.log_start.min(self.high_watermark).max(log.start);
-        if log.end < told.tombstones_removed_to {
-            inheritance.tombstones_removed_to =
-                log.tombstones_removed_to.max(told.tombstones_removed_to);
+        inherited_state.log_start = marks.log_start.min(self.high_watermark).max(log.start);
+        if log.end < marks.tombstones_removed_to {
+            inherited_state.tombstones_removed_to =
+                log.tombstones_removed_to.max(marks.tombstones_removed_to);
         }
-        if log.reached_epoch < Some(self.epoch) && log.end >= told.epoch_start {
-            inheritance.epoch = Some(EpochStart {
+        if log.reached_epoch < Some(self.epoch) && log.end >= marks.epoch_start {
+            inherited_state.epoch = Some(EpochStart {
                 epoch: self.epoch,
-                start: told.epoch_start.max(log.start),
+                start: marks.epoch_start.max(log.start),
             });
         }
-        inheritance
+        inherited_state
     }
 }

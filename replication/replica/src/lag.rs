@@ -9,7 +9,7 @@ use std::time::Duration;
 use types::{Monotonic, Offset};
 
 /// A follower below this latency never counts as slow, however fast its peers are.
-pub(crate) const SLOW_LEAST: Duration = Duration::from_millis(250);
+pub(crate) const SLOW_LATENCY_MIN: Duration = Duration::from_millis(250);
 
 /// A follower is slow if its latency exceeds the median of its peers by this factor.
 pub(crate) const SLOW_FACTOR: u32 = 4;
@@ -45,7 +45,7 @@ impl Lag {
     }
 
     /// Starts a new measurement, as if the follower had not fetched yet.
-    pub(crate) fn wait(&mut self, log_end: Offset, now: Monotonic) {
+    pub(crate) fn restart(&mut self, log_end: Offset, now: Monotonic) {
         self.begin(Some(log_end), now);
     }
 
@@ -54,8 +54,8 @@ impl Lag {
     }
 
     /// Starts a new measurement unless the follower has persisted the whole log.
-    pub(crate) fn heard(&mut self, promised_end: Offset, log_end: Offset, now: Monotonic) {
-        self.begin((promised_end < log_end).then_some(log_end), now);
+    pub(crate) fn reset(&mut self, persisted_end: Offset, log_end: Offset, now: Monotonic) {
+        self.begin((persisted_end < log_end).then_some(log_end), now);
     }
 
     /// Records that the follower requested records from `offset`.
@@ -66,7 +66,7 @@ impl Lag {
     pub(crate) fn fetched(&mut self, offset: Offset, now: Monotonic) {
         let is_first = !std::mem::replace(&mut self.has_fetched, true);
         if is_first && self.target.is_some_and(|target| offset < target) {
-            self.since = self.since.after(SLOW_LEAST).min(now);
+            self.since = self.since.after(SLOW_LATENCY_MIN).min(now);
         }
     }
 
@@ -83,14 +83,14 @@ impl Lag {
 
     /// Records the follower's persisted end. Returns whether this completes a measurement within
     /// `limit`. A longer one counts as slow.
-    pub(crate) fn promised(
+    pub(crate) fn persisted(
         &mut self,
-        promised_end: Offset,
+        persisted_end: Offset,
         log_end: Offset,
         limit: Duration,
         now: Monotonic,
     ) -> bool {
-        if self.target.is_none_or(|target| promised_end < target) {
+        if self.target.is_none_or(|target| persisted_end < target) {
             return false;
         }
         self.last = now.since(self.since);
@@ -100,7 +100,7 @@ impl Lag {
         } else {
             self.slow_since = None;
         }
-        self.heard(promised_end, log_end, now);
+        self.reset(persisted_end, log_end, now);
         self.slow_since.is_none()
     }
 
@@ -151,38 +151,38 @@ mod tests {
     /// Returns a follower that is caught up at 0 ms.
     fn idle() -> Lag {
         let mut lag = Lag::new(offset(0), at(0));
-        promise(&mut lag, 0, 0);
+        persist(&mut lag, 0, 0);
         lag
     }
 
-    fn promise(lag: &mut Lag, end: i64, ms: u64) {
-        lag.promised(offset(end), offset(end), SLOW_LEAST, at(ms));
+    fn persist(lag: &mut Lag, end: i64, ms: u64) {
+        lag.persisted(offset(end), offset(end), SLOW_LATENCY_MIN, at(ms));
     }
 
     #[test]
-    fn a_silent_follower_is_slow_after_the_limit_and_a_second() {
+    fn a_stalled_follower_is_slow_one_second_after_the_limit() {
         let mut lag = idle();
-        assert_eq!(lag.slow_at(SLOW_LEAST), None);
+        assert_eq!(lag.slow_at(SLOW_LATENCY_MIN), None);
         lag.appended(offset(5), at(100));
         lag.appended(offset(9), at(200));
-        promise(&mut lag, 4, 300);
-        assert_eq!(lag.slow_at(SLOW_LEAST), Some(at(1_350)));
+        persist(&mut lag, 4, 300);
+        assert_eq!(lag.slow_at(SLOW_LATENCY_MIN), Some(at(1_350)));
         assert_eq!(lag.behind_at(Duration::from_secs(30)), Some(at(30_100)));
-        promise(&mut lag, 5, 300);
-        assert_eq!(lag.slow_at(SLOW_LEAST), None);
+        persist(&mut lag, 5, 300);
+        assert_eq!(lag.slow_at(SLOW_LATENCY_MIN), None);
     }
 
     #[test]
-    fn slow_measurements_add_up_and_a_fast_one_ends_them() {
+    fn a_fast_measurement_ends_a_slow_streak() {
         let mut lag = idle();
         for (end, ms) in [(1, 0), (2, 301), (3, 602)] {
             lag.appended(offset(end), at(ms));
-            promise(&mut lag, end, ms + 300);
+            persist(&mut lag, end, ms + 300);
         }
         lag.appended(offset(4), at(903));
-        assert_eq!(lag.slow_at(SLOW_LEAST), Some(at(1_250)));
+        assert_eq!(lag.slow_at(SLOW_LATENCY_MIN), Some(at(1_250)));
         assert!(lag.is_slow(at(903)));
-        promise(&mut lag, 4, 1_000);
+        persist(&mut lag, 4, 1_000);
         assert!(!lag.is_slow(at(1_000)));
     }
 
@@ -190,10 +190,10 @@ mod tests {
     fn a_slow_measurement_is_forgotten_after_a_pause() {
         let mut lag = idle();
         lag.appended(offset(1), at(0));
-        promise(&mut lag, 1, 300);
+        persist(&mut lag, 1, 300);
         assert!(lag.is_slow(at(1_299)) && !lag.is_slow(at(1_300)));
         lag.appended(offset(2), at(5_000));
-        assert_eq!(lag.slow_at(SLOW_LEAST), Some(at(6_250)));
+        assert_eq!(lag.slow_at(SLOW_LATENCY_MIN), Some(at(6_250)));
         assert_eq!(lag.latency(at(5_010)), Duration::from_millis(10));
     }
 }

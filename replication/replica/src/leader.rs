@@ -2,16 +2,49 @@
 
 use std::time::Duration;
 
-use types::{LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset};
 
-use crate::error::Error;
-use crate::fetch::{Fetch, LeaderMarks, Relation};
-use crate::in_sync::InSyncReplicas;
-use crate::log::{EpochEnd, EpochStart, LogMarks};
+use crate::isr::{InSyncReplicas, LeadershipCheck};
+use crate::model::{
+    Broker, EpochEnd, EpochStart, Fetch, LeaderMarks, LogMarks, Partition, Proposal, Relation,
+};
 use crate::mutants::{self, Mutant};
-use crate::partition::{Broker, Partition};
-use crate::proposal::Proposal;
-use crate::rivals::Rivals;
+
+/// The reason why a fetch is rejected or a replica cannot become leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// `FENCED_LEADER_EPOCH`: the follower's metadata is older than the leader's.
+    #[error("leader epoch {got} has ended; the current one is {current}")]
+    LeaderEpochEnded {
+        current: LeaderEpoch,
+        got: LeaderEpoch,
+    },
+    /// `UNKNOWN_LEADER_EPOCH`: the follower's metadata is newer than the leader's.
+    #[error("leader epoch {got} is unknown; the current one is {current}")]
+    LeaderEpochUnknown {
+        current: LeaderEpoch,
+        got: LeaderEpoch,
+    },
+    /// `STALE_BROKER_EPOCH`: the request is from an earlier process, or from a registration that
+    /// this leader has not seen yet.
+    #[error("broker epoch {} is not the current one, {}", got.0, current.0)]
+    BrokerEpochMismatch {
+        current: BrokerEpoch,
+        got: BrokerEpoch,
+    },
+    #[error("broker {node} has no replica of the partition")]
+    NotReplica { node: NodeId },
+    /// The fetch is inconsistent, or has an epoch that no log of the partition can contain.
+    #[error("the fetch is invalid")]
+    InvalidFetch,
+    /// The log contains an epoch that is not older than the new one, so the metadata is behind the
+    /// log. The partition must stay offline.
+    #[error("the log has reached leader epoch {reached}, so epoch {epoch} cannot begin")]
+    EpochInLog {
+        epoch: LeaderEpoch,
+        reached: LeaderEpoch,
+    },
+}
 
 /// The status of an append with `acks=all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +106,7 @@ impl Leader {
     /// which started at `epoch_start`, can continue because no other replica has records from it.
     ///
     /// Panics if `node` has no replica of the partition.
-    pub fn joined_by_others(
+    pub fn from_sole_replica(
         node: NodeId,
         partition: &Partition<'_>,
         log: LogMarks,
@@ -82,7 +115,7 @@ impl Leader {
         now: Monotonic,
     ) -> Self {
         log.check();
-        let high_watermark = log.promised_end;
+        let high_watermark = log.persisted_end;
         let replicas = InSyncReplicas::new(node, partition, &log, lag_time_max, now);
         Self::begin(epoch_start, log, high_watermark, replicas)
     }
@@ -107,18 +140,18 @@ impl Leader {
     ///
     /// Panics if the partition epoch decreases or the leader epoch changes. A new leader epoch
     /// needs a new `Leader` or `Follower`.
-    pub fn commit(&mut self, partition: &Partition<'_>, now: Monotonic) {
-        self.replicas.commit(partition, self.log.end, now);
+    pub fn update_metadata(&mut self, partition: &Partition<'_>, now: Monotonic) {
+        self.replicas.update_metadata(partition, self.log.end, now);
         self.advance();
     }
 
     /// Reports that the log end offset or the persisted end has advanced.
     ///
     /// The cost is linear in the number of followers, and nothing is allocated.
-    pub fn moved(&mut self, log: LogMarks, now: Monotonic) {
+    pub fn update_log(&mut self, log: LogMarks, now: Monotonic) {
         log.check();
         assert!(log.end >= self.log.end, "a leader does not truncate");
-        self.replicas.moved(self.log.end, &log, now);
+        self.replicas.update_log(self.log.end, &log, now);
         self.log = log;
         self.advance();
     }
@@ -135,7 +168,7 @@ impl Leader {
         known: Option<EpochEnd>,
         now: Monotonic,
     ) -> Result<Relation, Error> {
-        let index = self.admit(from, fetch)?;
+        let index = self.validate(from, fetch)?;
         let relation = self.compare(fetch, known)?;
         if relation == Relation::Matches || mutants::is_on(Mutant::DivergingFetchCounts) {
             self.replicas.fetched(index, fetch, self.log.end, now);
@@ -145,7 +178,7 @@ impl Leader {
     }
 
     /// Checks the leader epoch and the broker epoch of a fetch, and returns the follower's index.
-    fn admit(&self, from: Broker, fetch: &Fetch) -> Result<usize, Error> {
+    fn validate(&self, from: Broker, fetch: &Fetch) -> Result<usize, Error> {
         let (current, got) = (self.epoch(), fetch.leader_epoch);
         if got < current {
             return Err(Error::LeaderEpochEnded { current, got });
@@ -164,7 +197,7 @@ impl Leader {
     }
 
     fn compare(&self, fetch: &Fetch, known: Option<EpochEnd>) -> Result<Relation, Error> {
-        if fetch.promised_end > fetch.offset || fetch.log_start > fetch.offset {
+        if fetch.persisted_end > fetch.offset || fetch.log_start > fetch.offset {
             return Err(Error::InvalidFetch);
         }
         if fetch.offset < self.log.start {
@@ -190,16 +223,16 @@ impl Leader {
 
     /// Advances the high watermark to the lowest persisted end in the maximal ISR.
     fn advance(&mut self) {
-        if !self.replicas.has_minimum() && !mutants::is_on(Mutant::WatermarkBelowMinimum) {
+        if !self.replicas.has_min_isr() && !mutants::is_on(Mutant::WatermarkBelowMinimum) {
             return;
         }
         let own = if mutants::is_on(Mutant::LeaderCountsWritten) {
             self.log.end
         } else {
-            self.log.promised_end
+            self.log.persisted_end
         };
-        if let Some(promised_end) = self.replicas.promised_end(own) {
-            self.high_watermark = self.high_watermark.max(promised_end);
+        if let Some(persisted_end) = self.replicas.persisted_end(own) {
+            self.high_watermark = self.high_watermark.max(persisted_end);
         }
     }
 
@@ -215,12 +248,12 @@ impl Leader {
         if self.replicas.stop_awaiting(now) {
             self.advance();
         }
-        self.replicas.poll(self.joins_from(), now)
+        self.replicas.poll(self.join_offset(), now)
     }
 
     /// Returns the offset that a replica must persist to join the ISR. It must have all committed
     /// records, including those of earlier epochs, which the high watermark may not cover yet.
-    fn joins_from(&self) -> Offset {
+    fn join_offset(&self) -> Offset {
         if mutants::is_on(Mutant::JoinBelowWatermark) {
             self.epoch_start
         } else if mutants::is_on(Mutant::JoinBelowEpochStart) {
@@ -267,7 +300,7 @@ impl Leader {
     /// Returns whether appends with `acks=all` are accepted. If not, they fail with
     /// `NOT_ENOUGH_REPLICAS`.
     pub fn has_enough_replicas(&self) -> bool {
-        self.replicas.has_minimum()
+        self.replicas.has_min_isr()
     }
 
     /// Returns the `acks=all` status of an append that ends at `end`.
@@ -282,8 +315,8 @@ impl Leader {
     }
 
     /// Returns the replicas to query in order to confirm that there is no newer leader.
-    pub fn rivals(&self) -> Rivals {
-        self.replicas.rivals()
+    pub fn leadership_check(&self) -> LeadershipCheck {
+        self.replicas.leadership_check()
     }
 
     /// Returns the low watermark that DeleteRecords waits for, which is the lowest log start offset
@@ -294,7 +327,10 @@ impl Leader {
     pub fn low_watermark(&self) -> Offset {
         let followers = self.replicas.followers().iter();
         let live = followers.filter(|it| it.may_join || !self.has_enough_replicas());
-        let starts = live.map(|it| it.reported.map_or(Offset::ZERO, |said| said.log_start));
+        let starts = live.map(|it| {
+            it.reported
+                .map_or(Offset::ZERO, |reported| reported.log_start)
+        });
         starts.fold(self.log.start, Offset::min)
     }
 
@@ -308,7 +344,7 @@ impl Leader {
     /// Returns whether a follower must fetch again before its progress counts. The caller must then
     /// complete any delayed fetch from it, because the follower would otherwise wait for new
     /// records.
-    pub fn awaits(&self, node: NodeId) -> bool {
+    pub fn needs_fetch_from(&self, node: NodeId) -> bool {
         let mut followers = self.replicas.followers().iter();
         followers.any(|it| it.broker.node == node && it.reported.is_none())
     }

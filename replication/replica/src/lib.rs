@@ -42,27 +42,21 @@
 //!
 //! **Time.** Call `poll` when the `deadline` is reached.
 
-mod error;
-mod fetch;
 mod follower;
-mod in_sync;
+mod isr;
 mod lag;
 mod leader;
-mod log;
+mod model;
 pub mod mutants;
-mod partition;
-mod proposal;
+mod recovery;
 mod remote;
-mod rivals;
-mod standing;
 
-pub use error::Error;
-pub use fetch::{Answer, Fetch, LeaderMarks, Relation};
-pub use follower::{Follower, Halted, Inheritance, Patience, Step};
-pub use leader::{Acknowledgement, Leader};
-pub use log::{EpochEnd, EpochStart, LogMarks, LogPosition};
-pub use partition::{Broker, Durability, Partition, Replica};
-pub use proposal::Proposal;
-pub use rivals::Rivals;
-pub use standing::{Loss, Recovered, Shutdown, keeps_place};
+pub use follower::{FetchTimeouts, Follower, Halted, InheritedState, Step};
+pub use isr::LeadershipCheck;
+pub use leader::{Acknowledgement, Error, Leader};
+pub use model::{
+    Broker, Durability, EpochEnd, EpochStart, Fetch, FetchResponse, LeaderMarks, LogMarks,
+    LogPosition, Partition, Proposal, Relation, Replica,
+};
+pub use recovery::{Loss, Recovered, Shutdown, check_recovered_log};
 pub use types::{BrokerEpoch, PartitionEpoch};

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use types::{Incarnation, Monotonic, Offset};
 
-use crate::fetch::Fetch;
 use crate::lag::Lag;
+use crate::model::{Broker, Fetch, Replica};
 use crate::mutants::{self, Mutant};
-use crate::partition::{Broker, Replica};
 
 /// The offsets from the follower's last matching fetch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reported {
-    pub(crate) promised_end: Offset,
+    pub(crate) persisted_end: Offset,
     pub(crate) log_start: Offset,
     pub(crate) at: Monotonic,
 }
@@ -57,11 +56,11 @@ impl RemoteReplica {
         self.broker.node == replica.broker.node && is_same_log
     }
 
-    pub(crate) fn commit(&mut self, replica: &Replica, log_end: Offset, now: Monotonic) {
+    pub(crate) fn update_metadata(&mut self, replica: &Replica, log_end: Offset, now: Monotonic) {
         let has_left = self.is_in_sync && !replica.is_in_sync;
         if has_left || replica.broker != self.broker {
             self.reported = None;
-            self.lag.wait(log_end, now);
+            self.lag.restart(log_end, now);
         }
         if self.reported.is_none() || replica.is_in_sync || !replica.may_join {
             self.awaited_until = None;
@@ -72,7 +71,7 @@ impl RemoteReplica {
     }
 
     /// Returns whether the follower is in the committed ISR or is added by a pending proposal.
-    pub(crate) fn counts(&self, has_proposal: bool) -> bool {
+    pub(crate) fn is_in_maximal_isr(&self, has_proposal: bool) -> bool {
         if has_proposal && mutants::is_on(Mutant::PendingRemovalTaken) {
             return self.is_proposed;
         }
@@ -88,16 +87,16 @@ impl RemoteReplica {
         slow: Duration,
         now: Monotonic,
     ) {
-        let promised_end = fetch.promised_end;
+        let persisted_end = fetch.persisted_end;
         let reported = Reported {
-            promised_end,
+            persisted_end,
             log_start: fetch.log_start,
             at: now,
         };
         if self.reported.replace(reported).is_none() {
-            self.lag.heard(promised_end, log_end, now);
+            self.lag.reset(persisted_end, log_end, now);
         } else {
-            let keeps_up = self.lag.promised(promised_end, log_end, slow, now);
+            let keeps_up = self.lag.persisted(persisted_end, log_end, slow, now);
             if keeps_up && self.may_join && !self.is_in_sync {
                 // Allow one round trip for its next fetch, and one for the acknowledgement.
                 self.awaited_until = Some(now.after(slow.saturating_mul(2)));

@@ -19,8 +19,8 @@ use std::time::Duration;
 use controller::Image;
 use coordinator::record::CommittedOffset;
 use coordinator::{
-    Action, AppendFailure, Coordinator, GroupError, GroupId, Now, RecordBytes, Request, Response,
-    Settings, Ticket, Token, TopicDeleted, TopicsDeleted,
+    Action, AppendFailure, AppendId, Coordinator, GroupError, GroupId, Now, RecordBytes, Request,
+    RequestId, Response, Settings, TopicDeleted, TopicsDeleted,
 };
 use record::Invalid;
 use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
@@ -41,7 +41,7 @@ type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
 
 /// A batch on its way to the disk.
 struct InFlight {
-    ticket: Ticket,
+    append_id: AppendId,
     /// Its place; else why it is not in the log.
     placed: Result<AppendedBatch, AppendFailure>,
 }
@@ -54,9 +54,9 @@ pub(super) struct CoordinatorDriver {
     /// `None` until the log is read, and after resigning.
     coordinator: RefCell<Option<Coordinator>>,
     state: Cell<State>,
-    waiting: RefCell<BTreeMap<Token, Sender<Response>>>,
-    token_next: Cell<u64>,
-    appending: Line<(Ticket, Vec<RecordBytes>)>,
+    waiting: RefCell<BTreeMap<RequestId, Sender<Response>>>,
+    request_id_next: Cell<u64>,
+    appending: Line<(AppendId, Vec<RecordBytes>)>,
     syncing: Line<InFlight>,
     /// Whether the last batch that was waited for is in the log.
     settled: Watch<bool>,
@@ -120,7 +120,7 @@ impl CoordinatorDriver {
             coordinator: RefCell::new(None),
             state: Cell::new(State::Loading),
             waiting: RefCell::default(),
-            token_next: Cell::new(0),
+            request_id_next: Cell::new(0),
             appending: Line::new(),
             syncing: Line::new(),
             settled: Watch::new(true),
@@ -151,7 +151,10 @@ impl CoordinatorDriver {
         if let Some(mut coordinator) = coordinator {
             for action in coordinator.resign() {
                 match action {
-                    Action::Reply { token, response } => self.reply(token, response),
+                    Action::Reply {
+                        request_id,
+                        response,
+                    } => self.reply(request_id, response),
                     Action::Append { .. } => unreachable!("one who resigns writes nothing"),
                 }
             }
@@ -169,10 +172,10 @@ impl CoordinatorDriver {
             State::Failed | State::Resigned => return Err(GroupError::NotCoordinator),
             State::Serving => {}
         }
-        let token = self.token();
+        let request_id = self.request_id();
         let (sender, receiver) = oneshot();
-        self.waiting.borrow_mut().insert(token, sender);
-        self.step(|coordinator, now| coordinator.request(now, token, request));
+        self.waiting.borrow_mut().insert(request_id, sender);
+        self.step(|coordinator, now| coordinator.request(now, request_id, request));
         Ok(receiver)
     }
 
@@ -195,7 +198,7 @@ impl CoordinatorDriver {
 
     /// Shows the offsets of all groups topic by topic; others have their turn meanwhile.
     async fn visit_offsets(&self, mut visit: impl FnMut(&GroupId, &TopicName, &Partitions)) {
-        let names = |it: &Coordinator| it.logged().groups().map(|(id, _)| id.clone()).collect();
+        let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
         let groups: Option<Vec<GroupId>> = self.coordinator.borrow().as_ref().map(names);
         for group in groups.unwrap_or_default() {
             let mut behind = Bound::Unbounded;
@@ -215,8 +218,8 @@ impl CoordinatorDriver {
         visit: &mut impl FnMut(&GroupId, &TopicName, &Partitions),
     ) -> Option<TopicName> {
         let coordinator = self.coordinator.borrow();
-        let logged = coordinator.as_ref()?.logged().group(group)?;
-        let mut topics = logged.offsets.range((behind, Bound::Unbounded));
+        let persistent = coordinator.as_ref()?.persistent().group(group)?;
+        let mut topics = persistent.offsets.range((behind, Bound::Unbounded));
         let (topic, partitions) = topics.next()?;
         visit(group, topic, partitions);
         Some(topic.clone())
@@ -225,12 +228,12 @@ impl CoordinatorDriver {
     /// Lets the coordinator forget the offsets of topics that are gone.
     pub(super) fn forget_topics(self: &Rc<Self>, deleted: TopicsDeleted) {
         // One that has not read its log looks for what was deleted when it has.
-        let (token, request) = (self.token(), Request::TopicsDeleted(deleted));
-        self.step(|coordinator, now| coordinator.request(now, token, request));
+        let (request_id, request) = (self.request_id(), Request::TopicsDeleted(deleted));
+        self.step(|coordinator, now| coordinator.request(now, request_id, request));
     }
 
-    fn token(&self) -> Token {
-        Token(self.token_next.replace(self.token_next.get() + 1))
+    fn request_id(&self) -> RequestId {
+        RequestId(self.request_id_next.replace(self.request_id_next.get() + 1))
     }
 
     async fn load(self: Rc<Self>, settings: Settings) {
@@ -351,8 +354,11 @@ impl CoordinatorDriver {
         };
         for action in actions {
             match action {
-                Action::Append { ticket, records } => self.appending.push((ticket, records)),
-                Action::Reply { token, response } => self.reply(token, response),
+                Action::Append { append_id, records } => self.appending.push((append_id, records)),
+                Action::Reply {
+                    request_id,
+                    response,
+                } => self.reply(request_id, response),
             }
         }
         // A later deadline is found when the earlier one has come: most requests only move it away.
@@ -366,8 +372,8 @@ impl CoordinatorDriver {
         }
     }
 
-    fn reply(&self, token: Token, response: Response) {
-        if let Some(sender) = self.waiting.borrow_mut().remove(&token) {
+    fn reply(&self, request_id: RequestId, response: Response) {
+        if let Some(sender) = self.waiting.borrow_mut().remove(&request_id) {
             // Whoever asked may be gone.
             let _unwanted = sender.send(response).err();
         }
@@ -394,9 +400,9 @@ impl CoordinatorDriver {
     /// Puts what the coordinator wants appended into the log's tail (invariant 1).
     async fn append_in_order(self: Rc<Self>) {
         loop {
-            let (ticket, records) = self.appending.pop().await;
+            let (append_id, records) = self.appending.pop().await;
             let placed = self.append(&records).await;
-            self.syncing.push(InFlight { ticket, placed });
+            self.syncing.push(InFlight { append_id, placed });
         }
     }
 
@@ -412,7 +418,7 @@ impl CoordinatorDriver {
     /// Tells the coordinator what became of its appends (invariant 2).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
-            let InFlight { ticket, placed } = self.syncing.pop().await;
+            let InFlight { append_id, placed } = self.syncing.pop().await;
             let committed = match placed {
                 Ok(placed) => {
                     let acknowledged = self.partition.acknowledged(placed, Acks::InSync).await;
@@ -422,7 +428,7 @@ impl CoordinatorDriver {
             };
             match committed {
                 Ok(()) => {
-                    self.step(|coordinator, now| coordinator.committed(now, ticket));
+                    self.step(|coordinator, now| coordinator.committed(now, append_id));
                     if !self.settled.get() {
                         // A topic may have been deleted while nothing could be written.
                         self.look_for_deleted().await;
@@ -430,7 +436,7 @@ impl CoordinatorDriver {
                     self.settled.set(true);
                 }
                 Err(failure) => {
-                    self.step(|coordinator, now| coordinator.failed(now, ticket, failure));
+                    self.step(|coordinator, now| coordinator.failed(now, append_id, failure));
                     self.settled.set(false);
                 }
             }

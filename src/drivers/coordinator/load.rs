@@ -15,9 +15,9 @@
 
 use std::time::Duration;
 
-use coordinator::{Coordinator, Logged, RecordBytes, Settings, SnapshotError};
+use coordinator::{Coordinator, PersistentState, RecordBytes, Settings, SnapshotError};
 use record::BuildError;
-use runtime::Seldom;
+use runtime::LogRateLimiter;
 use storage::{AppendError, FirstSequence, Log};
 use types::Offset;
 
@@ -70,7 +70,7 @@ pub(super) async fn load(
     settings: Settings,
 ) -> Result<Coordinator, LoadError> {
     let log = partition.log();
-    let Some(snapshot) = log.kept_state().await? else {
+    let Some(snapshot) = log.legacy_state().await? else {
         let mut coordinator = Coordinator::new(settings);
         replay(log, &mut coordinator, log.positions().start).await?;
         return Ok(coordinator);
@@ -79,7 +79,7 @@ pub(super) async fn load(
     let (mut coordinator, end) = runtime::offload(read).await?;
     check_place(log, end)?;
     replay(log, &mut coordinator, end).await?;
-    append(partition, coordinator.logged()).await?;
+    append(partition, coordinator.persistent()).await?;
     remove_snapshot(partition).await?;
     Ok(coordinator)
 }
@@ -99,10 +99,13 @@ fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
 }
 
 /// Appends a state as records; they are committed when this returns.
-async fn append(partition: &Partition, logged: &Logged) -> Result<(), LoadError> {
+async fn append(partition: &Partition, persistent: &PersistentState) -> Result<(), LoadError> {
     let mut piece: Vec<RecordBytes> = Vec::new();
     let mut size = 0;
-    let mut records = logged.records().map(|record| record.encode()).peekable();
+    let mut records = persistent
+        .records()
+        .map(|record| record.encode())
+        .peekable();
     while let Some(record) = records.next() {
         size += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
         piece.push(record);
@@ -119,7 +122,7 @@ async fn append(partition: &Partition, logged: &Logged) -> Result<(), LoadError>
 }
 
 async fn append_piece(partition: &Partition, piece: &[RecordBytes]) -> Result<(), LoadError> {
-    let told = Seldom::default();
+    let told = LogRateLimiter::default();
     loop {
         let now = runtime::wall_clock();
         match partition
@@ -134,9 +137,9 @@ async fn append_piece(partition: &Partition, piece: &[RecordBytes]) -> Result<()
 }
 
 async fn remove_snapshot(partition: &Partition) -> Result<(), LoadError> {
-    let told = Seldom::default();
+    let told = LogRateLimiter::default();
     loop {
-        match partition.log().remove_state().await {
+        match partition.log().remove_legacy_state().await {
             Ok(()) => return Ok(()),
             Err(error) if !partition.is_in_service() => return Err(error.into()),
             Err(error) => wait(partition, &told, &error).await,
@@ -145,7 +148,7 @@ async fn remove_snapshot(partition: &Partition) -> Result<(), LoadError> {
 }
 
 /// Says what is in the way, and gives somebody time to remove it.
-async fn wait(partition: &Partition, told: &Seldom, reason: &dyn std::error::Error) {
+async fn wait(partition: &Partition, told: &LogRateLimiter, reason: &dyn std::error::Error) {
     if told.is_due() {
         let (partition, reason) = (partition.id(), with_causes(reason));
         tracing::warn!(%partition, reason, "the consumer groups of this partition wait for their snapshot to move into the log");
@@ -164,7 +167,7 @@ mod tests {
     use coordinator::Record;
     use coordinator::record::CommittedOffset;
     use runtime::sim::{Crash, NodeHandle, Simulation};
-    use runtime::{LongWork, Mesh};
+    use runtime::{BlockingWork, Mesh};
     use storage::{DataDir, KnownLogs, LogId, OpenLog, ShardStore, StoreOptions, replay_journals};
     use types::{
         ByteCount, Incarnation, LeaderEpoch, NodeId, PartitionIndex, ShardId, TimestampMs, TopicId,
@@ -226,7 +229,7 @@ mod tests {
         let journals = dir.journals().await.unwrap();
         let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown());
         let replayed = replayed.await.unwrap();
-        dir.note_replayed(&replayed).await.unwrap();
+        dir.persist_ends(&replayed).await.unwrap();
         let log = OpenLog {
             id,
             config: config.log(),
@@ -239,7 +242,7 @@ mod tests {
             reserve_size: ByteCount::kib(64),
             ..StoreOptions::default()
         };
-        let work = LongWork::new();
+        let work = BlockingWork::new();
         let store = ShardStore::open(dir.layout(), ShardId(0), options, vec![log], work.clone());
         let store = store.await.unwrap();
         dir.retire_journals(1).await.unwrap();
@@ -299,7 +302,7 @@ mod tests {
     async fn upgrade() -> Upgrade {
         let node = open().await;
         let log = node.partition.log();
-        let has_snapshot = log.kept_state().await.unwrap().is_some();
+        let has_snapshot = log.legacy_state().await.unwrap().is_some();
         let is_begun = log.positions().end.get() > 17 + 60;
         let began = runtime::now();
         let loaded = load(&node.partition, Settings::default()).await.unwrap();
@@ -308,8 +311,11 @@ mod tests {
         for record in commits(60) {
             want.apply(record);
         }
-        assert!(loaded.logged() == want.logged(), "something is lost");
-        assert_eq!(log.kept_state().await.unwrap(), None);
+        assert!(
+            loaded.persistent() == want.persistent(),
+            "something is lost"
+        );
+        assert_eq!(log.legacy_state().await.unwrap(), None);
         Upgrade {
             was_begun: has_snapshot && is_begun,
             took,

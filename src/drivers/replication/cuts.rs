@@ -25,7 +25,7 @@ pub(super) async fn carry_out(log: &Log, step: Step) -> Result<(), Error> {
             } else {
                 tracing::info!(%partition, %at, "a replica is copied anew");
             }
-            log.begin_at(at).await
+            log.truncate_fully_and_start_at(at).await
         }
     }
 }
@@ -53,7 +53,7 @@ pub(super) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Er
     tracing::warn!(%partition, %from, %directory, "a damaged end of a log is removed, and kept in a copy: it diverges from the leader's");
     let start = log.positions().start;
     if from < start {
-        log.begin_at(start).await
+        log.truncate_fully_and_start_at(start).await
     } else {
         log.truncate(from).await
     }

@@ -1,9 +1,9 @@
 //! Fetches and answers as messages, and back. Nothing of them is believed that cannot be.
 
-use replica::{Answer, EpochEnd, Fetch, LeaderMarks, Relation};
+use replica::{EpochEnd, Fetch, FetchResponse, LeaderMarks, Relation};
 use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use wire::cluster::replication::{
-    DIVERGES, MATCHES, PartitionAnswer, PartitionFetch, REFUSED, STARTS_LATER,
+    DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
 };
 
 /// Stands for no epoch.
@@ -31,7 +31,7 @@ pub(super) fn fetch_message(asked: &Asked) -> PartitionFetch {
         leader_epoch: fetch.leader_epoch.get(),
         offset: fetch.offset.get(),
         last_epoch: fetch.last_epoch.map_or(NO_EPOCH, LeaderEpoch::get),
-        promised_end: fetch.promised_end.get(),
+        promised_end: fetch.persisted_end.get(),
         log_start: fetch.log_start.get(),
         wants_records: fetch.wants_records,
     }
@@ -49,7 +49,7 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<Asked> {
             leader_epoch: LeaderEpoch::new(message.leader_epoch)?,
             offset: Offset::new(message.offset)?,
             last_epoch: LeaderEpoch::new(message.last_epoch),
-            promised_end: Offset::new(message.promised_end)?,
+            persisted_end: Offset::new(message.promised_end)?,
             log_start: Offset::new(message.log_start)?,
             wants_records: message.wants_records,
         },
@@ -60,17 +60,17 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<Asked> {
 pub(super) fn answer_message(
     id: TopicPartition,
     fetch: &Fetch,
-    answer: Option<&Answer>,
-) -> PartitionAnswer {
-    let mut message = PartitionAnswer {
+    answer: Option<&FetchResponse>,
+) -> PartitionFetchResponse {
+    let mut message = PartitionFetchResponse {
         topic_id: id.topic,
         partition: id.partition.get(),
         number: fetch.number.cast_signed(),
         leader_epoch: fetch.leader_epoch.get(),
         relation: REFUSED,
-        ..PartitionAnswer::default()
+        ..PartitionFetchResponse::default()
     };
-    let Some(Answer { relation, leader }) = answer else {
+    let Some(FetchResponse { relation, leader }) = answer else {
         return message;
     };
     message.relation = match relation {
@@ -90,7 +90,7 @@ pub(super) fn answer_message(
 }
 
 /// Reads an answer; `None` for a refusal, and for what cannot be.
-pub(super) fn read_answer(message: &PartitionAnswer) -> Option<Answer> {
+pub(super) fn read_answer(message: &PartitionFetchResponse) -> Option<FetchResponse> {
     let relation = match message.relation {
         MATCHES => Relation::Matches,
         DIVERGES => Relation::Diverges(EpochEnd {
@@ -106,5 +106,5 @@ pub(super) fn read_answer(message: &PartitionAnswer) -> Option<Answer> {
         log_start: Offset::new(message.log_start)?,
         tombstones_removed_to: Offset::new(message.tombstones_removed_to)?,
     };
-    Some(Answer { relation, leader })
+    Some(FetchResponse { relation, leader })
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use runtime::{Chunk, Permit, Watch};
 use types::TopicPartition;
-use wire::cluster::replication::PartitionAnswer;
+use wire::cluster::replication::PartitionFetchResponse;
 
 /// An answer, or where to get it.
 #[derive(Debug)]
@@ -13,9 +13,9 @@ pub(super) enum Ready {
     /// The fetch of this partition that waits can be answered.
     Parked(TopicPartition),
     /// With its records.
-    Answer(PartitionAnswer, Vec<Chunk>),
+    FetchResponse(PartitionFetchResponse, Vec<Chunk>),
     /// With records from the disk, and the memory for them.
-    Read(PartitionAnswer, Vec<Chunk>, Permit),
+    Read(PartitionFetchResponse, Vec<Chunk>, Permit),
 }
 
 /// Bounded by the fetches that wait: one for each partition.

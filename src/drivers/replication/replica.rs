@@ -15,8 +15,8 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::{self, ReplicaState};
 use replica::{
-    Answer, Broker, Fetch, Follower, Leader, LeaderMarks, LogMarks, Patience, Proposal, Relation,
-    Step,
+    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Proposal,
+    Relation, Step,
 };
 use runtime::{Queue, TaskGroup};
 use storage::{CopyError, Log, ReadError};
@@ -31,9 +31,9 @@ use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
 
 /// The connection tells of a lost leader. This is for an answer that was lost in a leader.
-const PATIENCE: Patience = Patience {
-    answer: Duration::from_mins(1),
-    refusal: Duration::from_millis(2),
+const FETCH_TIMEOUTS: FetchTimeouts = FetchTimeouts {
+    response: Duration::from_mins(1),
+    initial_backoff: Duration::from_millis(2),
 };
 
 /// Records that wait longer for their log are dropped and fetched again, because other partitions may need their
@@ -190,7 +190,7 @@ impl ReplicaDriver {
         LogMarks {
             start: positions.start,
             end: positions.end,
-            promised_end: positions.acknowledged,
+            persisted_end: positions.acknowledged,
             record_epoch,
             // A new log says that it has come to the first epoch, though no leader has begun it.
             reached_epoch: record_epoch.max((latest > LeaderEpoch::ZERO).then_some(latest)),
@@ -219,11 +219,11 @@ impl ReplicaDriver {
             let epoch = partition.leader_epoch;
             match machine {
                 Machine::Leader(mut leader) if leads && leader.epoch() == epoch => {
-                    leader.commit(partition, now);
+                    leader.update_metadata(partition, now);
                     Machine::Leader(leader)
                 }
                 Machine::Follower(mut follower) if !leads => {
-                    follower.commit(partition, now);
+                    follower.update_metadata(partition, now);
                     Machine::Follower(follower)
                 }
                 _ if leads => {
@@ -232,7 +232,8 @@ impl ReplicaDriver {
                 }
                 _ => {
                     is_new = true;
-                    let follower = Follower::new(partition, marks, high_watermark, PATIENCE, now);
+                    let follower =
+                        Follower::new(partition, marks, high_watermark, FETCH_TIMEOUTS, now);
                     Machine::Follower(follower)
                 }
             }
@@ -276,7 +277,7 @@ impl ReplicaDriver {
         let (node, lag) = (self.node, self.lag_time_max);
         if self.partition.role() == Role::Leader(partition.leader_epoch) {
             let start = self.log().latest_epoch_start();
-            return Machine::Leader(Leader::joined_by_others(
+            return Machine::Leader(Leader::from_sole_replica(
                 node, partition, marks, start, lag, now,
             ));
         }
@@ -349,7 +350,7 @@ impl ReplicaDriver {
             incarnation: self.log().id().incarnation.0.cast_signed(),
             leader_epoch: leader_epoch.get(),
             last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
-            end: marks.promised_end.get(),
+            end: marks.persisted_end.get(),
             is_synced: (self.log().config().durability == storage::Durability::Group).into(),
         })
     }
@@ -363,7 +364,7 @@ impl ReplicaDriver {
         let deadline = match &mut *self.machine.borrow_mut() {
             Machine::Waiting => None,
             Machine::Leader(leader) => {
-                leader.moved(self.marks(), now);
+                leader.update_log(self.marks(), now);
                 if let Some(proposal) = leader.poll(now) {
                     outlet.propose(id, proposal);
                 }
@@ -378,7 +379,7 @@ impl ReplicaDriver {
             }
             Machine::Follower(_) if self.is_busy.get() => None,
             Machine::Follower(follower) => {
-                follower.moved(self.marks());
+                follower.update_log(self.marks());
                 self.inherit(follower);
                 self.log().advance_high_watermark(follower.high_watermark());
                 let fetch = follower.poll(now);
@@ -410,8 +411,13 @@ impl ReplicaDriver {
     }
 
     /// The leader has answered.
-    pub(super) fn answered(self: &Rc<Self>, fetch: &Fetch, answer: &Answer, records: Records) {
-        let Answer { relation, leader } = answer;
+    pub(super) fn answered(
+        self: &Rc<Self>,
+        fetch: &Fetch,
+        answer: &FetchResponse,
+        records: Records,
+    ) {
+        let FetchResponse { relation, leader } = answer;
         let ours = match relation {
             Relation::Diverges(theirs) => {
                 let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
@@ -437,7 +443,7 @@ impl ReplicaDriver {
                         }
                     }
                 }
-                Relation::StartsLater => follower.outrun(fetch, leader, now),
+                Relation::StartsLater => follower.out_of_range(fetch, leader, now),
             },
             Machine::Waiting | Machine::Leader(_) => None,
         };
@@ -449,7 +455,7 @@ impl ReplicaDriver {
     }
 
     /// Reads what is needed to compare the logs, and then takes the answer.
-    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: Answer) {
+    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: FetchResponse) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
             let Err(error) = driver.log().epoch_end(epoch).await else {
@@ -505,21 +511,21 @@ impl ReplicaDriver {
     /// The leader refuses a fetch, or cannot be reached.
     pub(super) fn refused(&self, fetch: &Fetch) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
-            follower.refused(fetch, runtime::now());
+            follower.fetch_failed(fetch, runtime::now());
         }
         self.drive();
     }
 
     /// Has the log take over what that of its leader has besides records.
     fn inherit(&self, follower: &mut Follower) {
-        let inheritance = follower.inheritance();
+        let inherited_state = follower.inherited_state();
         self.log()
-            .note_tombstones_removed(inheritance.tombstones_removed_to);
-        if let Some(begun) = inheritance.epoch {
-            self.log().note_epoch(begun.epoch, begun.start);
-            follower.moved(self.marks());
+            .set_tombstones_removed(inherited_state.tombstones_removed_to);
+        if let Some(begun) = inherited_state.epoch {
+            self.log().assign_epoch(begun.epoch, begun.start);
+            follower.update_log(self.marks());
         }
-        let start = inheritance.log_start;
+        let start = inherited_state.log_start;
         if start > self.log().positions().start && !self.is_deleting.replace(true) {
             let (log, outlet, id) = (Rc::clone(self.log()), Weak::clone(&self.outlet), self.id());
             let is_deleting = Rc::clone(&self.is_deleting);
@@ -544,7 +550,7 @@ impl ReplicaDriver {
                 .copy(&records.bytes, runtime::wall_clock())
                 .is_ok();
         if is_copied {
-            self.carried_out();
+            self.step_completed();
             return;
         }
         self.is_busy.set(true);
@@ -552,7 +558,7 @@ impl ReplicaDriver {
         self.tasks.spawn(Queue::Latency, async move {
             if driver.copy_later(records).await {
                 driver.is_busy.set(false);
-                driver.carried_out();
+                driver.step_completed();
             }
         });
     }
@@ -563,7 +569,7 @@ impl ReplicaDriver {
             match self.log().copy(&records.bytes, runtime::wall_clock()) {
                 Ok(_) => return true,
                 Err(CopyError::Busy) => {
-                    let mut room = pin!(self.log().room());
+                    let mut room = pin!(self.log().until_writable());
                     match runtime::timeout(KEEP_RECORDS_MAX, &mut room).await {
                         Ok(Ok(())) => {}
                         Ok(Err(_)) => return false,
@@ -584,7 +590,7 @@ impl ReplicaDriver {
                 Err(CopyError::Offset { first, end })
                     if first < end && self.log().positions().start == end =>
                 {
-                    if self.log().begin_at(first).await.is_err() {
+                    if self.log().truncate_fully_and_start_at(first).await.is_err() {
                         return false;
                     }
                 }
@@ -616,7 +622,7 @@ impl ReplicaDriver {
                 }
                 Err(error) => return driver.failed(&error, RESHAPE_AGAIN_AFTER).await,
             }
-            driver.carried_out();
+            driver.step_completed();
         });
     }
 
@@ -626,7 +632,7 @@ impl ReplicaDriver {
         self.settle();
         runtime::sleep(pause).await;
         if !self.is_busy.get() {
-            self.carried_out();
+            self.step_completed();
         }
     }
 
@@ -638,10 +644,10 @@ impl ReplicaDriver {
         }
     }
 
-    fn carried_out(&self) {
+    fn step_completed(&self) {
         let marks = self.marks();
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
-            follower.carried_out(marks, runtime::now());
+            follower.step_completed(marks, runtime::now());
         }
         self.settle();
         self.drive();

@@ -8,10 +8,10 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
-use replica::{Answer, Broker, Proposal, Rivals};
+use replica::{Broker, FetchResponse, LeadershipCheck, Proposal};
 use runtime::{Chunk, ChunkWriter, FrameReader, Mesh, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
-use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
+use wire::cluster::replication::{FetchResponses, Fetches, PartitionFetchResponse};
 use wire::cluster::{calls, decode, encode};
 
 use super::buffers::{Buffers, Records};
@@ -194,8 +194,8 @@ impl Replicas {
 
     /// Returns who has to be asked before a leader can be sure that there is no newer one; `None` if this node
     /// does not lead the partition, or has its only replica.
-    pub fn rivals(&self, id: TopicPartition) -> Option<Rivals> {
-        self.drivers.borrow().get(&id)?.rivals()
+    pub fn leadership_check(&self, id: TopicPartition) -> Option<LeadershipCheck> {
+        self.drivers.borrow().get(&id)?.leadership_check()
     }
 
     /// Stops leading, so that requests that wait for followers get an error: the node stops.
@@ -333,7 +333,7 @@ impl Replicas {
             driver.fetched(from, *asked, mailbox);
         } else {
             let refused = answer_message(asked.id, &asked.fetch, None);
-            mailbox.push(Ready::Answer(refused, Vec::new()));
+            mailbox.push(Ready::FetchResponse(refused, Vec::new()));
         }
     }
 
@@ -355,7 +355,7 @@ impl Replicas {
             let mut size = ByteCount::ZERO;
             while let Some(ready) = next {
                 let answer = match ready {
-                    Ready::Answer(message, chunks) => Some((message, chunks)),
+                    Ready::FetchResponse(message, chunks) => Some((message, chunks)),
                     Ready::Read(message, chunks, memory) => {
                         held.push(memory);
                         Some((message, chunks))
@@ -375,9 +375,9 @@ impl Replicas {
             if answers.is_empty() {
                 continue;
             }
-            let (partitions, chunks): (Vec<PartitionAnswer>, Vec<Vec<Chunk>>) =
+            let (partitions, chunks): (Vec<PartitionFetchResponse>, Vec<Vec<Chunk>>) =
                 answers.into_iter().unzip();
-            let Ok(head) = encode(&Answers { partitions }, version) else {
+            let Ok(head) = encode(&FetchResponses { partitions }, version) else {
                 return;
             };
             let head = Chunk::Memory(head.into_bytes());
@@ -396,7 +396,7 @@ impl Replicas {
         id: TopicPartition,
         mailbox: &Rc<Mailbox>,
         reads: &DiskReads,
-    ) -> Option<(PartitionAnswer, Vec<Chunk>)> {
+    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
         let driver = self.drivers.borrow().get(&id).map(Rc::clone)?;
         if driver.is_in_memory(node) {
             return driver.answer(node, ANSWER_SIZE_MAX).await;
@@ -513,7 +513,7 @@ impl Followers for Replicas {
         image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
     }
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Records) {
+    fn answered(&self, asked: &Asked, answer: &FetchResponse, records: Records) {
         if let Some(driver) = self.sender_of(asked) {
             driver.answered(&asked.fetch, answer, records);
         }

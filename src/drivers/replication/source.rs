@@ -6,10 +6,10 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use peer::{Connected, Purpose, queue_frame};
-use replica::{Answer, Fetch};
+use replica::{Fetch, FetchResponse};
 use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
 use types::{ByteCount, NodeId, ShardId, TopicPartition};
-use wire::cluster::replication::{Answers, Fetches};
+use wire::cluster::replication::{FetchResponses, Fetches};
 use wire::cluster::{decode, encode};
 
 use super::buffers::{Buffers, Records};
@@ -31,7 +31,7 @@ pub(super) trait Followers {
     /// The broker's present registration.
     fn broker_epoch(&self) -> i64;
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Records);
+    fn answered(&self, asked: &Asked, answer: &FetchResponse, records: Records);
 
     /// The leader refuses a fetch, or the connection was lost.
     fn refused(&self, asked: &Asked);
@@ -163,7 +163,7 @@ impl Source {
     async fn receive(&self, link: &Link, mut reader: FrameReader, version: i16) {
         while let Ok(Some(frame)) = reader.frame(FRAME_SIZE_MAX).await {
             let held = self.buffers.receive(ByteCount::of(&frame));
-            let Ok((answers, mut records)) = decode::<Answers>(&frame, version) else {
+            let Ok((answers, mut records)) = decode::<FetchResponses>(&frame, version) else {
                 return;
             };
             let Some(followers) = self.followers.upgrade() else {
@@ -193,7 +193,9 @@ impl Source {
     }
 }
 
-fn partition_of(message: &wire::cluster::replication::PartitionAnswer) -> Option<TopicPartition> {
+fn partition_of(
+    message: &wire::cluster::replication::PartitionFetchResponse,
+) -> Option<TopicPartition> {
     Some(TopicPartition {
         topic: message.topic_id,
         partition: types::PartitionIndex::new(message.partition)?,
@@ -295,7 +297,7 @@ mod tests {
                 leader_epoch: LeaderEpoch::ZERO,
                 offset: Offset::new(9).unwrap(),
                 last_epoch: None,
-                promised_end: Offset::new(promised_end).unwrap(),
+                persisted_end: Offset::new(promised_end).unwrap(),
                 log_start: Offset::ZERO,
                 wants_records,
             },
@@ -309,7 +311,7 @@ mod tests {
         }
         let taken = link.take().into_iter().map(|it| it.fetch);
         taken
-            .map(|fetch| (fetch.promised_end.get(), fetch.wants_records))
+            .map(|fetch| (fetch.persisted_end.get(), fetch.wants_records))
             .collect()
     }
 

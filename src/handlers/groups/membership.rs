@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coordinator::{
-    Claim, GroupError, GroupId, Heartbeat, Join, JoinRefusal, Joined, KnownMember, Leave,
+    Claim, GroupError, GroupId, Heartbeat, Join, JoinError, Joined, KnownMember, Leave,
     LeavingMember, Protocol, Request as GroupRequest, Response as GroupResponse, SkipAssignment,
     Sync, Synced, Text,
 };
@@ -53,7 +53,7 @@ pub(in crate::handlers) async fn join_group(
     Reply::later(async move {
         let response = match asked.answer().await {
             Ok(GroupResponse::Join(Ok(joined))) => joined_response(joined),
-            Ok(GroupResponse::Join(Err(JoinRefusal { member, error }))) => {
+            Ok(GroupResponse::Join(Err(JoinError { member, error }))) => {
                 refused_join(member.as_str().to_owned(), code(error), version)
             }
             Ok(_) => refused_join(

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use types::{TimestampMs, TopicName};
 
-use crate::group::live::{Group, Phase};
 use crate::group::member::{Member, milliseconds};
-use crate::logged::LoggedGroup;
+use crate::group::state::{Group, Phase};
 use crate::mutants::{self, Mutant};
-use crate::record::{GroupMetadata, MemberMetadata};
+use crate::persistent::PersistentGroup;
+use crate::record::{GroupMetadata, Malformed, MemberMetadata, Reader};
 use crate::request::Protocol;
 use crate::response::Joined;
-use crate::subscription;
 use crate::text::{Blob, MemberId, Text};
 
 /// The only protocol type whose subscriptions the coordinator can parse.
@@ -25,16 +24,19 @@ const REBALANCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 impl Group {
     /// Builds the in-memory group from its persistent state.
-    pub(crate) fn from_logged(logged: &LoggedGroup) -> Self {
+    pub(crate) fn from_persistent(persistent: &PersistentGroup) -> Self {
         let mut group = Self::unused();
-        if let Some(metadata) = &logged.metadata {
+        if let Some(metadata) = &persistent.metadata {
             group.since = metadata.since;
             group.protocol_type.clone_from(&metadata.protocol_type);
             group.protocol.clone_from(&metadata.protocol);
             group.generation = metadata.generation;
             let protocol = metadata.protocol.clone().unwrap_or_default();
             for stored in &metadata.members {
-                group.insert(stored.member.clone(), Member::logged(stored, &protocol));
+                group.insert(
+                    stored.member.clone(),
+                    Member::from_metadata(stored, &protocol),
+                );
             }
             let is_member = |leader: &&MemberId| group.members.contains_key(*leader);
             let leader = metadata.leader.as_ref().filter(is_member).cloned();
@@ -53,7 +55,9 @@ impl Group {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_ref() == Some(protocol_type)
-            && self.support.has_common(protocols, self.members.len())
+            && self
+                .protocol_counts
+                .has_common(protocols, self.members.len())
     }
 
     /// Ensures that the leader is a member that has rejoined. Returns `false` if none has.
@@ -78,7 +82,7 @@ impl Group {
 
     /// Returns the protocol that the current members would elect.
     pub(crate) fn elect_protocol(&self) -> Text {
-        self.support.elect(self.members.values())
+        self.protocol_counts.elect(self.members.values())
     }
 
     /// Starts the next generation with the current members.
@@ -147,13 +151,13 @@ impl Group {
         name == Some(CONSUMER)
     }
 
-    pub(crate) fn knows_its_topics(&self) -> bool {
+    pub(crate) fn has_known_subscriptions(&self) -> bool {
         self.topics.is_some()
     }
 
     /// Returns whether any member subscribes to `topic`. A consumer group whose subscriptions are
     /// unknown counts as subscribed to every topic.
-    pub(crate) fn reads(&self, topic: &TopicName) -> bool {
+    pub(crate) fn is_subscribed_to(&self, topic: &TopicName) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic.as_str()),
             None => self.uses_consumer_protocol(),
@@ -170,8 +174,45 @@ impl Group {
         }
         let protocol = self.protocol.as_ref()?;
         for member in self.members.values() {
-            subscription::collect_topics(&member.metadata(protocol), &mut topics).ok()?;
+            collect_topics(&member.metadata(protocol), &mut topics).ok()?;
         }
         Some(topics)
+    }
+}
+
+/// Adds the topics of a consumer's subscription to `topics`, or fails if it is malformed.
+///
+/// Kafka's `ConsumerProtocolSubscription.json` defines an int16 version followed by an array of
+/// topic names. Like Kafka, this function ignores the fields that later versions add.
+fn collect_topics(subscription: &[u8], topics: &mut BTreeSet<String>) -> Result<(), Malformed> {
+    let mut reader = Reader::new(subscription);
+    if reader.i16()? < 0 {
+        return Err(Malformed { what: "version" });
+    }
+    for _ in 0..reader.array_length()? {
+        topics.insert(reader.string()?.to_owned());
+    }
+    // Version 0 ends with the user data, and is a prefix of every later version.
+    reader.nullable_bytes().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_of_later_subscription_versions_are_ignored() {
+        let mut topics = BTreeSet::new();
+        let bytes = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff\0\0\0\0rest";
+        assert_eq!(collect_topics(bytes, &mut topics), Ok(()));
+        assert_eq!(topics, BTreeSet::from(["a".to_owned(), "bc".to_owned()]));
+    }
+
+    #[test]
+    fn malformed_subscriptions_are_rejected() {
+        let no_user_data = b"\0\0\0\0\0\0\0\0\0\x01";
+        for bytes in [&b""[..], b"\0\0", b"\0\0\x7f\xff\xff\xff", no_user_data] {
+            assert!(collect_topics(bytes, &mut BTreeSet::new()).is_err());
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! The in-memory state of a member, and the election of a protocol among members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::record::MemberMetadata;
-use crate::request::{Join, Protocol, Token};
+use crate::request::{Join, Protocol, RequestId};
 use crate::response::JoinedMember;
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
@@ -21,9 +21,9 @@ pub(crate) struct Member {
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Blob,
     /// The parked JoinGroup request, which waits for the other members to join.
-    pub(crate) joining: Option<Token>,
+    pub(crate) joining: Option<RequestId>,
     /// The parked SyncGroup request, which waits for the leader's assignments.
-    pub(crate) syncing: Option<Token>,
+    pub(crate) syncing: Option<RequestId>,
     /// Whether the member is still waiting for its first generation.
     pub(crate) is_new: bool,
 }
@@ -45,7 +45,7 @@ impl Member {
     }
 
     /// Restores a member from a stored generation that uses `protocol`.
-    pub(crate) fn logged(stored: &MemberMetadata, protocol: &Text) -> Self {
+    pub(crate) fn from_metadata(stored: &MemberMetadata, protocol: &Text) -> Self {
         Self {
             instance: stored.instance.clone(),
             client_id: stored.client_id.clone(),
@@ -71,7 +71,7 @@ impl Member {
     }
 
     /// Returns whether `join` has the member's current protocols and metadata.
-    pub(crate) fn says_the_same(&self, join: &Join) -> bool {
+    pub(crate) fn has_same_protocols(&self, join: &Join) -> bool {
         self.protocols == distinct(&join.protocols)
     }
 
@@ -110,8 +110,8 @@ impl Member {
             self.client_host.as_str(),
         ];
         let protocols = self.protocols.iter();
-        let said = protocols.map(|p| OVERHEAD + p.name.as_str().len() + p.metadata.len());
-        OVERHEAD + texts.map(str::len).iter().sum::<usize>() + said.sum::<usize>()
+        let protocol_sizes = protocols.map(|p| OVERHEAD + p.name.as_str().len() + p.metadata.len());
+        OVERHEAD + texts.map(str::len).iter().sum::<usize>() + protocol_sizes.sum::<usize>()
     }
 }
 
@@ -130,4 +130,63 @@ pub(crate) fn pending_size_bytes(id: &MemberId) -> usize {
 /// Converts a client's timeout to a duration. Negative values become zero.
 pub(crate) fn milliseconds(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
+}
+
+/// The number of members that support each protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ProtocolCounts {
+    counts: BTreeMap<Text, usize>,
+}
+
+impl ProtocolCounts {
+    pub(crate) fn add(&mut self, member: &Member) {
+        for protocol in &member.protocols {
+            *self.counts.entry(protocol.name.clone()).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn remove(&mut self, member: &Member) {
+        for protocol in &member.protocols {
+            let count = self.counts.get_mut(&protocol.name);
+            let count = count.expect("every member's protocols are counted");
+            *count -= 1;
+            if *count == 0 {
+                self.counts.remove(&protocol.name);
+            }
+        }
+    }
+
+    /// Returns whether all `members` support a protocol.
+    fn is_common(&self, name: &Text, members: usize) -> bool {
+        self.counts.get(name).copied().unwrap_or(0) == members
+    }
+
+    /// Returns whether all `members` support at least one of `protocols`.
+    pub(crate) fn has_common(&self, protocols: &[Protocol], members: usize) -> bool {
+        let mut names = protocols.iter().map(|protocol| &protocol.name);
+        names.any(|name| self.is_common(name, members))
+    }
+
+    /// Elects a protocol. Each member votes for the first of its protocols that all members
+    /// support, and ties are broken by name to keep the result deterministic.
+    ///
+    /// Panics if there are no members or they have no common protocol. JoinGroup validation
+    /// prevents both.
+    pub(crate) fn elect<'a>(&self, members: impl ExactSizeIterator<Item = &'a Member>) -> Text {
+        let count = members.len();
+        let mut votes: BTreeMap<&Text, usize> = BTreeMap::new();
+        for member in members {
+            let mut names = member.protocols.iter().map(|protocol| &protocol.name);
+            let vote = names.find(|name| self.is_common(name, count));
+            *votes
+                .entry(vote.expect("members have a protocol in common"))
+                .or_default() += 1;
+        }
+        let most = votes.values().max().copied();
+        let mut ranked = votes.into_iter();
+        let (winner, _) = ranked
+            .find(|(_, count)| Some(*count) == most)
+            .expect("there are members");
+        winner.clone()
+    }
 }

@@ -7,9 +7,8 @@
 //! members.
 
 mod generation;
-mod live;
 mod member;
-mod protocols;
+mod state;
 
-pub(crate) use live::{Gathering, Group, Phase};
 pub(crate) use member::{Member, milliseconds};
+pub(crate) use state::{Group, JoinWindow, Phase};

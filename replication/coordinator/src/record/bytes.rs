@@ -146,17 +146,17 @@ impl<'a> Reader<'a> {
     pub(crate) fn array_length(&mut self) -> Result<usize, Malformed> {
         let what = "array";
         let count = usize::try_from(self.i32()?).map_err(|_| Malformed { what })?;
-        self.believe(count, what)
+        self.check_count(count, what)
     }
 
     /// Like [`Self::array_length`], for the flexible encoding.
     pub(crate) fn compact_array_length(&mut self) -> Result<usize, Malformed> {
         let what = "compact array";
         let count = self.compact_length(what)?.ok_or(Malformed { what })?;
-        self.believe(count, what)
+        self.check_count(count, what)
     }
 
-    fn believe(&self, count: usize, what: &'static str) -> Result<usize, Malformed> {
+    fn check_count(&self, count: usize, what: &'static str) -> Result<usize, Malformed> {
         if count <= self.remaining() {
             Ok(count)
         } else {
@@ -240,7 +240,7 @@ impl Writer {
     /// Panics if `text` is longer than [`TEXT_SIZE_MAX`], which the string types of this crate
     /// prevent.
     pub(crate) fn string(&mut self, text: &str) {
-        self.i16(i16::try_from(text.len()).expect("texts have at most 32,767 bytes"));
+        self.i16(i16::try_from(text.len()).expect("strings have at most 32,767 bytes"));
         self.raw(text.as_bytes());
     }
 
@@ -253,7 +253,7 @@ impl Writer {
 
     /// Panics at 4 GiB or more, which is larger than any frame.
     pub(crate) fn compact_string(&mut self, text: &str) {
-        let length = u32::try_from(text.len()).expect("texts have at most 32,767 bytes");
+        let length = u32::try_from(text.len()).expect("strings have at most 32,767 bytes");
         self.unsigned_varint(length + 1);
         self.raw(text.as_bytes());
     }
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn no_length_is_believed_beyond_the_bytes() {
+    fn lengths_beyond_the_input_are_rejected() {
         let mut reader = Reader::new(&[0x7f, 0xff, 0xff, 0xff, 0]);
         assert!(reader.array_length().is_err());
         let mut reader = Reader::new(&[0x7f, 0xff, 0xff, 0xff, 0]);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_rise_and_unknown_ones_are_skipped() {
+    fn tags_must_ascend_and_unknown_ones_are_skipped() {
         let mut reader = Reader::new(&[2, 0, 1, 7, 5, 2, 8, 9]);
         assert_eq!(reader.tagged_fields(5), Ok(Some(&[8, 9][..])));
         let mut reader = Reader::new(&[2, 5, 1, 7, 5, 2, 8, 9]);

@@ -29,25 +29,25 @@ pub struct CommittedOffset {
 const TOPIC_ID_TAG: u32 = 0;
 
 /// The number of metadata bytes that add 1 to the weight of an offset.
-const NOTE_PIECE_SIZE: usize = 256;
+const METADATA_BYTES_PER_WEIGHT: usize = 256;
 
 /// Returns how much an offset with this metadata counts towards `Settings::offsets_max`. Long
 /// metadata weighs more, so that the limit also bounds memory.
-pub(crate) fn places_with(note: &Text) -> usize {
-    1 + note.as_str().len() / NOTE_PIECE_SIZE
+pub(crate) fn offset_weight(metadata: &Text) -> usize {
+    1 + metadata.as_str().len() / METADATA_BYTES_PER_WEIGHT
 }
 
 /// An upper bound for the size of a record in a batch, excluding names and metadata.
 const OVERHEAD: usize = 64;
 
 /// Estimates the size of an offset record or its tombstone in a batch.
-pub(crate) fn written_bytes(group: &GroupId, topic: &TopicName, note: &str) -> usize {
-    OVERHEAD + group.as_str().len() + topic.as_str().len() + note.len()
+pub(crate) fn written_bytes(group: &GroupId, topic: &TopicName, metadata: &str) -> usize {
+    OVERHEAD + group.as_str().len() + topic.as_str().len() + metadata.len()
 }
 
 impl CommittedOffset {
-    pub(crate) fn places(&self) -> usize {
-        places_with(&self.metadata)
+    pub(crate) fn weight(&self) -> usize {
+        offset_weight(&self.metadata)
     }
 
     /// Encodes version 4, or version 1 if the offset has its own expiry time, as Kafka 4.3 does.

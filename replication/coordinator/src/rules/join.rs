@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
-use crate::group::{Gathering, Member, Phase, milliseconds};
-use crate::lanes::Hold;
+use crate::group::{JoinWindow, Member, Phase, milliseconds};
+use crate::queues::LockScope;
 use crate::record::Record;
-use crate::request::{Join, KnownMember, SkipAssignment, Token};
+use crate::request::{Join, KnownMember, RequestId, SkipAssignment};
 use crate::response::Response;
 use crate::rules::scope::{Effect, Replacement, Scope};
 use crate::text::{InstanceId, MemberId};
@@ -19,29 +19,29 @@ const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_mins(5);
 
 impl Scope<'_> {
     /// Handles JoinGroup. The response is usually delayed until the other members have joined.
-    pub(crate) fn join(&mut self, token: Token, join: Box<Join>) {
-        if !self.has_seat_for(&join.member) {
+    pub(crate) fn join(&mut self, request_id: RequestId, join: Box<Join>) {
+        if !self.accepts_member(&join.member) {
             self.drop_member(&join.member, GroupError::GroupFull);
-            return self.refuse_join(token, MemberId::default(), GroupError::GroupFull);
+            return self.reject_join(request_id, MemberId::default(), GroupError::GroupFull);
         }
-        if let Some(error) = self.overflow(&join) {
-            return self.refuse_join(token, MemberId::default(), error);
+        if let Some(error) = self.exceeded_limit(&join) {
+            return self.reject_join(request_id, MemberId::default(), error);
         }
         if !self.group.supports(&join.protocol_type, &join.protocols) {
-            return self.refuse_join(token, join.member, GroupError::InconsistentProtocol);
+            return self.reject_join(request_id, join.member, GroupError::InconsistentProtocol);
         }
         if join.member.is_empty() {
-            self.join_unnamed(token, join);
+            self.join_without_id(request_id, join);
         } else if self.group.is_pending(&join.member) && join.instance.is_none() {
             let id = join.member.clone();
-            self.add_member(token, &id, &join);
+            self.add_member(request_id, &id, &join);
         } else {
-            self.join_again(token, &join);
+            self.rejoin(request_id, &join);
         }
     }
 
-    fn refuse_join(&mut self, token: Token, member: MemberId, error: GroupError) {
-        self.reply(token, Response::refused_join(member, error));
+    fn reject_join(&mut self, request_id: RequestId, member: MemberId, error: GroupError) {
+        self.reply(request_id, Response::join_error(member, error));
     }
 
     /// Returns whether the group's size limit admits this member, like Kafka's
@@ -49,35 +49,35 @@ impl Scope<'_> {
     ///
     /// During a rebalance only the members that have already rejoined count, so an oversized group
     /// shrinks by rejecting the last ones.
-    fn has_seat_for(&self, id: &MemberId) -> bool {
+    fn accepts_member(&self, id: &MemberId) -> bool {
         let max = self.settings.group_max_size;
         let member = self.group.member(id);
         match self.group.phase {
             Phase::Empty => true,
             Phase::Preparing(_) => {
-                let waits = member.is_some_and(|member| member.joining.is_some());
-                waits || self.group.joining_count() < max
+                let has_joined = member.is_some_and(|member| member.joining.is_some());
+                has_joined || self.group.joining_count() < max
             }
             Phase::Completing | Phase::Stable => member.is_some() || self.group.len() < max,
         }
     }
 
     /// Returns the error if storing the member's metadata would exceed a memory limit.
-    fn overflow(&self, join: &Join) -> Option<GroupError> {
+    fn exceeded_limit(&self, join: &Join) -> Option<GroupError> {
         let member = self.group.member(&join.member);
         let earlier = member.map_or(0, |member| member.size_bytes(&join.member));
-        let said = Member::new(join).size_bytes(&join.member);
-        let said_bytes = self.group.said_bytes() - earlier + said;
-        if said_bytes > self.settings.group_members_bytes_max.as_usize() {
+        let size = Member::new(join).size_bytes(&join.member);
+        let metadata_bytes = self.group.metadata_bytes() - earlier + size;
+        if metadata_bytes > self.settings.group_members_bytes_max.as_usize() {
             Some(GroupError::GroupFull)
-        } else if said > earlier + self.room.members_bytes {
+        } else if size > earlier + self.capacity.members_bytes {
             Some(GroupError::CoordinatorFull)
         } else {
             None
         }
     }
 
-    fn join_unnamed(&mut self, token: Token, join: Box<Join>) {
+    fn join_without_id(&mut self, request_id: RequestId, join: Box<Join>) {
         let prefix = join
             .instance
             .as_ref()
@@ -90,69 +90,72 @@ impl Scope<'_> {
                         old,
                         new: id,
                         join,
-                        token,
+                        request_id,
                     };
                     self.replace_static_member(replacement);
                 }
-                None => self.add_member(token, &id, &join),
+                None => self.add_member(request_id, &id, &join),
             }
         } else if join.known_member == KnownMember::Required {
             if self.group.pending_count() >= self.settings.group_pending_max {
-                return self.refuse_join(token, MemberId::default(), GroupError::GroupFull);
+                return self.reject_join(request_id, MemberId::default(), GroupError::GroupFull);
             }
             self.group.add_pending(id.clone());
             self.arm_session_for(&id, milliseconds(join.session_timeout_ms));
-            self.refuse_join(token, id, GroupError::MemberIdRequired);
+            self.reject_join(request_id, id, GroupError::MemberIdRequired);
         } else {
-            self.add_member(token, &id, &join);
+            self.add_member(request_id, &id, &join);
         }
     }
 
-    fn add_member(&mut self, token: Token, id: &MemberId, join: &Join) {
-        if let Phase::Preparing(Gathering::Initial { has_new_member, .. }) = &mut self.group.phase {
+    fn add_member(&mut self, request_id: RequestId, id: &MemberId, join: &Join) {
+        if let Phase::Preparing(JoinWindow::Initial { has_new_member, .. }) = &mut self.group.phase
+        {
             *has_new_member = true;
         }
         let member = Member::new(join);
         self.group.add(id.clone(), member, &join.protocol_type);
-        self.group.park_joining(id, token);
+        self.group.park_joining(id, request_id);
         self.arm_session_for(id, NEW_MEMBER_JOIN_TIMEOUT);
         self.rebalance_or_complete();
     }
 
     /// Handles a join with a member ID that is not pending.
-    fn join_again(&mut self, token: Token, join: &Join) {
+    fn rejoin(&mut self, request_id: RequestId, join: &Join) {
         let id = &join.member;
         if let Err(error) = self.group.check_member(id, join.instance.as_ref()) {
-            return self.refuse_join(token, id.clone(), error);
+            return self.reject_join(request_id, id.clone(), error);
         }
         let Some(member) = self.group.member(id) else {
-            return self.refuse_join(token, id.clone(), GroupError::UnknownMember);
+            return self.reject_join(request_id, id.clone(), GroupError::UnknownMember);
         };
-        let says_the_same = member.says_the_same(join);
+        let has_same_protocols = member.has_same_protocols(join);
         let is_leader = self.group.is_leader(id);
         let changes_nothing = match self.group.phase {
             // All members have left, so this one must start over without an ID.
-            Phase::Empty => return self.refuse_join(token, id.clone(), GroupError::UnknownMember),
+            Phase::Empty => {
+                return self.reject_join(request_id, id.clone(), GroupError::UnknownMember);
+            }
             Phase::Preparing(_) => false,
             // The member may have missed the previous response.
-            Phase::Completing => says_the_same,
+            Phase::Completing => has_same_protocols,
             // A leader rejoins to trigger a rebalance, for example because partitions were added.
-            Phase::Stable => says_the_same && !is_leader,
+            Phase::Stable => has_same_protocols && !is_leader,
         };
         if changes_nothing {
             let joined = self.group.as_joined(id);
-            return self.reply(token, Response::Join(Ok(joined)));
+            return self.reply(request_id, Response::Join(Ok(joined)));
         }
         self.group.change(id, |member| member.update(join));
-        self.park_join(token, id);
+        self.park_join(request_id, id);
         self.rebalance_or_complete();
     }
 
     /// Parks a JoinGroup request. An earlier one from the same member, which its client has
     /// abandoned, gets `REBALANCE_IN_PROGRESS`.
-    fn park_join(&mut self, token: Token, id: &MemberId) {
-        let earlier = self.group.park_joining(id, token);
-        let response = Response::refused_join(id.clone(), GroupError::RebalanceInProgress);
+    fn park_join(&mut self, request_id: RequestId, id: &MemberId) {
+        let earlier = self.group.park_joining(id, request_id);
+        let response = Response::join_error(id.clone(), GroupError::RebalanceInProgress);
         self.reply_to_earlier(earlier, response);
     }
 
@@ -162,20 +165,20 @@ impl Scope<'_> {
     /// follows Kafka's `updateStaticMemberThenRebalanceOrCompleteJoin`.
     fn replace_static_member(&mut self, replacement: Replacement) {
         if self.group.phase == Phase::Stable {
-            let mut then = self.group.clone();
-            then.replace(&replacement.old, &replacement.new, &replacement.join);
-            if Some(then.elect_protocol()) == self.group.protocol {
-                let metadata = then.as_metadata(|_, member| member.assignment.clone());
+            let mut updated = self.group.clone();
+            updated.replace(&replacement.old, &replacement.new, &replacement.join);
+            if Some(updated.elect_protocol()) == self.group.protocol {
+                let metadata = updated.as_metadata(|_, member| member.assignment.clone());
                 let record = Record::Group {
                     group: self.id.clone(),
                     value: Some(metadata),
                 };
                 let effect = Effect::Replace(Box::new(replacement));
-                return self.outbox.write(vec![record], Hold::Group, effect);
+                return self.outbox.write(vec![record], LockScope::Group, effect);
             }
         }
         self.install(&replacement);
-        self.park_join(replacement.token, &replacement.new);
+        self.park_join(replacement.request_id, &replacement.new);
         match self.group.phase {
             Phase::Stable | Phase::Completing => self.prepare_rebalance(),
             Phase::Preparing(_) | Phase::Empty => self.complete_if_all_joined(),
@@ -190,7 +193,7 @@ impl Scope<'_> {
         self.arm_session(new);
         if let Some(replaced) = replaced {
             let fenced = GroupError::FencedInstance;
-            let response = Response::refused_join(old.clone(), fenced);
+            let response = Response::join_error(old.clone(), fenced);
             self.reply_to_earlier(replaced.joining, response);
             self.reply_to_earlier(replaced.syncing, Response::Sync(Err(fenced)));
         }
@@ -198,7 +201,7 @@ impl Scope<'_> {
 
     /// Completes the replacement of a static member once its record is durable.
     pub(crate) fn finish_replacement(&mut self, replacement: &Replacement) {
-        let led_before = self.group.leader.clone();
+        let previous_leader = self.group.leader.clone();
         self.install(replacement);
         let mut joined = self.group.as_joined(&replacement.new);
         match replacement.join.skip_assignment {
@@ -208,10 +211,10 @@ impl Scope<'_> {
             // An old client that saw itself as the leader would compute an assignment that no
             // member fetches, so report the previous leader.
             SkipAssignment::Unsupported => {
-                joined.leader = led_before;
+                joined.leader = previous_leader;
                 joined.members.clear();
             }
         }
-        self.reply(replacement.token, Response::Join(Ok(joined)));
+        self.reply(replacement.request_id, Response::Join(Ok(joined)));
     }
 }

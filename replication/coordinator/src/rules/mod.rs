@@ -7,17 +7,17 @@
 //! The checks run in the same order as in Kafka 4.3's `GroupMetadataManager.classicGroup*`,
 //! `ClassicGroup` and `OffsetMetadataManager`.
 
-mod absent;
+mod deletion;
 mod describe;
 mod join;
+mod membership;
 mod offsets;
-mod presence;
 mod rebalance;
-mod retire;
 mod scope;
 mod sync;
+mod unknown_group;
 
-pub(crate) use absent::Absence;
 pub(crate) use describe::{describe, list};
 pub(crate) use offsets::fetch;
-pub(crate) use scope::{Effect, Outbox, Room, Scope, Takes, Write};
+pub(crate) use scope::{Capacity, Effect, Outbox, Reservation, Scope, Write};
+pub(crate) use unknown_group::UnknownGroup;

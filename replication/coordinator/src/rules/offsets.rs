@@ -7,60 +7,62 @@ use types::{TimestampMs, TopicId, TopicName};
 
 use crate::error::GroupError;
 use crate::group::{Group, Phase};
-use crate::lanes::Hold;
-use crate::logged::LoggedGroup;
 use crate::mutants::{self, Mutant};
-use crate::record::{CommittedOffset, Record, places_with, written_bytes};
-use crate::request::{Claim, NewOffset, OffsetCommit, OffsetDelete, Token, Wanted, WantedTopic};
+use crate::persistent::PersistentGroup;
+use crate::queues::LockScope;
+use crate::record::{CommittedOffset, Record, offset_weight, written_bytes};
+use crate::request::{
+    Claim, NewOffset, OffsetCommit, OffsetDelete, RequestId, Wanted, WantedTopic,
+};
 use crate::response::{FetchedTopic, Response};
-use crate::rules::scope::{Effect, Outbox, Room, Scope};
+use crate::rules::scope::{Capacity, Effect, Outbox, Scope};
 use crate::settings::Settings;
 use crate::text::Text;
 
 impl Scope<'_> {
     /// Handles OffsetCommit from a member, or from any consumer if the group is empty. The response
     /// waits until the offsets are durable.
-    pub(crate) fn commit(&mut self, token: Token, commit: &OffsetCommit) {
+    pub(crate) fn commit(&mut self, request_id: RequestId, commit: &OffsetCommit) {
         if let Err(error) = check_commit(self.group, &commit.claim) {
-            return self.reply(token, Response::OffsetCommit(Err(error)));
+            return self.reply(request_id, Response::OffsetCommit(Err(error)));
         }
         if matches!(self.group.phase, Phase::Stable | Phase::Preparing(_)) {
             self.arm_session(&commit.claim.member);
         }
-        let desk = Desk {
+        let writer = OffsetWriter {
             now: self.now.wall,
             settings: self.settings,
-            room: self.room,
+            capacity: self.capacity,
         };
-        desk.commit(self.logged, token, commit, self.outbox);
+        writer.commit(self.persistent, request_id, commit, self.outbox);
     }
 
     /// Handles OffsetDelete. Offsets of subscribed topics cannot be deleted.
-    pub(crate) fn delete_offsets(&mut self, token: Token, delete: &OffsetDelete) {
+    pub(crate) fn delete_offsets(&mut self, request_id: RequestId, delete: &OffsetDelete) {
         let has_members = self.group.phase != Phase::Empty;
         if has_members && !self.group.uses_consumer_protocol() {
             let error = GroupError::GroupNotEmpty;
-            return self.reply(token, Response::OffsetDelete(Err(error)));
+            return self.reply(request_id, Response::OffsetDelete(Err(error)));
         }
-        let mut going = BTreeSet::new();
+        let mut deleted = BTreeSet::new();
         let mut results = Vec::with_capacity(delete.partitions.len());
         for (topic, partition) in &delete.partitions {
-            if self.group.reads(topic) {
+            if self.group.is_subscribed_to(topic) {
                 results.push(Err(GroupError::SubscribedToTopic));
                 continue;
             }
             results.push(Ok(()));
-            if self.logged.offset(topic, *partition).is_some() {
-                going.insert((topic, *partition));
+            if self.persistent.offset(topic, *partition).is_some() {
+                deleted.insert((topic, *partition));
             }
         }
         if !fits_a_batch(
-            going
+            deleted
                 .iter()
                 .map(|(topic, _)| written_bytes(self.id, topic, "")),
         ) {
             let error = GroupError::RecordTooLarge;
-            return self.reply(token, Response::OffsetDelete(Err(error)));
+            return self.reply(request_id, Response::OffsetDelete(Err(error)));
         }
         let record = |(topic, partition): (&TopicName, _)| Record::Offset {
             group: self.id.clone(),
@@ -68,13 +70,13 @@ impl Scope<'_> {
             partition,
             value: None,
         };
-        let mut records: Vec<_> = going.into_iter().map(record).collect();
+        let mut records: Vec<_> = deleted.into_iter().map(record).collect();
         if !records.is_empty() {
             self.keep_group(&mut records);
-            self.outbox.write(records, Hold::Group, Effect::None);
+            self.outbox.write(records, LockScope::Group, Effect::None);
         }
         self.outbox
-            .reply_when_durable(token, Response::OffsetDelete(Ok(results)));
+            .reply_when_durable(request_id, Response::OffsetDelete(Ok(results)));
     }
 }
 
@@ -107,25 +109,25 @@ fn check_commit(group: &Group, claim: &Claim) -> Result<(), GroupError> {
 }
 
 /// Turns an OffsetCommit request into records. The group does not have to exist.
-pub(crate) struct Desk<'a> {
+pub(crate) struct OffsetWriter<'a> {
     pub(crate) now: TimestampMs,
     pub(crate) settings: &'a Settings,
-    pub(crate) room: Room,
+    pub(crate) capacity: Capacity,
 }
 
-impl Desk<'_> {
+impl OffsetWriter<'_> {
     /// Writes all offsets except those with oversized metadata.
     pub(crate) fn commit(
         &self,
-        logged: &LoggedGroup,
-        token: Token,
+        persistent: &PersistentGroup,
+        request_id: RequestId,
         commit: &OffsetCommit,
         outbox: &mut Outbox,
     ) {
-        let places = self.places_taken(logged, &commit.offsets);
-        if places > self.room.offsets {
+        let weight = self.added_weight(persistent, &commit.offsets);
+        if weight > self.capacity.offsets {
             let error = GroupError::CoordinatorFull;
-            return outbox.reply(token, Response::OffsetCommit(Err(error)));
+            return outbox.reply(request_id, Response::OffsetCommit(Err(error)));
         }
         let kept = commit
             .offsets
@@ -134,7 +136,7 @@ impl Desk<'_> {
         let sizes = kept.map(|new| written_bytes(&commit.group, &new.topic, new.metadata.as_str()));
         if !fits_a_batch(sizes) {
             let error = GroupError::RecordTooLarge;
-            return outbox.reply(token, Response::OffsetCommit(Err(error)));
+            return outbox.reply(request_id, Response::OffsetCommit(Err(error)));
         }
         let mut records = Vec::with_capacity(commit.offsets.len());
         let mut results = Vec::with_capacity(commit.offsets.len());
@@ -153,32 +155,32 @@ impl Desk<'_> {
         }
         let response = Response::OffsetCommit(Ok(results));
         if records.is_empty() {
-            return outbox.reply(token, response);
+            return outbox.reply(request_id, response);
         }
-        outbox.write(records, Hold::Offsets, Effect::None);
-        outbox.take_room(0, places);
+        outbox.write(records, LockScope::Offsets, Effect::None);
+        outbox.reserve(0, weight);
         if mutants::is_on(Mutant::AcknowledgeBeforeDurable) {
-            return outbox.reply(token, response);
+            return outbox.reply(request_id, response);
         }
-        outbox.reply_when_durable(token, response);
+        outbox.reply_when_durable(request_id, response);
     }
 
     /// Returns the weight that these offsets add to the offsets that they overwrite.
-    fn places_taken(&self, logged: &LoggedGroup, offsets: &[NewOffset]) -> usize {
-        let taken = |new: &NewOffset| {
-            let known = logged.offset(&new.topic, new.partition);
-            let known = known.map_or(0, CommittedOffset::places);
-            places_with(&new.metadata).saturating_sub(known)
+    fn added_weight(&self, persistent: &PersistentGroup, offsets: &[NewOffset]) -> usize {
+        let added = |new: &NewOffset| {
+            let known = persistent.offset(&new.topic, new.partition);
+            let known = known.map_or(0, CommittedOffset::weight);
+            offset_weight(&new.metadata).saturating_sub(known)
         };
         let kept = |new: &&NewOffset| !self.is_too_long(&new.metadata);
-        offsets.iter().filter(kept).map(taken).sum()
+        offsets.iter().filter(kept).map(added).sum()
     }
 
-    fn is_too_long(&self, note: &Text) -> bool {
+    fn is_too_long(&self, metadata: &Text) -> bool {
         // Kafka counts UTF-16 code units. A string never has more of those than bytes, so check the
         // bytes first.
-        let (note, max) = (note.as_str(), self.settings.offset_metadata_max_bytes);
-        note.len() > max && note.encode_utf16().count() > max
+        let (metadata, max) = (metadata.as_str(), self.settings.offset_metadata_max_bytes);
+        metadata.len() > max && metadata.encode_utf16().count() > max
     }
 
     fn committed(&self, new: &NewOffset, retention_ms: Option<i64>) -> CommittedOffset {
@@ -201,10 +203,10 @@ impl Desk<'_> {
 }
 
 /// Returns the group's durable offsets. An unknown group has none.
-pub(crate) fn fetch(logged: Option<&LoggedGroup>, wanted: &Wanted) -> Vec<FetchedTopic> {
+pub(crate) fn fetch(persistent: Option<&PersistentGroup>, wanted: &Wanted) -> Vec<FetchedTopic> {
     match wanted {
         Wanted::All => {
-            let topics = logged.into_iter().flat_map(|group| &group.offsets);
+            let topics = persistent.into_iter().flat_map(|group| &group.offsets);
             let fetched = topics.map(|(topic, partitions)| FetchedTopic {
                 topic: topic.clone(),
                 partitions: partitions
@@ -215,14 +217,14 @@ pub(crate) fn fetch(logged: Option<&LoggedGroup>, wanted: &Wanted) -> Vec<Fetche
             fetched.collect()
         }
         Wanted::Topics(topics) => {
-            let fetched = topics.iter().map(|wanted| fetch_topic(logged, wanted));
+            let fetched = topics.iter().map(|wanted| fetch_topic(persistent, wanted));
             fetched.collect()
         }
     }
 }
 
-fn fetch_topic(logged: Option<&LoggedGroup>, wanted: &WantedTopic) -> FetchedTopic {
-    let known = logged.and_then(|group| group.offsets.get(&wanted.topic));
+fn fetch_topic(persistent: Option<&PersistentGroup>, wanted: &WantedTopic) -> FetchedTopic {
+    let known = persistent.and_then(|group| group.offsets.get(&wanted.topic));
     let is_same_topic = |committed: &&CommittedOffset| {
         let known = committed.topic_id;
         known.is_zero() || wanted.topic_id.is_zero() || known == wanted.topic_id

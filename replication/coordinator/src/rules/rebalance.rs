@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::error::GroupError;
-use crate::group::{Gathering, Phase};
-use crate::lanes::Hold;
+use crate::group::{JoinWindow, Phase};
+use crate::queues::LockScope;
 use crate::record::Record;
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
@@ -35,7 +35,7 @@ impl Scope<'_> {
     /// Starts a rebalance, which requires all members to rejoin.
     pub(crate) fn prepare_rebalance(&mut self) {
         if self.group.phase == Phase::Completing {
-            self.refuse_syncs(GroupError::RebalanceInProgress);
+            self.fail_syncs(GroupError::RebalanceInProgress);
         }
         self.group.unsynced.clear();
         self.timers.cancel(&self.sync_timer());
@@ -43,16 +43,16 @@ impl Scope<'_> {
         if self.group.phase == Phase::Empty {
             let delay = self.settings.group_initial_rebalance_delay;
             let remaining = self.group.rebalance_timeout().saturating_sub(delay);
-            let gathering = Gathering::Initial {
+            let window = JoinWindow::Initial {
                 has_new_member: false,
                 delay,
                 remaining,
             };
-            self.group.enter(Phase::Preparing(gathering), now);
+            self.group.enter(Phase::Preparing(window), now);
             let deadline = self.now.monotonic.after(delay);
             self.timers.set(self.join_timer(), deadline);
         } else {
-            self.group.enter(Phase::Preparing(Gathering::Again), now);
+            self.group.enter(Phase::Preparing(JoinWindow::Rejoin), now);
             if self.group.have_all_joined() {
                 self.complete_join();
             } else {
@@ -69,18 +69,18 @@ impl Scope<'_> {
 
     /// Ends the join phase if all members have joined, unless the initial delay is still running.
     pub(crate) fn complete_if_all_joined(&mut self) {
-        let gathers_again = self.group.phase == Phase::Preparing(Gathering::Again);
-        if gathers_again && self.group.have_all_joined() {
+        let is_rejoin = self.group.phase == Phase::Preparing(JoinWindow::Rejoin);
+        if is_rejoin && self.group.have_all_joined() {
             self.complete_join();
         }
     }
 
     /// Extends the initial delay or ends the join phase.
-    pub(crate) fn join_time_is_up(&mut self) {
+    pub(crate) fn on_join_timeout(&mut self) {
         let initial_delay = self.settings.group_initial_rebalance_delay;
         let has_pending = self.group.pending_count() > 0;
         match &mut self.group.phase {
-            Phase::Preparing(Gathering::Initial {
+            Phase::Preparing(JoinWindow::Initial {
                 has_new_member,
                 delay,
                 remaining,
@@ -92,8 +92,8 @@ impl Scope<'_> {
                 let deadline = self.now.monotonic.after(next_delay);
                 self.timers.set(self.join_timer(), deadline);
             }
-            Phase::Preparing(gathering @ Gathering::Initial { .. }) if has_pending => {
-                *gathering = Gathering::Again;
+            Phase::Preparing(window @ JoinWindow::Initial { .. }) if has_pending => {
+                *window = JoinWindow::Rejoin;
                 let deadline = self.now.monotonic.after(PENDING_GRACE);
                 self.timers.set(self.join_timer(), deadline);
             }
@@ -109,9 +109,9 @@ impl Scope<'_> {
     /// remain, the rebalance continues.
     pub(crate) fn complete_join(&mut self) {
         self.timers.cancel(&self.join_timer());
-        for silent in self.group.silent_members() {
-            self.group.remove(&silent);
-            self.cancel_session(&silent);
+        for missing in self.group.unjoined_dynamic_members() {
+            self.group.remove(&missing);
+            self.cancel_session(&missing);
         }
         if !self.group.elect_joined_leader() && !self.group.is_empty() {
             return self.arm_join_timer();
@@ -122,27 +122,29 @@ impl Scope<'_> {
                 group: self.id.clone(),
                 value: Some(self.group.as_metadata(|_, _| Blob::default())),
             };
-            return self.outbox.write(vec![record], Hold::Group, Effect::None);
+            return self
+                .outbox
+                .write(vec![record], LockScope::Group, Effect::None);
         }
         for id in self.group.member_ids() {
-            if let Some(token) = self.group.take_joining(&id) {
+            if let Some(request_id) = self.group.take_joining(&id) {
                 let joined = self.group.as_joined(&id);
-                self.reply(token, Response::Join(Ok(joined)));
+                self.reply(request_id, Response::Join(Ok(joined)));
             }
             self.arm_session(&id);
-            self.group.settle(&id);
+            self.group.add_to_generation(&id);
         }
         let deadline = self.now.monotonic.after(self.group.rebalance_timeout());
         self.timers.set(self.sync_timer(), deadline);
     }
 
     /// Removes the members that have not sent SyncGroup in time, and starts a rebalance.
-    pub(crate) fn sync_time_is_up(&mut self) {
-        let silent: Vec<MemberId> = self.group.unsynced.iter().cloned().collect();
-        if silent.is_empty() {
+    pub(crate) fn on_sync_timeout(&mut self) {
+        let missing: Vec<MemberId> = self.group.unsynced.iter().cloned().collect();
+        if missing.is_empty() {
             return;
         }
-        for id in &silent {
+        for id in &missing {
             self.group.remove(id);
             self.cancel_session(id);
         }
@@ -150,11 +152,11 @@ impl Scope<'_> {
     }
 
     /// Fails all parked SyncGroup requests and clears all assignments.
-    pub(crate) fn refuse_syncs(&mut self, error: GroupError) {
+    pub(crate) fn fail_syncs(&mut self, error: GroupError) {
         for id in self.group.member_ids() {
             self.group.set_assignment(&id, Blob::default());
-            if let Some(token) = self.group.take_syncing(&id) {
-                self.reply(token, Response::Sync(Err(error)));
+            if let Some(request_id) = self.group.take_syncing(&id) {
+                self.reply(request_id, Response::Sync(Err(error)));
                 self.arm_session(&id);
             }
         }
@@ -164,7 +166,7 @@ impl Scope<'_> {
     pub(crate) fn drop_member(&mut self, id: &MemberId, error: GroupError) {
         self.cancel_session(id);
         if let Some(member) = self.group.remove(id) {
-            let response = Response::refused_join(MemberId::default(), error);
+            let response = Response::join_error(MemberId::default(), error);
             self.reply_to_earlier(member.joining, response);
             self.reply_to_earlier(member.syncing, Response::Sync(Err(error)));
         }

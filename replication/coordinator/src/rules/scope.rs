@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::action::Now;
 use crate::group::{Group, milliseconds};
-use crate::lanes::{Hold, Task};
-use crate::logged::LoggedGroup;
+use crate::persistent::PersistentGroup;
+use crate::queues::{LockScope, Task};
 use crate::record::Record;
-use crate::request::{Join, Request, Token};
-use crate::response::Response;
+use crate::request::{Join, Request, RequestId};
+use crate::response::{Now, Response};
 use crate::settings::Settings;
 use crate::text::{Blob, GroupId, MemberId};
 use crate::timers::{TimerKey, Timers};
@@ -17,17 +16,17 @@ use crate::timers::{TimerKey, Timers};
 pub(crate) struct Scope<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
-    pub(crate) room: Room,
+    pub(crate) capacity: Capacity,
     pub(crate) id: &'a GroupId,
     pub(crate) group: &'a mut Group,
-    pub(crate) logged: &'a LoggedGroup,
+    pub(crate) persistent: &'a PersistentGroup,
     pub(crate) timers: &'a mut Timers,
     pub(crate) outbox: &'a mut Outbox,
 }
 
 /// The remaining capacity under the coordinator's limits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     pub(crate) groups: usize,
     pub(crate) offsets: usize,
     pub(crate) members_bytes: usize,
@@ -35,7 +34,7 @@ pub(crate) struct Room {
 
 /// The capacity that a write in flight will use once it is durable.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Takes {
+pub(crate) struct Reservation {
     pub(crate) groups: usize,
     pub(crate) offsets: usize,
 }
@@ -43,7 +42,7 @@ pub(crate) struct Takes {
 /// The output of a rule: responses, and at most one write.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    pub(crate) replies: Vec<(Token, Response)>,
+    pub(crate) replies: Vec<(RequestId, Response)>,
     pub(crate) write: Option<Write>,
 }
 
@@ -51,11 +50,11 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) records: Vec<Record>,
-    pub(crate) hold: Hold,
+    pub(crate) lock_scope: LockScope,
     pub(crate) effect: Effect,
     /// The response to send once the records are durable.
-    pub(crate) reply: Option<(Token, Response)>,
-    pub(crate) takes: Takes,
+    pub(crate) reply: Option<(RequestId, Response)>,
+    pub(crate) reservation: Reservation,
 }
 
 /// The work to do after a write is durable and its records have been applied.
@@ -76,84 +75,84 @@ pub(crate) struct Replacement {
     pub(crate) old: MemberId,
     pub(crate) new: MemberId,
     pub(crate) join: Box<Join>,
-    pub(crate) token: Token,
+    pub(crate) request_id: RequestId,
 }
 
 impl Outbox {
-    pub(crate) fn reply(&mut self, token: Token, response: Response) {
-        self.replies.push((token, response));
+    pub(crate) fn reply(&mut self, request_id: RequestId, response: Response) {
+        self.replies.push((request_id, response));
     }
 
     /// Responds once this outbox's write is durable, or immediately if there is no write.
-    pub(crate) fn reply_when_durable(&mut self, token: Token, response: Response) {
+    pub(crate) fn reply_when_durable(&mut self, request_id: RequestId, response: Response) {
         match &mut self.write {
             Some(write) => {
-                let earlier = write.reply.replace((token, response));
-                assert!(earlier.is_none(), "one answer waits for a write");
+                let earlier = write.reply.replace((request_id, response));
+                assert!(earlier.is_none(), "at most one response waits for a write");
             }
-            None => self.reply(token, response),
+            None => self.reply(request_id, response),
         }
     }
 
-    pub(crate) fn write(&mut self, records: Vec<Record>, hold: Hold, effect: Effect) {
+    pub(crate) fn write(&mut self, records: Vec<Record>, lock_scope: LockScope, effect: Effect) {
         assert!(!records.is_empty() && self.write.is_none());
         self.write = Some(Write {
             records,
-            hold,
+            lock_scope,
             effect,
             reply: None,
-            takes: Takes::default(),
+            reservation: Reservation::default(),
         });
     }
 
     /// Reserves capacity for this outbox's write, if there is one.
-    pub(crate) fn take_room(&mut self, groups: usize, offsets: usize) {
+    pub(crate) fn reserve(&mut self, groups: usize, offsets: usize) {
         if let Some(write) = &mut self.write {
-            write.takes.groups += groups;
-            write.takes.offsets += offsets;
+            write.reservation.groups += groups;
+            write.reservation.offsets += offsets;
         }
     }
 }
 
 impl Scope<'_> {
     /// Dispatches a request to its rule.
-    pub(crate) fn request(&mut self, token: Token, request: Request) {
+    pub(crate) fn request(&mut self, request_id: RequestId, request: Request) {
         match request {
-            Request::Join(join) => self.join(token, join),
-            Request::Sync(sync) => self.sync(token, sync),
+            Request::Join(join) => self.join(request_id, join),
+            Request::Sync(sync) => self.sync(request_id, sync),
             Request::Heartbeat(heartbeat) => {
                 let alive = self.heartbeat(&heartbeat.claim);
-                self.reply(token, Response::Heartbeat(alive));
+                self.reply(request_id, Response::Heartbeat(alive));
             }
-            Request::Leave(leave) => self.leave(token, &leave),
-            Request::OffsetCommit(commit) => self.commit(token, &commit),
-            Request::OffsetDelete(delete) => self.delete_offsets(token, &delete),
-            Request::DeleteGroup(_) => self.delete_group(token),
+            Request::Leave(leave) => self.leave(request_id, &leave),
+            Request::OffsetCommit(commit) => self.commit(request_id, &commit),
+            Request::OffsetDelete(delete) => self.delete_offsets(request_id, &delete),
+            Request::DeleteGroup(_) => self.delete_group(request_id),
             Request::OffsetFetch(_)
             | Request::Describe(_)
             | Request::List(_)
-            | Request::TopicsDeleted(_) => unreachable!("these change no group"),
+            | Request::TopicsDeleted(_) => unreachable!("these requests do not modify a group"),
         }
     }
 
     /// Dispatches an expired timer to its rule.
     pub(crate) fn timer(&mut self, key: &TimerKey) {
         match key {
-            TimerKey::Join(_) => self.join_time_is_up(),
-            TimerKey::Sync(_) => self.sync_time_is_up(),
-            TimerKey::Session(_, member) => self.session_is_over(member),
-            TimerKey::Retention => unreachable!("this is about no single group"),
+            TimerKey::Join(_) => self.on_join_timeout(),
+            TimerKey::Sync(_) => self.on_sync_timeout(),
+            TimerKey::Session(_, member) => self.on_session_timeout(member),
+            TimerKey::Retention => unreachable!("the retention timer has no group"),
         }
     }
 
-    pub(crate) fn reply(&mut self, token: Token, response: Response) {
-        self.outbox.reply(token, response);
+    pub(crate) fn reply(&mut self, request_id: RequestId, response: Response) {
+        self.outbox.reply(request_id, response);
     }
 
     /// Responds to a superseded request, if there is one.
-    pub(crate) fn reply_to_earlier(&mut self, token: Option<Token>, response: Response) {
-        if let Some(token) = token {
-            self.outbox.reply(token, response);
+    pub(crate) fn reply_to_earlier(&mut self, request_id: Option<RequestId>, response: Response) {
+        if let Some(request_id) = request_id {
+            self.outbox.reply(request_id, response);
         }
     }
 

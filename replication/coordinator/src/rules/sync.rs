@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use crate::error::GroupError;
 use crate::group::Phase;
-use crate::lanes::Hold;
 use crate::mutants::{self, Mutant};
+use crate::queues::LockScope;
 use crate::record::Record;
-use crate::request::{Sync, Token};
+use crate::request::{RequestId, Sync};
 use crate::response::{Response, Synced};
 use crate::rules::scope::{Effect, Scope};
 use crate::text::{Blob, MemberId, Text};
 
 impl Scope<'_> {
     /// Handles SyncGroup. The request is parked until the leader's assignments are durable.
-    pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
+    pub(crate) fn sync(&mut self, request_id: RequestId, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
-            return self.reply(token, Response::Sync(Err(error)));
+            return self.reply(request_id, Response::Sync(Err(error)));
         }
         let id = &sync.claim.member;
         self.group.unsynced.remove(id);
@@ -24,9 +24,9 @@ impl Scope<'_> {
             self.timers.cancel(&self.sync_timer());
         }
         if self.group.phase == Phase::Stable {
-            return self.reply_assignment(token, id);
+            return self.reply_assignment(request_id, id);
         }
-        let earlier = self.group.park_syncing(id, token);
+        let earlier = self.group.park_syncing(id, request_id);
         let response = Response::Sync(Err(GroupError::RebalanceInProgress));
         self.reply_to_earlier(earlier, response);
         if self.group.is_leader(id) {
@@ -39,8 +39,8 @@ impl Scope<'_> {
             return Err(GroupError::UnknownMember);
         }
         self.group.check_claim(&sync.claim)?;
-        let differs = |said: &Option<Text>, known: &Option<Text>| {
-            said.is_some() && known.is_some() && said != known
+        let differs = |sent: &Option<Text>, known: &Option<Text>| {
+            sent.is_some() && known.is_some() && sent != known
         };
         if differs(&sync.protocol_type, &self.group.protocol_type)
             || differs(&sync.protocol, &self.group.protocol)
@@ -59,8 +59,8 @@ impl Scope<'_> {
         let mut assignments: BTreeMap<MemberId, Blob> = assignments.into_iter().collect();
         assignments.retain(|id, _| self.group.member(id).is_some());
         let assigned_bytes: usize = assignments.values().map(|it| it.len()).sum();
-        if assigned_bytes > self.group.assigned_bytes() + self.room.members_bytes {
-            return self.refuse_assignments(GroupError::CoordinatorFull);
+        if assigned_bytes > self.group.assigned_bytes() + self.capacity.members_bytes {
+            return self.reject_assignments(GroupError::CoordinatorFull);
         }
         let assigned = |id: &MemberId| assignments.get(id).cloned().unwrap_or_default();
         let record = Record::Group {
@@ -73,18 +73,18 @@ impl Scope<'_> {
         } else {
             Effect::Stabilise(assignments)
         };
-        self.outbox.write(vec![record], Hold::Group, effect);
+        self.outbox.write(vec![record], LockScope::Group, effect);
     }
 
     /// Enters `Stable` and sends the assignments, now that they are durable.
     pub(crate) fn stabilise(&mut self, assignments: &BTreeMap<MemberId, Blob>) {
-        assert_eq!(self.group.phase, Phase::Completing, "the group was held");
+        assert_eq!(self.group.phase, Phase::Completing, "the group was locked");
         self.group.enter(Phase::Stable, self.now.wall);
         for id in self.group.member_ids() {
             let assignment = assignments.get(&id).cloned().unwrap_or_default();
             self.group.set_assignment(&id, assignment);
-            if let Some(token) = self.group.take_syncing(&id) {
-                self.reply_assignment(token, &id);
+            if let Some(request_id) = self.group.take_syncing(&id) {
+                self.reply_assignment(request_id, &id);
                 self.arm_session(&id);
             }
         }
@@ -92,12 +92,12 @@ impl Scope<'_> {
 
     /// Fails the parked SyncGroup requests and starts a rebalance, because the assignments could
     /// not be stored.
-    pub(crate) fn refuse_assignments(&mut self, error: GroupError) {
-        self.refuse_syncs(error);
+    pub(crate) fn reject_assignments(&mut self, error: GroupError) {
+        self.fail_syncs(error);
         self.rebalance_or_complete();
     }
 
-    fn reply_assignment(&mut self, token: Token, id: &MemberId) {
+    fn reply_assignment(&mut self, request_id: RequestId, id: &MemberId) {
         let member = self.group.member(id);
         let assignment = member.map(|member| member.assignment.clone());
         let synced = Synced {
@@ -105,6 +105,6 @@ impl Scope<'_> {
             protocol: self.group.protocol.clone(),
             assignment: assignment.unwrap_or_default(),
         };
-        self.reply(token, Response::Sync(Ok(synced)));
+        self.reply(request_id, Response::Sync(Ok(synced)));
     }
 }

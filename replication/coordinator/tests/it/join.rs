@@ -6,14 +6,14 @@ use coordinator::{GroupError, Join, MemberId, Protocol, Request, Settings};
 use types::ByteCount;
 
 use crate::support::{
-    DELAY_MS, Machine, PENDING_GRACE_MS, REBALANCE_MS, SESSION_MS, again, blob, claim, member,
-    modern, named, protocols, sync, unnamed,
+    DELAY_MS, Harness, PENDING_GRACE_MS, REBALANCE_MS, SESSION_MS, blob, claim, legacy_join,
+    member, modern_join, protocols, rejoin, static_join, sync,
 };
 
 #[test]
-fn a_join_is_judged_in_kafkas_order() {
+fn joins_are_validated_in_kafkas_order() {
     let with = |change: fn(&mut Join)| {
-        let mut join = modern("a");
+        let mut join = modern_join("a");
         change(&mut join);
         join
     };
@@ -49,35 +49,35 @@ fn a_join_is_judged_in_kafkas_order() {
         (with(|_| ()), GroupError::MemberIdRequired),
     ];
     for (join, error) in cases {
-        let mut machine = Machine::new();
-        assert_eq!(machine.refused(join.clone()), error, "{join:?}");
+        let mut harness = Harness::new();
+        assert_eq!(harness.join_error(join.clone()), error, "{join:?}");
     }
 }
 
 #[test]
-fn a_refusal_carries_the_id_that_kafka_puts_there() {
-    let mut machine = Machine::new();
+fn join_errors_carry_the_same_member_id_as_in_kafka() {
+    let mut harness = Harness::new();
     let stranger = Join {
         member: member("who"),
-        ..modern("a")
+        ..modern_join("a")
     };
-    assert_eq!(machine.join(stranger).unwrap_err().member, member("who"));
-    let given = machine.join(modern("a")).unwrap_err().member;
+    assert_eq!(harness.join(stranger).unwrap_err().member, member("who"));
+    let given = harness.join(modern_join("a")).unwrap_err().member;
     assert!(given.as_str().starts_with("a-"));
     let odd = Join {
         protocols: Vec::new(),
-        ..modern("a")
+        ..modern_join("a")
     };
-    assert_eq!(machine.join(odd).unwrap_err().member, MemberId::default());
+    assert_eq!(harness.join(odd).unwrap_err().member, MemberId::default());
 }
 
 #[test]
 fn a_member_that_was_given_an_id_joins_with_it() {
-    let mut machine = Machine::new();
-    let given = machine.join(modern("a")).unwrap_err().member;
-    let joined = machine.join_alone(Join {
+    let mut harness = Harness::new();
+    let given = harness.join(modern_join("a")).unwrap_err().member;
+    let joined = harness.join_alone(Join {
         member: given.clone(),
-        ..modern("a")
+        ..modern_join("a")
     });
     assert_eq!(joined.member, given);
     assert_eq!(joined.generation, 1);
@@ -88,370 +88,379 @@ fn a_member_that_was_given_an_id_joins_with_it() {
 }
 
 #[test]
-fn an_id_that_is_not_joined_with_is_forgotten() {
-    let mut machine = Machine::new();
-    let given = machine.join(modern("a")).unwrap_err().member;
-    machine.pass(u64::try_from(SESSION_MS).unwrap());
+fn an_unused_member_id_expires() {
+    let mut harness = Harness::new();
+    let given = harness.join(modern_join("a")).unwrap_err().member;
+    harness.advance(u64::try_from(SESSION_MS).unwrap());
     let late = Join {
         member: given,
-        ..modern("a")
+        ..modern_join("a")
     };
-    assert_eq!(machine.refused(late), GroupError::UnknownMember);
+    assert_eq!(harness.join_error(late), GroupError::UnknownMember);
 }
 
 #[test]
-fn a_new_group_waits_for_more_members_but_not_for_ever() {
-    let mut machine = Machine::new();
-    let first = machine.send_join(Join {
+fn the_initial_delay_is_extended_up_to_the_rebalance_timeout() {
+    let mut harness = Harness::new();
+    let first = harness.send_join(Join {
         rebalance_timeout_ms: 7_000,
-        ..unnamed("a")
+        ..legacy_join("a")
     });
     // Each new member extends the wait by one delay, up to the rebalance timeout of 7 s.
-    machine.pass(DELAY_MS - 1);
-    let second = machine.send_join(Join {
+    harness.advance(DELAY_MS - 1);
+    let second = harness.send_join(Join {
         rebalance_timeout_ms: 7_000,
-        ..unnamed("b")
+        ..legacy_join("b")
     });
-    machine.pass(DELAY_MS);
-    assert!(machine.waits(first));
-    let third = machine.send_join(Join {
+    harness.advance(DELAY_MS);
+    assert!(harness.is_pending(first));
+    let third = harness.send_join(Join {
         rebalance_timeout_ms: 7_000,
-        ..unnamed("c")
+        ..legacy_join("c")
     });
-    machine.pass(1_000);
-    assert!(machine.waits(first));
-    machine.pass(1);
-    for token in [first, second, third] {
-        assert_eq!(machine.joined(token).generation, 1);
+    harness.advance(1_000);
+    assert!(harness.is_pending(first));
+    harness.advance(1);
+    for request_id in [first, second, third] {
+        assert_eq!(harness.joined(request_id).generation, 1);
     }
 }
 
 #[test]
-fn nobody_joins_while_nobody_is_there_to_wait_for() {
-    let mut machine = Machine::new();
-    let token = machine.send_join(unnamed("a"));
-    machine.pass(DELAY_MS - 1);
-    assert!(machine.waits(token));
-    machine.pass(1);
-    assert_eq!(machine.joined(token).generation, 1);
+fn a_single_member_waits_for_one_initial_delay() {
+    let mut harness = Harness::new();
+    let request_id = harness.send_join(legacy_join("a"));
+    harness.advance(DELAY_MS - 1);
+    assert!(harness.is_pending(request_id));
+    harness.advance(1);
+    assert_eq!(harness.joined(request_id).generation, 1);
 }
 
 #[test]
-fn a_first_generation_waits_a_little_for_those_that_were_given_an_id() {
-    let mut machine = Machine::with(Settings {
+fn the_first_generation_waits_briefly_for_pending_members() {
+    let mut harness = Harness::with(Settings {
         group_initial_rebalance_delay: Duration::ZERO,
         ..Settings::default()
     });
     let [a, b] = ["a", "b"].map(|name| {
-        let given = machine.join(modern(name)).unwrap_err().member;
+        let given = harness.join(modern_join(name)).unwrap_err().member;
         Join {
             member: given,
-            ..modern(name)
+            ..modern_join(name)
         }
     });
-    let first = machine.send_join(a);
-    machine.pass(PENDING_GRACE_MS - 1);
-    assert!(machine.waits(first));
-    let second = machine.send_join(b);
-    for token in [first, second] {
-        assert_eq!(machine.joined(token).generation, 1);
+    let first = harness.send_join(a);
+    harness.advance(PENDING_GRACE_MS - 1);
+    assert!(harness.is_pending(first));
+    let second = harness.send_join(b);
+    for request_id in [first, second] {
+        assert_eq!(harness.joined(request_id).generation, 1);
     }
 }
 
 #[test]
-fn it_does_not_wait_for_long_and_not_where_nobody_is_to_come() {
-    let mut machine = Machine::with(Settings {
+fn the_grace_period_is_bounded_and_skipped_without_pending_members() {
+    let mut harness = Harness::with(Settings {
         group_initial_rebalance_delay: Duration::ZERO,
         ..Settings::default()
     });
-    let lost = machine.join(modern("lost")).unwrap_err().member;
-    let given = machine.join(modern("a")).unwrap_err().member;
-    let token = machine.send_join(Join {
+    let lost = harness.join(modern_join("lost")).unwrap_err().member;
+    let given = harness.join(modern_join("a")).unwrap_err().member;
+    let request_id = harness.send_join(Join {
         member: given,
-        ..modern("a")
+        ..modern_join("a")
     });
-    machine.pass(PENDING_GRACE_MS - 1);
-    assert!(machine.waits(token));
-    machine.pass(1);
-    let joined = machine.joined(token);
+    harness.advance(PENDING_GRACE_MS - 1);
+    assert!(harness.is_pending(request_id));
+    harness.advance(1);
+    let joined = harness.joined(request_id);
     assert_eq!((joined.generation, joined.members.len()), (1, 1));
     // A pending member that joins late triggers an ordinary rebalance.
-    machine.send_join(Join {
+    harness.send_join(Join {
         member: lost,
-        ..modern("lost")
+        ..modern_join("lost")
     });
-    assert_eq!(machine.state(), "PreparingRebalance");
+    assert_eq!(harness.state(), "PreparingRebalance");
 
-    let mut alone = Machine::with(machine.settings.clone());
-    let token = alone.send_join(unnamed("a"));
-    alone.pass(0);
-    assert_eq!(alone.joined(token).generation, 1);
+    let mut alone = Harness::with(harness.settings.clone());
+    let request_id = alone.send_join(legacy_join("a"));
+    alone.advance(0);
+    assert_eq!(alone.joined(request_id).generation, 1);
 }
 
 #[test]
-fn a_newcomer_makes_members_join_again() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
-    let newcomer = machine.send_join(unnamed("c"));
-    assert_eq!(machine.state(), "PreparingRebalance");
-    let refused = machine.heartbeat(claims[0].clone());
-    assert_eq!(refused, Err(GroupError::RebalanceInProgress));
-    let first = machine.send_join(again(&claims[0]));
-    let second = machine.send_join(again(&claims[1]));
-    let joined = machine.joined(newcomer);
+fn a_new_member_triggers_a_rebalance() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
+    let newcomer = harness.send_join(legacy_join("c"));
+    assert_eq!(harness.state(), "PreparingRebalance");
+    let rejected = harness.heartbeat(claims[0].clone());
+    assert_eq!(rejected, Err(GroupError::RebalanceInProgress));
+    let first = harness.send_join(rejoin(&claims[0]));
+    let second = harness.send_join(rejoin(&claims[1]));
+    let joined = harness.joined(newcomer);
     assert_eq!(joined.generation, 2);
     assert!(joined.members.is_empty());
-    assert_eq!(machine.joined(first).members.len(), 3);
-    assert!(machine.joined(second).members.is_empty());
+    assert_eq!(harness.joined(first).members.len(), 3);
+    assert!(harness.joined(second).members.is_empty());
 }
 
 #[test]
-fn members_that_do_not_join_again_are_left_behind() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
-    let newcomer = machine.send_join(unnamed("c"));
-    let first = machine.send_join(again(&claims[0]));
+fn members_that_do_not_rejoin_are_removed() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
+    let newcomer = harness.send_join(legacy_join("c"));
+    let first = harness.send_join(rejoin(&claims[0]));
     // The second member keeps sending heartbeats but never rejoins.
     for _ in 0..12 {
-        machine.pass(u64::try_from(REBALANCE_MS).unwrap() / 12 - 1);
-        let refused = machine.heartbeat(claims[1].clone());
-        assert_eq!(refused, Err(GroupError::RebalanceInProgress));
-        assert!(machine.waits(newcomer));
+        harness.advance(u64::try_from(REBALANCE_MS).unwrap() / 12 - 1);
+        let rejected = harness.heartbeat(claims[1].clone());
+        assert_eq!(rejected, Err(GroupError::RebalanceInProgress));
+        assert!(harness.is_pending(newcomer));
     }
-    machine.pass(12);
-    assert_eq!(machine.joined(first).members.len(), 2);
-    assert_eq!(machine.joined(newcomer).generation, 2);
-    let gone = machine.heartbeat(claims[1].clone());
+    harness.advance(12);
+    assert_eq!(harness.joined(first).members.len(), 2);
+    assert_eq!(harness.joined(newcomer).generation, 2);
+    let gone = harness.heartbeat(claims[1].clone());
     assert_eq!(gone, Err(GroupError::UnknownMember));
 }
 
 #[test]
-fn the_protocol_with_most_votes_among_those_of_all_wins() {
-    let mut machine = Machine::new();
-    let likes = |client, names: &[&str]| Join {
+fn the_common_protocol_with_the_most_votes_wins() {
+    let mut harness = Harness::new();
+    let prefers = |client, names: &[&str]| Join {
         protocols: protocols(names),
-        ..unnamed(client)
+        ..legacy_join(client)
     };
-    let tokens = [
-        machine.send_join(likes("a", &["sticky", "range", "robin"])),
-        machine.send_join(likes("b", &["range", "robin"])),
-        machine.send_join(likes("c", &["robin", "range"])),
+    let request_ids = [
+        harness.send_join(prefers("a", &["sticky", "range", "robin"])),
+        harness.send_join(prefers("b", &["range", "robin"])),
+        harness.send_join(prefers("c", &["robin", "range"])),
     ];
-    let stranger = likes("d", &["sticky"]);
-    assert_eq!(machine.refused(stranger), GroupError::InconsistentProtocol);
-    machine.pass(2 * DELAY_MS);
-    for token in tokens {
-        assert_eq!(machine.joined(token).protocol.unwrap().as_str(), "range");
+    let stranger = prefers("d", &["sticky"]);
+    assert_eq!(
+        harness.join_error(stranger),
+        GroupError::InconsistentProtocol
+    );
+    harness.advance(2 * DELAY_MS);
+    for request_id in request_ids {
+        assert_eq!(
+            harness.joined(request_id).protocol.unwrap().as_str(),
+            "range"
+        );
     }
 }
 
 #[test]
-fn another_protocol_type_is_refused_and_unknown_types_are_as_good_as_known_ones() {
-    let mut machine = Machine::new();
+fn any_protocol_type_works_but_members_must_agree_on_it() {
+    let mut harness = Harness::new();
     let connect = |client| Join {
         protocol_type: "connect".parse().unwrap(),
-        ..unnamed(client)
+        ..legacy_join(client)
     };
-    let first = machine.send_join(connect("a"));
+    let first = harness.send_join(connect("a"));
     assert_eq!(
-        machine.refused(unnamed("b")),
+        harness.join_error(legacy_join("b")),
         GroupError::InconsistentProtocol
     );
-    let second = machine.send_join(connect("c"));
-    machine.pass(2 * DELAY_MS);
-    let protocol_type = machine.joined(first).protocol_type.unwrap();
+    let second = harness.send_join(connect("c"));
+    harness.advance(2 * DELAY_MS);
+    let protocol_type = harness.joined(first).protocol_type.unwrap();
     assert_eq!(protocol_type.as_str(), "connect");
-    assert_eq!(machine.joined(second).generation, 1);
+    assert_eq!(harness.joined(second).generation, 1);
 }
 
 #[test]
-fn a_follower_that_changes_nothing_learns_the_generation_and_a_leader_forces_a_rebalance() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
-    let joined = machine.join(again(&claims[1])).unwrap();
+fn an_unchanged_rejoin_triggers_a_rebalance_only_from_the_leader() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
+    let joined = harness.join(rejoin(&claims[1])).unwrap();
     assert_eq!(joined.generation, 1);
-    assert_eq!(machine.state(), "Stable");
-    let token = machine.send_join(again(&claims[0]));
-    assert!(machine.waits(token));
-    assert_eq!(machine.state(), "PreparingRebalance");
+    assert_eq!(harness.state(), "Stable");
+    let request_id = harness.send_join(rejoin(&claims[0]));
+    assert!(harness.is_pending(request_id));
+    assert_eq!(harness.state(), "PreparingRebalance");
 }
 
 #[test]
-fn a_follower_that_says_something_else_forces_a_rebalance() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
-    let mut join = again(&claims[1]);
+fn a_rejoin_with_changed_metadata_triggers_a_rebalance() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
+    let mut join = rejoin(&claims[1]);
     join.protocols[0].metadata = blob("other");
-    let token = machine.send_join(join);
-    assert!(machine.waits(token));
-    assert_eq!(machine.state(), "PreparingRebalance");
+    let request_id = harness.send_join(join);
+    assert!(harness.is_pending(request_id));
+    assert_eq!(harness.state(), "PreparingRebalance");
 }
 
 #[test]
-fn a_member_that_missed_its_answer_gets_it_again_before_the_assignment() {
-    let mut machine = Machine::new();
-    let joined = machine.join_alone(unnamed("a"));
-    let repeated = machine.join(again(&claim(&joined))).unwrap();
+fn a_repeated_join_before_the_assignment_gets_the_same_response() {
+    let mut harness = Harness::new();
+    let joined = harness.join_alone(legacy_join("a"));
+    let repeated = harness.join(rejoin(&claim(&joined))).unwrap();
     assert_eq!(repeated, joined);
     // Changed metadata starts a new rebalance, which fails the parked SyncGroup requests.
-    let other = machine.send_join(unnamed("b"));
-    let mine = machine.send_join(again(&claim(&joined)));
-    let (mine, other) = (machine.joined(mine), machine.joined(other));
-    let waiting = machine.send(Request::Sync(sync(&claim(&other), &[])));
-    let mut changed = again(&claim(&mine));
+    let other = harness.send_join(legacy_join("b"));
+    let mine = harness.send_join(rejoin(&claim(&joined)));
+    let (mine, other) = (harness.joined(mine), harness.joined(other));
+    let waiting = harness.send(Request::Sync(sync(&claim(&other), &[])));
+    let mut changed = rejoin(&claim(&mine));
     changed.protocols[0].metadata = blob("other");
-    let token = machine.send_join(changed);
-    let refused = machine.sync_answer(waiting);
-    assert_eq!(refused, Err(GroupError::RebalanceInProgress));
-    assert!(machine.waits(token));
+    let request_id = harness.send_join(changed);
+    let rejected = harness.sync_response(waiting);
+    assert_eq!(rejected, Err(GroupError::RebalanceInProgress));
+    assert!(harness.is_pending(request_id));
 }
 
 #[test]
-fn the_earlier_of_two_joins_of_a_member_is_told_to_join_again() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
-    let first = machine.send_join(again(&claims[0]));
-    let second = machine.send_join(again(&claims[0]));
-    let refused = machine.join_answer(first).unwrap_err();
-    assert_eq!(refused.error, GroupError::RebalanceInProgress);
-    assert!(machine.waits(second));
+fn a_superseded_join_gets_rebalance_in_progress() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
+    let first = harness.send_join(rejoin(&claims[0]));
+    let second = harness.send_join(rejoin(&claims[0]));
+    let rejected = harness.join_response(first).unwrap_err();
+    assert_eq!(rejected.error, GroupError::RebalanceInProgress);
+    assert!(harness.is_pending(second));
 }
 
 #[test]
 fn a_full_group_takes_no_more_members() {
-    let mut machine = Machine::with(Settings {
+    let mut harness = Harness::with(Settings {
         group_max_size: 2,
         ..Settings::default()
     });
-    let claims = machine.stable(&["a", "b"]);
-    assert_eq!(machine.refused(unnamed("c")), GroupError::GroupFull);
-    assert_eq!(machine.state(), "Stable");
+    let claims = harness.stable(&["a", "b"]);
+    assert_eq!(harness.join_error(legacy_join("c")), GroupError::GroupFull);
+    assert_eq!(harness.state(), "Stable");
     // A new member is accepted again once another one has left.
-    let first = machine.send_join(again(&claims[0]));
-    machine.leave(&[(claims[1].member.as_str(), None)]);
-    assert_eq!(machine.joined(first).generation, 2);
-    let newcomer = machine.send_join(unnamed("c"));
-    assert!(machine.waits(newcomer));
+    let first = harness.send_join(rejoin(&claims[0]));
+    harness.leave(&[(claims[1].member.as_str(), None)]);
+    assert_eq!(harness.joined(first).generation, 2);
+    let newcomer = harness.send_join(legacy_join("c"));
+    assert!(harness.is_pending(newcomer));
 }
 
 #[test]
-fn a_group_over_a_lowered_bound_sends_its_last_members_away() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b", "c"]);
-    machine.settings.group_max_size = 2;
-    machine.restart();
-    assert_eq!(machine.state(), "PreparingRebalance");
-    let first = machine.send_join(again(&claims[0]));
-    let second = machine.send_join(again(&claims[1]));
-    assert_eq!(machine.refused(again(&claims[2])), GroupError::GroupFull);
-    machine.pass(u64::try_from(REBALANCE_MS).unwrap());
-    let generations = [first, second].map(|token| machine.joined(token).generation);
+fn lowering_the_size_limit_rejects_the_last_members_to_rejoin() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b", "c"]);
+    harness.settings.group_max_size = 2;
+    harness.restart();
+    assert_eq!(harness.state(), "PreparingRebalance");
+    let first = harness.send_join(rejoin(&claims[0]));
+    let second = harness.send_join(rejoin(&claims[1]));
+    assert_eq!(
+        harness.join_error(rejoin(&claims[2])),
+        GroupError::GroupFull
+    );
+    harness.advance(u64::try_from(REBALANCE_MS).unwrap());
+    let generations = [first, second].map(|request_id| harness.joined(request_id).generation);
     assert_eq!(generations, [2, 2]);
 }
 
 #[test]
-fn members_that_say_too_much_are_not_remembered() {
-    let mut machine = Machine::with(Settings {
+fn oversized_member_metadata_is_rejected() {
+    let mut harness = Harness::with(Settings {
         group_members_bytes_max: ByteCount(1_000),
         ..Settings::default()
     });
-    let claims = machine.stable(&["a"]);
-    let mut join = unnamed("b");
+    let claims = harness.stable(&["a"]);
+    let mut join = legacy_join("b");
     join.protocols[0].metadata = blob(&"x".repeat(1_000));
-    assert_eq!(machine.refused(join.clone()), GroupError::GroupFull);
+    assert_eq!(harness.join_error(join.clone()), GroupError::GroupFull);
     join.member = claims[0].member.clone();
-    assert_eq!(machine.refused(join), GroupError::GroupFull);
-    assert_eq!(machine.heartbeat(claims[0].clone()), Ok(()));
+    assert_eq!(harness.join_error(join), GroupError::GroupFull);
+    assert_eq!(harness.heartbeat(claims[0].clone()), Ok(()));
 }
 
 #[test]
-fn ids_that_nobody_joins_with_and_groups_are_bounded() {
-    let mut machine = Machine::with(Settings {
+fn pending_members_and_groups_are_bounded() {
+    let mut harness = Harness::with(Settings {
         group_pending_max: 2,
         groups_max: 1,
         ..Settings::default()
     });
     for client in ["a", "b"] {
         assert_eq!(
-            machine.refused(modern(client)),
+            harness.join_error(modern_join(client)),
             GroupError::MemberIdRequired
         );
     }
-    assert_eq!(machine.refused(modern("c")), GroupError::GroupFull);
+    assert_eq!(harness.join_error(modern_join("c")), GroupError::GroupFull);
     let elsewhere = Join {
         group: "h".parse().unwrap(),
-        ..modern("a")
+        ..modern_join("a")
     };
-    assert_eq!(machine.refused(elsewhere), GroupError::CoordinatorFull);
+    assert_eq!(harness.join_error(elsewhere), GroupError::CoordinatorFull);
 }
 
 #[test]
-fn a_rebalance_waits_for_ids_that_were_given_out() {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a"]);
-    let pending = machine.join(modern("b")).unwrap_err().member;
-    let first = machine.send_join(again(&claims[0]));
-    assert!(machine.waits(first));
-    let second = machine.send_join(Join {
+fn a_rebalance_waits_for_pending_members() {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a"]);
+    let pending = harness.join(modern_join("b")).unwrap_err().member;
+    let first = harness.send_join(rejoin(&claims[0]));
+    assert!(harness.is_pending(first));
+    let second = harness.send_join(Join {
         member: pending,
-        ..modern("b")
+        ..modern_join("b")
     });
-    assert_eq!(machine.joined(first).members.len(), 2);
-    assert_eq!(machine.joined(second).generation, 2);
+    assert_eq!(harness.joined(first).members.len(), 2);
+    assert_eq!(harness.joined(second).generation, 2);
 }
 
 #[test]
-fn a_coordinator_remembers_a_bounded_amount_of_what_members_say() {
-    let mut machine = Machine::with(Settings {
+fn member_memory_is_bounded_across_groups() {
+    let mut harness = Harness::with(Settings {
         members_bytes_max: ByteCount(2_000),
         ..Settings::default()
     });
     let elsewhere = |index: usize| Join {
         group: format!("g{index}").parse().unwrap(),
-        ..modern("a")
+        ..modern_join("a")
     };
-    let full =
-        (0..100).position(|index| machine.refused(elsewhere(index)) == GroupError::CoordinatorFull);
+    let full = (0..100)
+        .position(|index| harness.join_error(elsewhere(index)) == GroupError::CoordinatorFull);
     assert!(full.is_some_and(|index| index > 5));
     // Unused member IDs expire, which frees their memory.
-    machine.pass(u64::try_from(SESSION_MS).unwrap());
+    harness.advance(u64::try_from(SESSION_MS).unwrap());
     assert_eq!(
-        machine.refused(elsewhere(200)),
+        harness.join_error(elsewhere(200)),
         GroupError::MemberIdRequired
     );
 }
 
 #[test]
-fn a_client_that_allows_no_time_does_not_keep_the_coordinator_busy() {
-    let mut machine = Machine::new();
-    let hasty = |name, life| Join {
+fn a_rebalance_timeout_of_zero_does_not_cause_a_busy_loop() {
+    let mut harness = Harness::new();
+    let hasty = |name, process| Join {
         rebalance_timeout_ms: 0,
-        ..named(name, life)
+        ..static_join(name, process)
     };
-    let tokens = [
-        machine.send_join(hasty("x", 1)),
-        machine.send_join(hasty("y", 2)),
+    let request_ids = [
+        harness.send_join(hasty("x", 1)),
+        harness.send_join(hasty("y", 2)),
     ];
-    machine.pass(2 * DELAY_MS);
-    let joined = tokens.map(|token| machine.joined(token));
+    harness.advance(2 * DELAY_MS);
+    let joined = request_ids.map(|request_id| harness.joined(request_id));
     assert_eq!(joined[0].generation, 1);
     // No member returns, so the group is empty once their sessions have expired.
-    machine.pass(2 * u64::try_from(SESSION_MS).unwrap());
-    assert_eq!(machine.state(), "Empty");
+    harness.advance(2 * u64::try_from(SESSION_MS).unwrap());
+    assert_eq!(harness.state(), "Empty");
 }
 
 #[test]
 fn a_join_with_very_many_protocols_does_not_take_long() {
-    let mut machine = Machine::new();
+    let mut harness = Harness::new();
     let protocol = |index: usize| Protocol {
         name: index.to_string().parse().unwrap(),
         metadata: blob(""),
     };
-    let mut join = unnamed("a");
+    let mut join = legacy_join("a");
     join.protocols = (0..200_000).map(protocol).collect();
-    assert_eq!(machine.refused(join.clone()), GroupError::GroupFull);
+    assert_eq!(harness.join_error(join.clone()), GroupError::GroupFull);
     // Duplicate protocol names are dropped.
     join.protocols = vec![protocol(1); 100_000];
-    let joined = machine.join_alone(join);
+    let joined = harness.join_alone(join);
     assert_eq!(joined.protocol.unwrap().as_str(), "1");
 }

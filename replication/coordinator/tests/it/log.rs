@@ -6,50 +6,50 @@ use coordinator::{Action, Coordinator, Now, Record, RecordBytes, Settings};
 
 #[derive(Default)]
 pub(crate) struct Log {
-    whole: Vec<RecordBytes>,
+    full: Vec<RecordBytes>,
     /// The records that have survived compaction, by offset.
-    left: BTreeMap<usize, RecordBytes>,
+    compacted: BTreeMap<usize, RecordBytes>,
     /// The end of the previous compaction. Tombstones below it no longer hide any value and can be
     /// removed.
-    settled: usize,
+    compacted_to: usize,
 }
 
 impl Log {
     pub(crate) fn push(&mut self, record: RecordBytes) {
-        self.left.insert(self.whole.len(), record.clone());
-        self.whole.push(record);
+        self.compacted.insert(self.full.len(), record.clone());
+        self.full.push(record);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.whole.len()
+        self.full.len()
     }
 
     /// Returns the records of the uncompacted log from `offset` on.
     pub(crate) fn records_from(&self, offset: usize) -> Vec<Record> {
-        self.whole[offset..].iter().map(decode).collect()
+        self.full[offset..].iter().map(decode).collect()
     }
 
     /// Compacts the log below `end` using the keys below `mapped`. The two can differ because a
     /// pass may stop early.
     pub(crate) fn compact(&mut self, end: usize, mapped: usize) {
         assert!(end <= mapped && mapped <= self.len());
-        let below = self.left.range(..mapped);
+        let below = self.compacted.range(..mapped);
         let last: BTreeMap<_, _> = below.map(|(&at, it)| (it.key.clone(), at)).collect();
-        let settled = self.settled;
-        self.left.retain(|&at, record| {
+        let compacted_to = self.compacted_to;
+        self.compacted.retain(|&at, record| {
             let is_last = last.get(&record.key) == Some(&at);
-            at >= end || (is_last && (record.value.is_some() || at >= settled))
+            at >= end || (is_last && (record.value.is_some() || at >= compacted_to))
         });
-        self.settled = settled.max(end);
+        self.compacted_to = compacted_to.max(end);
     }
 
     /// Replays the compacted log into a new coordinator.
     ///
     /// Panics if replaying the full log gives a different state.
     pub(crate) fn load(&self, settings: &Settings) -> Coordinator {
-        let whole = replay(settings, self.whole.iter());
-        let loaded = replay(settings, self.left.values());
-        assert_eq!(loaded.logged(), whole.logged());
+        let full = replay(settings, self.full.iter());
+        let loaded = replay(settings, self.compacted.values());
+        assert_eq!(loaded.persistent(), full.persistent());
         loaded
     }
 }

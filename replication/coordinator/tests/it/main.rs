@@ -3,20 +3,20 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test stops where it fails, its helpers too"
+    reason = "tests and their helpers fail by panicking"
 )]
 
+mod deletion;
+mod describe;
 mod durability;
 mod join;
 mod log;
+mod membership;
 mod offsets;
-mod presence;
 mod records;
-mod retirement;
 mod scale;
 mod simulation;
 mod snapshots;
 mod static_members;
 mod support;
 mod sync;
-mod views;

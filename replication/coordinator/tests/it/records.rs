@@ -13,12 +13,12 @@ use types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use crate::support::{instance, member, partition, topic};
 
 fn golden(file: &str) -> Vec<u8> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
-    let path = folder.join(file);
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let path = dir.join(file);
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn kafkas(key: &str, value: Option<&str>) -> RecordBytes {
+fn golden_record(key: &str, value: Option<&str>) -> RecordBytes {
     RecordBytes {
         key: golden(&format!("{key}.key")),
         value: value.map(|file| golden(&format!("{file}.value"))),
@@ -119,26 +119,26 @@ fn written() -> Vec<(Record, RecordBytes)> {
     vec![
         (
             offset_record(Some(full_offset())),
-            kafkas("offset", Some("offset.v4")),
+            golden_record("offset", Some("offset.v4")),
         ),
         (
             offset_record(Some(bare_offset())),
-            kafkas("offset", Some("offset_bare.v4")),
+            golden_record("offset", Some("offset_bare.v4")),
         ),
         (
             offset_record(Some(expiring_offset())),
-            kafkas("offset", Some("offset.v1")),
+            golden_record("offset", Some("offset.v1")),
         ),
-        (offset_record(None), kafkas("offset", None)),
+        (offset_record(None), golden_record("offset", None)),
         (
             group_record(Some(generation())),
-            kafkas("group", Some("group.v3")),
+            golden_record("group", Some("group.v3")),
         ),
         (
             group_record(Some(unused())),
-            kafkas("group", Some("group_unused.v3")),
+            golden_record("group", Some("group_unused.v3")),
         ),
-        (group_record(None), kafkas("group", None)),
+        (group_record(None), golden_record("group", None)),
     ]
 }
 
@@ -158,7 +158,7 @@ fn offsets_of_every_earlier_version_are_read() {
         ..bare_offset()
     };
     for (version, leader_epoch) in [(0, None), (2, None), (3, LeaderEpoch::new(9))] {
-        let bytes = kafkas("offset", Some(&format!("offset.v{version}")));
+        let bytes = golden_record("offset", Some(&format!("offset.v{version}")));
         let want = CommittedOffset {
             leader_epoch,
             ..plain.clone()
@@ -166,7 +166,7 @@ fn offsets_of_every_earlier_version_are_read() {
         assert_eq!(decode(&bytes), Ok(Some(offset_record(Some(want)))));
     }
     // Kafka before 0.9 used record type 0 with the same key fields.
-    let mut bytes = kafkas("offset", Some("offset.v0"));
+    let mut bytes = golden_record("offset", Some("offset.v0"));
     bytes.key[1] = 0;
     assert_eq!(decode(&bytes), Ok(Some(offset_record(Some(plain)))));
 }
@@ -174,7 +174,7 @@ fn offsets_of_every_earlier_version_are_read() {
 #[test]
 fn groups_of_every_other_version_are_read() {
     for version in [0, 1, 2, 4] {
-        let bytes = kafkas("group", Some(&format!("group.v{version}")));
+        let bytes = golden_record("group", Some(&format!("group.v{version}")));
         let mut want = generation();
         if version < 3 {
             want.members[1].instance = None;
@@ -192,20 +192,23 @@ fn groups_of_every_other_version_are_read() {
 }
 
 #[test]
-fn kinds_that_are_not_known_are_skipped() {
-    assert_eq!(decode(&kafkas("other_kind", Some("other_kind"))), Ok(None));
+fn unknown_record_types_are_skipped() {
+    assert_eq!(
+        decode(&golden_record("other_kind", Some("other_kind"))),
+        Ok(None)
+    );
     let key = [0x7f, 0xff, 1, 2, 3];
     assert_eq!(Record::decode(Some(&key), None), Ok(None));
 }
 
 #[test]
-fn versions_of_the_future_ask_for_a_newer_program() {
+fn unknown_value_versions_are_reported() {
     for (file, kind) in [("offset", 1), ("group", 2)] {
         for version in [5_i16, i16::MAX, -1] {
-            let mut bytes = kafkas(file, Some(&format!("{file}.v3")));
+            let mut bytes = golden_record(file, Some(&format!("{file}.v3")));
             bytes.value.as_mut().unwrap()[..2].copy_from_slice(&version.to_be_bytes());
-            let refused = Err(DecodeError::UnknownVersion { kind, version });
-            assert_eq!(decode(&bytes), refused);
+            let rejected = Err(DecodeError::UnknownVersion { kind, version });
+            assert_eq!(decode(&bytes), rejected);
         }
     }
 }
@@ -222,8 +225,8 @@ fn every_truncation_and_every_trailing_byte_is_refused() {
         let Some(value) = &bytes.value else { continue };
         for length in 0..value.len() {
             let value = Some(&value[..length]);
-            let refused = Record::decode(Some(&bytes.key), value).is_err();
-            assert!(refused, "{record:?} {length}");
+            let rejected = Record::decode(Some(&bytes.key), value).is_err();
+            assert!(rejected, "{record:?} {length}");
         }
         let longer = [&value[..], &[0]].concat();
         assert!(Record::decode(Some(&bytes.key), Some(&longer)).is_err());
@@ -247,7 +250,7 @@ fn every_bit_flip_gives_an_error_or_a_record() {
 }
 
 #[test]
-fn a_group_that_contradicts_itself_is_refused() {
+fn inconsistent_group_metadata_is_rejected() {
     let twice = {
         let mut group = generation();
         group.members[1].member = member("app-1");
@@ -352,7 +355,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_survived(
+    fn arbitrary_bytes_do_not_cause_a_panic(
         mut key in proptest::collection::vec(any::<u8>(), 0..60),
         mut value in proptest::collection::vec(any::<u8>(), 0..200),
         kind in 0..4_u8,
@@ -364,7 +367,7 @@ proptest! {
             value[..2].copy_from_slice(&[0, version]);
             drop(Record::decode(Some(&key), Some(&value)));
         }
-        let good = kafkas("group", None);
+        let good = golden_record("group", None);
         drop(Record::decode(Some(&good.key), Some(&value)));
     }
 }

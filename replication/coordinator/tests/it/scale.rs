@@ -2,25 +2,28 @@
 
 use coordinator::{Join, Request};
 
-use crate::support::{DELAY_MS, Machine, claim, commit, sync, unnamed};
+use crate::support::{DELAY_MS, Harness, claim, commit, legacy_join, sync};
 
 #[test]
 fn a_thousand_groups_of_three_become_stable() {
-    let mut machine = Machine::new();
-    let mut tokens = Vec::new();
+    let mut harness = Harness::new();
+    let mut request_ids = Vec::new();
     for index in 0..1_000 {
         for client in ["a", "b", "c"] {
             let join = Join {
                 group: format!("group-{index}").parse().unwrap(),
-                ..unnamed(client)
+                ..legacy_join(client)
             };
-            tokens.push(machine.send(Request::Join(Box::new(join))));
+            request_ids.push(harness.send(Request::Join(Box::new(join))));
         }
     }
-    machine.sync_log();
-    machine.pass(2 * DELAY_MS);
-    for members in tokens.chunks(3) {
-        let joined: Vec<_> = members.iter().map(|&token| machine.joined(token)).collect();
+    harness.sync_log();
+    harness.advance(2 * DELAY_MS);
+    for members in request_ids.chunks(3) {
+        let joined: Vec<_> = members
+            .iter()
+            .map(|&request_id| harness.joined(request_id))
+            .collect();
         let leaders = joined.iter().filter(|joined| joined.members.len() == 3);
         assert_eq!(leaders.count(), 1);
     }
@@ -28,28 +31,31 @@ fn a_thousand_groups_of_three_become_stable() {
 
 #[test]
 fn five_hundred_members_share_one_generation_and_commit() {
-    let mut machine = Machine::new();
-    let tokens: Vec<_> = (0..500)
-        .map(|index| machine.send_join(unnamed(&format!("client-{index}"))))
+    let mut harness = Harness::new();
+    let request_ids: Vec<_> = (0..500)
+        .map(|index| harness.send_join(legacy_join(&format!("client-{index}"))))
         .collect();
-    machine.pass(2 * DELAY_MS);
-    let joined: Vec<_> = tokens.iter().map(|&token| machine.joined(token)).collect();
+    harness.advance(2 * DELAY_MS);
+    let joined: Vec<_> = request_ids
+        .iter()
+        .map(|&request_id| harness.joined(request_id))
+        .collect();
     let claims: Vec<_> = joined.iter().map(claim).collect();
     let waiting: Vec<_> = claims
         .iter()
-        .map(|claim| machine.send(Request::Sync(sync(claim, &claims))))
+        .map(|claim| harness.send(Request::Sync(sync(claim, &claims))))
         .collect();
-    machine.sync_log();
-    for token in waiting {
-        let synced = machine.sync_answer(token).unwrap();
+    harness.sync_log();
+    for request_id in waiting {
+        let synced = harness.sync_response(request_id).unwrap();
         assert!(!synced.assignment.is_empty());
     }
     for offset in 0..10 {
         for (claim, partition) in claims.iter().zip(0..) {
             let commit = commit(claim.clone(), "t", partition, offset);
-            machine.send(Request::OffsetCommit(commit));
+            harness.send(Request::OffsetCommit(commit));
         }
-        machine.sync_log();
+        harness.sync_log();
     }
-    assert_eq!(machine.coordinator.logged().offset_count(), 500);
+    assert_eq!(harness.coordinator.persistent().offset_count(), 500);
 }

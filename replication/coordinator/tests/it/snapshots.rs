@@ -4,27 +4,27 @@ use coordinator::{Coordinator, OffsetDelete, Record, Request, Settings, Snapshot
 use proptest::prelude::*;
 use types::Offset;
 
-use crate::support::{Machine, again, commit, nobody, partition, topic};
+use crate::support::{Harness, commit, non_member, partition, rejoin, topic};
 
 /// The snapshot that release 0.1.0 wrote for the state of [`harness`], up to offset 17.
 const GOLDEN: &[u8] = include_bytes!("../golden/state.v1.snapshot");
 
 /// Creates a group with members and offsets, an empty group and a simple group.
-fn machine() -> Machine {
-    let mut machine = Machine::new();
-    let claims = machine.stable(&["a", "b"]);
+fn harness() -> Harness {
+    let mut harness = Harness::new();
+    let claims = harness.stable(&["a", "b"]);
     for index in 0..3 {
         let offset = commit(claims[0].clone(), "t", index, 100 + i64::from(index));
-        machine.commit(offset).unwrap();
+        harness.commit(offset).unwrap();
     }
-    let mut empty = again(&nobody());
+    let mut empty = rejoin(&non_member());
     empty.group = "empty".parse().unwrap();
-    machine.join(empty).unwrap_err();
-    let mut simple = commit(nobody(), "u", 5, 9);
+    harness.join(empty).unwrap_err();
+    let mut simple = commit(non_member(), "u", 5, 9);
     simple.group = "simple".parse().unwrap();
     simple.retention_ms = Some(1_000);
-    machine.commit(simple).unwrap();
-    machine
+    harness.commit(simple).unwrap();
+    harness
 }
 
 fn read(bytes: &[u8]) -> Result<(Coordinator, Offset), SnapshotError> {
@@ -35,43 +35,43 @@ fn read(bytes: &[u8]) -> Result<(Coordinator, Offset), SnapshotError> {
 fn a_snapshot_of_the_first_release_is_read() {
     let (coordinator, end) = read(GOLDEN).unwrap();
     assert_eq!(end, Offset::new(17).unwrap());
-    assert_eq!(coordinator.logged(), machine().coordinator.logged());
-    assert_eq!(coordinator.logged().group_count(), 3);
-    assert_eq!(coordinator.logged().offset_count(), 4);
+    assert_eq!(coordinator.persistent(), harness().coordinator.persistent());
+    assert_eq!(coordinator.persistent().group_count(), 3);
+    assert_eq!(coordinator.persistent().offset_count(), 4);
 }
 
 /// The migration appends the state's records to the log. A crash may interrupt it at any point.
 #[test]
-fn the_records_of_a_snapshot_and_its_log_make_the_log_whole_however_often_they_are_begun() {
-    let mut machine = machine();
-    let deleted = machine.log.len();
-    let mut newer = commit(nobody(), "u", 5, 10);
+fn migrating_a_snapshot_into_the_log_can_be_interrupted_and_repeated() {
+    let mut harness = harness();
+    let deleted = harness.log.len();
+    let mut newer = commit(non_member(), "u", 5, 10);
     newer.group = "simple".parse().unwrap();
-    machine.commit(newer).unwrap();
-    machine.call(Request::DeleteGroup("empty".parse().unwrap()));
-    machine.call(Request::OffsetDelete(OffsetDelete {
+    harness.commit(newer).unwrap();
+    harness.call(Request::DeleteGroup("empty".parse().unwrap()));
+    harness.call(Request::OffsetDelete(OffsetDelete {
         group: "simple".parse().unwrap(),
         partitions: vec![(topic("u"), partition(5))],
     }));
-    let behind = machine.log.records_from(deleted);
+    let suffix = harness.log.records_from(deleted);
     let load = |appended: &[Record]| {
         let (mut coordinator, _) = read(GOLDEN).unwrap();
-        let records = behind.iter().chain(appended);
+        let records = suffix.iter().chain(appended);
         records.for_each(|record| coordinator.apply(record.clone()));
         coordinator
     };
-    let state = machine.coordinator.logged();
-    let records: Vec<Record> = load(&[]).logged().records().collect();
+    let state = harness.coordinator.persistent();
+    let records: Vec<Record> = load(&[]).persistent().records().collect();
     for count in 0..=records.len() {
-        assert_eq!(load(&records[..count]).logged(), state);
+        assert_eq!(load(&records[..count]).persistent(), state);
     }
     // The log may still contain any suffix of the records that the snapshot covers.
     for start in 0..=deleted {
         let mut coordinator = Coordinator::new(Settings::default());
-        let left = machine.log.records_from(start);
+        let left = harness.log.records_from(start);
         let all = left.iter().chain(&records);
         all.for_each(|record| coordinator.apply(record.clone()));
-        assert_eq!(coordinator.logged(), state, "from {start}");
+        assert_eq!(coordinator.persistent(), state, "from {start}");
     }
 }
 
@@ -89,17 +89,17 @@ fn every_truncation_and_every_bit_flip_is_refused() {
 }
 
 #[test]
-fn other_versions_and_other_files_are_named() {
+fn a_wrong_version_or_magic_number_has_its_own_error() {
     let mut bytes = GOLDEN.to_vec();
     bytes[8] = 2;
-    let refused = read(&bytes).err().unwrap();
+    let rejected = read(&bytes).err().unwrap();
     assert!(matches!(
-        refused,
+        rejected,
         SnapshotError::UnknownVersion { version: 2 }
     ));
     bytes[0] = b'x';
-    let refused = read(&bytes).err().unwrap();
-    assert!(matches!(refused, SnapshotError::NotASnapshot));
+    let rejected = read(&bytes).err().unwrap();
+    assert!(matches!(rejected, SnapshotError::NotASnapshot));
 }
 
 proptest! {
@@ -114,7 +114,7 @@ proptest! {
         let sum = crc32c::crc32c(&bytes[16..]);
         bytes[12..16].copy_from_slice(&sum.to_le_bytes());
         if let Ok((coordinator, _)) = read(&bytes) {
-            for record in coordinator.logged().records() {
+            for record in coordinator.persistent().records() {
                 let bytes = record.encode();
                 let decoded = Record::decode(Some(&bytes.key), bytes.value.as_deref());
                 prop_assert_eq!(decoded, Ok(Some(record)));

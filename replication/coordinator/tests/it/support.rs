@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use coordinator::{
-    Action, AppendFailure, Blob, Claim, Coordinator, GroupError, GroupId, Heartbeat, InstanceId,
-    Join, JoinRefusal, Joined, KnownMember, Leave, LeavingMember, MemberId, MissingGroup,
-    NewOffset, Now, OffsetCommit, OffsetFetch, Protocol, RecordBytes, Request, Response, Settings,
-    SkipAssignment, Stability, Sync, Synced, Ticket, Token, TopicDeleted, Wanted, WantedTopic,
+    Action, AppendFailure, AppendId, Blob, Claim, Coordinator, GroupError, GroupId, Heartbeat,
+    InstanceId, Join, JoinError, Joined, KnownMember, Leave, LeavingMember, MemberId, MissingGroup,
+    NewOffset, Now, OffsetCommit, OffsetFetch, Protocol, RecordBytes, Request, RequestId, Response,
+    Settings, SkipAssignment, Stability, Sync, Synced, TopicDeleted, Wanted, WantedTopic,
 };
 use types::{Monotonic, PartitionIndex, TimestampMs, TopicId, TopicName};
 
@@ -22,35 +22,35 @@ pub(crate) const REBALANCE_MS: i32 = 60_000;
 const WALL_START_MS: i64 = 1_700_000_000_000;
 
 /// Drives a coordinator as the broker does, but with an in-memory log.
-pub(crate) struct Machine {
+pub(crate) struct Harness {
     pub(crate) coordinator: Coordinator,
     pub(crate) settings: Settings,
     pub(crate) log: Log,
-    pub(crate) appends: VecDeque<(Ticket, Vec<RecordBytes>)>,
-    pub(crate) answers: BTreeMap<Token, Response>,
+    pub(crate) appends: VecDeque<(AppendId, Vec<RecordBytes>)>,
+    pub(crate) responses: BTreeMap<RequestId, Response>,
     elapsed: Duration,
-    tokens: u64,
+    request_count: u64,
 }
 
-impl Machine {
+impl Harness {
     pub(crate) fn new() -> Self {
         Self::with(Settings::default())
     }
 
     pub(crate) fn with(settings: Settings) -> Self {
-        let mut machine = Self {
+        let mut harness = Self {
             coordinator: Coordinator::new(settings.clone()),
             settings,
             log: Log::default(),
             appends: VecDeque::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             elapsed: Duration::ZERO,
-            tokens: 0,
+            request_count: 0,
         };
-        let now = machine.now();
-        let actions = finish_load(&mut machine.coordinator, now);
-        machine.carry_out(actions);
-        machine
+        let now = harness.now();
+        let actions = finish_load(&mut harness.coordinator, now);
+        harness.execute(actions);
+        harness
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -61,37 +61,42 @@ impl Machine {
         }
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Append { ticket, records } => self.appends.push_back((ticket, records)),
-                Action::Reply { token, response } => {
-                    let earlier = self.answers.insert(token, response);
-                    assert_eq!(earlier, None, "a token is answered once");
+                Action::Append { append_id, records } => {
+                    self.appends.push_back((append_id, records))
+                }
+                Action::Reply {
+                    request_id,
+                    response,
+                } => {
+                    let earlier = self.responses.insert(request_id, response);
+                    assert_eq!(earlier, None, "a request gets exactly one response");
                 }
             }
         }
     }
 
     /// Sends a request without waiting for its response.
-    pub(crate) fn send(&mut self, request: Request) -> Token {
-        self.tokens += 1;
-        let token = Token(self.tokens);
-        let actions = self.coordinator.request(self.now(), token, request);
-        self.carry_out(actions);
-        token
+    pub(crate) fn send(&mut self, request: Request) -> RequestId {
+        self.request_count += 1;
+        let request_id = RequestId(self.request_count);
+        let actions = self.coordinator.request(self.now(), request_id, request);
+        self.execute(actions);
+        request_id
     }
 
     /// Completes the oldest append. Returns `false` if none is in flight.
     pub(crate) fn sync_one(&mut self) -> bool {
-        let Some((ticket, records)) = self.appends.pop_front() else {
+        let Some((append_id, records)) = self.appends.pop_front() else {
             return false;
         };
         for record in records {
             self.log.push(record);
         }
-        let actions = self.coordinator.committed(self.now(), ticket);
-        self.carry_out(actions);
+        let actions = self.coordinator.committed(self.now(), append_id);
+        self.execute(actions);
         true
     }
 
@@ -101,29 +106,29 @@ impl Machine {
     }
 
     pub(crate) fn fail_one(&mut self, failure: AppendFailure) {
-        let (ticket, _) = self.appends.pop_front().unwrap();
-        let actions = self.coordinator.failed(self.now(), ticket, failure);
-        self.carry_out(actions);
+        let (append_id, _) = self.appends.pop_front().unwrap();
+        let actions = self.coordinator.failed(self.now(), append_id, failure);
+        self.execute(actions);
     }
 
     /// Sends a request, completes all appends and returns the response.
     pub(crate) fn call(&mut self, request: Request) -> Response {
-        let token = self.send(request);
+        let request_id = self.send(request);
         self.sync_log();
-        self.answer(token)
+        self.take_response(request_id)
     }
 
-    pub(crate) fn answer(&mut self, token: Token) -> Response {
-        let answer = self.answers.remove(&token);
-        answer.unwrap_or_else(|| panic!("{token:?} has no answer"))
+    pub(crate) fn take_response(&mut self, request_id: RequestId) -> Response {
+        let response = self.responses.remove(&request_id);
+        response.unwrap_or_else(|| panic!("{request_id:?} has no response"))
     }
 
-    pub(crate) fn waits(&self, token: Token) -> bool {
-        !self.answers.contains_key(&token)
+    pub(crate) fn is_pending(&self, request_id: RequestId) -> bool {
+        !self.responses.contains_key(&request_id)
     }
 
     /// Advances the clock, firing timers and completing their appends.
-    pub(crate) fn pass(&mut self, ms: u64) {
+    pub(crate) fn advance(&mut self, ms: u64) {
         let end = self.elapsed + Duration::from_millis(ms);
         while let Some(deadline) = self.coordinator.deadline() {
             if deadline.since_start() > end {
@@ -131,7 +136,7 @@ impl Machine {
             }
             self.elapsed = self.elapsed.max(deadline.since_start());
             let actions = self.coordinator.expire(self.now());
-            self.carry_out(actions);
+            self.execute(actions);
             self.sync_log();
         }
         self.elapsed = end;
@@ -153,64 +158,64 @@ impl Machine {
 
     fn begin(&mut self, coordinator: Coordinator) {
         self.appends.clear();
-        self.answers.clear();
+        self.responses.clear();
         self.coordinator = coordinator;
         let now = self.now();
         let actions = finish_load(&mut self.coordinator, now);
-        self.carry_out(actions);
+        self.execute(actions);
     }
 
     /// Sends a join and waits out the initial rebalance delay.
     pub(crate) fn join_alone(&mut self, join: Join) -> Joined {
-        let token = self.send(Request::Join(Box::new(join)));
+        let request_id = self.send(Request::Join(Box::new(join)));
         self.sync_log();
-        self.pass(DELAY_MS);
-        self.joined(token)
+        self.advance(DELAY_MS);
+        self.joined(request_id)
     }
 
-    pub(crate) fn send_join(&mut self, join: Join) -> Token {
-        let token = self.send(Request::Join(Box::new(join)));
+    pub(crate) fn send_join(&mut self, join: Join) -> RequestId {
+        let request_id = self.send(Request::Join(Box::new(join)));
         self.sync_log();
-        token
+        request_id
     }
 
-    pub(crate) fn join(&mut self, join: Join) -> Result<Joined, JoinRefusal> {
-        let token = self.send_join(join);
-        self.join_answer(token)
+    pub(crate) fn join(&mut self, join: Join) -> Result<Joined, JoinError> {
+        let request_id = self.send_join(join);
+        self.join_response(request_id)
     }
 
-    pub(crate) fn join_answer(&mut self, token: Token) -> Result<Joined, JoinRefusal> {
-        match self.answer(token) {
-            Response::Join(answer) => answer,
+    pub(crate) fn join_response(&mut self, request_id: RequestId) -> Result<Joined, JoinError> {
+        match self.take_response(request_id) {
+            Response::Join(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
-    pub(crate) fn joined(&mut self, token: Token) -> Joined {
-        self.join_answer(token).unwrap()
+    pub(crate) fn joined(&mut self, request_id: RequestId) -> Joined {
+        self.join_response(request_id).unwrap()
     }
 
-    pub(crate) fn refused(&mut self, join: Join) -> GroupError {
+    pub(crate) fn join_error(&mut self, join: Join) -> GroupError {
         self.join(join).unwrap_err().error
     }
 
-    pub(crate) fn sync_answer(&mut self, token: Token) -> Result<Synced, GroupError> {
-        match self.answer(token) {
-            Response::Sync(answer) => answer,
+    pub(crate) fn sync_response(&mut self, request_id: RequestId) -> Result<Synced, GroupError> {
+        match self.take_response(request_id) {
+            Response::Sync(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     pub(crate) fn sync(&mut self, sync: Sync) -> Result<Synced, GroupError> {
-        let token = self.send(Request::Sync(sync));
+        let request_id = self.send(Request::Sync(sync));
         self.sync_log();
-        self.sync_answer(token)
+        self.sync_response(request_id)
     }
 
     pub(crate) fn heartbeat(&mut self, claim: Claim) -> Result<(), GroupError> {
         let group = group();
         match self.call(Request::Heartbeat(Heartbeat { group, claim })) {
-            Response::Heartbeat(answer) => answer,
+            Response::Heartbeat(result) => result,
             other => panic!("{other:?}"),
         }
     }
@@ -227,15 +232,15 @@ impl Machine {
         members: &[(&str, Option<&str>)],
     ) -> Vec<Result<(), GroupError>> {
         match self.call(leave(members)) {
-            Response::Leave(answer) => answer.unwrap(),
+            Response::Leave(result) => result.unwrap(),
             other => panic!("{other:?}"),
         }
     }
 
     pub(crate) fn commit(&mut self, commit: OffsetCommit) -> Result<(), GroupError> {
         match self.call(Request::OffsetCommit(commit)) {
-            Response::OffsetCommit(answer) => {
-                answer.map(|each| each.into_iter().for_each(|one| one.unwrap()))
+            Response::OffsetCommit(result) => {
+                result.map(|each| each.into_iter().for_each(|one| one.unwrap()))
             }
             other => panic!("{other:?}"),
         }
@@ -263,12 +268,15 @@ impl Machine {
 
     /// Creates a stable group with these client IDs. The leader is first in the result.
     pub(crate) fn stable(&mut self, clients: &[&str]) -> Vec<Claim> {
-        let tokens: Vec<Token> = clients
+        let request_count: Vec<RequestId> = clients
             .iter()
-            .map(|client| self.send_join(unnamed(client)))
+            .map(|client| self.send_join(legacy_join(client)))
             .collect();
-        self.pass(DELAY_MS * 2);
-        let joined: Vec<Joined> = tokens.iter().map(|&token| self.joined(token)).collect();
+        self.advance(DELAY_MS * 2);
+        let joined: Vec<Joined> = request_count
+            .iter()
+            .map(|&request_id| self.joined(request_id))
+            .collect();
         let leader = joined
             .iter()
             .position(|j| j.leader.as_ref() == Some(&j.member));
@@ -311,7 +319,7 @@ pub(crate) fn protocols(names: &[&str]) -> Vec<Protocol> {
 }
 
 /// Builds a JoinGroup from before version 4, which joins without first obtaining a member ID.
-pub(crate) fn unnamed(client: &str) -> Join {
+pub(crate) fn legacy_join(client: &str) -> Join {
     let mut random = [7; 16];
     let bytes = client.as_bytes();
     random[..bytes.len().min(16)].copy_from_slice(&bytes[..bytes.len().min(16)]);
@@ -332,28 +340,28 @@ pub(crate) fn unnamed(client: &str) -> Join {
 }
 
 /// Builds a JoinGroup of version 4 or later, which must first obtain a member ID.
-pub(crate) fn modern(client: &str) -> Join {
+pub(crate) fn modern_join(client: &str) -> Join {
     Join {
         known_member: KnownMember::Required,
-        ..unnamed(client)
+        ..legacy_join(client)
     }
 }
 
 /// Builds the JoinGroup of a static member. Each `process` gets a different member ID.
-pub(crate) fn named(instance: &str, life: u8) -> Join {
+pub(crate) fn static_join(instance: &str, process: u8) -> Join {
     Join {
         instance: Some(instance.parse().unwrap()),
-        random: [life; 16],
-        ..modern(instance)
+        random: [process; 16],
+        ..modern_join(instance)
     }
 }
 
 /// Builds the JoinGroup of an existing member.
-pub(crate) fn again(claim: &Claim) -> Join {
+pub(crate) fn rejoin(claim: &Claim) -> Join {
     Join {
         member: claim.member.clone(),
         instance: claim.instance.clone(),
-        ..modern("again")
+        ..modern_join("again")
     }
 }
 
@@ -365,7 +373,7 @@ pub(crate) fn claim(joined: &Joined) -> Claim {
     }
 }
 
-pub(crate) fn nobody() -> Claim {
+pub(crate) fn non_member() -> Claim {
     Claim {
         member: MemberId::default(),
         instance: None,

@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use replica::{
-    Durability, EpochEnd, EpochStart, Fetch, Follower, Halted, LeaderMarks, LogMarks, Patience,
-    Step,
+    Durability, EpochEnd, EpochStart, Fetch, FetchTimeouts, Follower, Halted, LeaderMarks,
+    LogMarks, Step,
 };
 use types::{NodeId, Offset};
 
 use crate::support::{Committed, at, epoch, leader_marks, log, offset};
 
-const PATIENCE: Patience = Patience {
-    answer: Duration::from_millis(500),
-    refusal: Duration::from_millis(2),
+const TIMEOUTS: FetchTimeouts = FetchTimeouts {
+    response: Duration::from_millis(500),
+    initial_backoff: Duration::from_millis(2),
 };
 
 /// Returns a follower of broker 0 and its first fetch. Its log has 100 records of epoch 4, and its
 /// high watermark is 90.
 fn follower_of(committed: &Committed) -> (Follower, Fetch) {
     let (partition, log) = (committed.partition(), log(100, 100));
-    let mut follower = Follower::new(&partition, log, offset(90), PATIENCE, at(0));
+    let mut follower = Follower::new(&partition, log, offset(90), TIMEOUTS, at(0));
     let fetch = follower.poll(at(0)).unwrap();
     (follower, fetch)
 }
@@ -47,7 +47,7 @@ fn theirs(end: i64) -> EpochEnd {
 }
 
 #[test]
-fn a_follower_fetches_again_at_once_and_says_what_is_promised() {
+fn a_follower_fetches_again_immediately_and_reports_its_progress() {
     let (mut follower, first) = follower();
     assert_eq!(
         (first.offset, first.last_epoch),
@@ -58,36 +58,36 @@ fn a_follower_fetches_again_at_once_and_says_what_is_promised() {
     let step = follower.matched(&first, &leader_marks(100), at(2));
     assert_eq!(step, Some(Step::Append));
     assert_eq!((follower.poll(at(2)), follower.deadline()), (None, None));
-    follower.carried_out(log(100, 120), at(2));
+    follower.step_completed(log(100, 120), at(2));
     let second = follower.poll(at(2)).unwrap();
     assert_eq!(
-        (second.offset, second.promised_end),
+        (second.offset, second.persisted_end),
         (offset(120), offset(100))
     );
-    follower.moved(log(120, 120));
-    let promise = follower.poll(at(3)).unwrap();
+    follower.update_log(log(120, 120));
+    let progress = follower.poll(at(3)).unwrap();
     let want = Fetch {
-        promised_end: offset(120),
+        persisted_end: offset(120),
         wants_records: false,
         ..second
     };
-    assert_eq!((promise, follower.poll(at(3))), (want, None));
+    assert_eq!((progress, follower.poll(at(3))), (want, None));
 }
 
 #[test]
-fn a_follower_asks_again_when_no_answer_comes() {
+fn a_follower_retries_after_a_timeout_or_an_error() {
     let (mut follower, first) = follower();
     assert_eq!(follower.deadline(), Some(at(500)));
     let second = follower.poll(at(500)).unwrap();
     assert_eq!(second.number, first.number + 1);
-    follower.refused(&first, at(510));
+    follower.fetch_failed(&first, at(510));
     assert_eq!(follower.deadline(), Some(at(1_000)));
-    follower.refused(&second, at(510));
+    follower.fetch_failed(&second, at(510));
     // The backoff doubles up to its maximum.
-    for again in [512, 516, 524, 540, 572, 622, 672] {
-        assert_eq!(follower.deadline(), Some(at(again)));
-        let fetch = follower.poll(at(again)).unwrap();
-        follower.refused(&fetch, at(again));
+    for retry_at in [512, 516, 524, 540, 572, 622, 672] {
+        assert_eq!(follower.deadline(), Some(at(retry_at)));
+        let fetch = follower.poll(at(retry_at)).unwrap();
+        follower.fetch_failed(&fetch, at(retry_at));
     }
 }
 
@@ -101,61 +101,61 @@ fn records_are_appended_once() {
         Some(Step::Append)
     );
     assert_eq!(follower.matched(&second, &marks, at(502)), None);
-    follower.carried_out(log(100, 120), at(503));
+    follower.step_completed(log(100, 120), at(503));
     assert_eq!(follower.matched(&second, &marks, at(504)), None);
     let third = follower.poll(at(504)).unwrap();
     assert_eq!(third.offset, offset(120));
 }
 
 #[test]
-fn the_high_watermark_stays_within_what_the_log_promises() {
+fn the_high_watermark_does_not_pass_the_persisted_end() {
     let (mut follower, first) = follower();
     assert_eq!(follower.high_watermark(), offset(90));
     follower.matched(&first, &leader_marks(500), at(1));
     assert_eq!(follower.high_watermark(), offset(100));
-    follower.carried_out(log(100, 120), at(2));
+    follower.step_completed(log(100, 120), at(2));
     assert_eq!(follower.high_watermark(), offset(100));
-    follower.moved(log(110, 120));
+    follower.update_log(log(110, 120));
     assert_eq!(follower.high_watermark(), offset(110));
 }
 
 #[test]
-fn a_log_is_cut_where_both_have_the_same() {
+fn a_diverging_log_is_truncated_to_the_common_prefix() {
     let (mut follower, first) = follower();
     let marks = leader_marks(90);
     let step = follower.diverged(&first, &marks, theirs(95), offset(99), at(1));
     assert_eq!(step, Ok(Some(truncate(95))));
     assert_eq!(follower.poll(at(1_000)), None);
-    follower.carried_out(log(95, 95), at(1_000));
+    follower.step_completed(log(95, 95), at(1_000));
     assert_eq!(follower.poll(at(1_000)).unwrap().offset, offset(95));
 }
 
 #[test]
-fn an_answer_that_is_out_of_date_cuts_nothing() {
+fn a_stale_response_does_not_truncate() {
     let (mut follower, first) = follower();
     let marks = leader_marks(90);
-    let cut = |follower: &mut Follower, fetch: &Fetch| {
+    let diverge = |follower: &mut Follower, fetch: &Fetch| {
         follower.diverged(fetch, &marks, theirs(95), offset(99), at(600))
     };
     let second = follower.poll(at(500)).unwrap();
-    assert_eq!(cut(&mut follower, &first), Ok(None));
+    assert_eq!(diverge(&mut follower, &first), Ok(None));
     let step = follower.matched(&second, &marks, at(500));
     assert_eq!(step, Some(Step::Append));
-    follower.carried_out(log(100, 120), at(500));
-    assert_eq!(cut(&mut follower, &second), Ok(None));
+    follower.step_completed(log(100, 120), at(500));
+    assert_eq!(diverge(&mut follower, &second), Ok(None));
     let third = follower.poll(at(500)).unwrap();
-    assert_eq!(cut(&mut follower, &third), Ok(Some(truncate(95))));
+    assert_eq!(diverge(&mut follower, &third), Ok(Some(truncate(95))));
 }
 
 #[test]
-fn an_answer_that_would_change_nothing_is_not_asked_for_at_once() {
+fn a_divergence_with_nothing_to_truncate_backs_off() {
     let (mut follower, first) = follower();
     let step = follower.diverged(&first, &leader_marks(90), theirs(100), offset(100), at(1));
     assert_eq!((step, follower.deadline()), (Ok(None), Some(at(51))));
 }
 
 #[test]
-fn a_follower_halts_rather_than_cut_committed_records() {
+fn a_follower_halts_rather_than_truncate_committed_records() {
     let mut committed = Committed::new(2, 2, 1);
     let (mut follower, first) = follower_of(&committed);
     let halted = follower.diverged(&first, &leader_marks(80), theirs(80), offset(80), at(1));
@@ -166,42 +166,48 @@ fn a_follower_halts_rather_than_cut_committed_records() {
         (None, None)
     );
     committed.leader_epoch = 6;
-    follower.commit(&committed.partition(), at(9_999));
+    follower.update_metadata(&committed.partition(), at(9_999));
     assert_eq!(follower.poll(at(9_999)).unwrap().leader_epoch, epoch(6));
 }
 
 #[test]
-fn committed_records_are_cut_after_an_unclean_election_and_with_durability_os() {
-    let cut = |committed: &Committed| {
+fn committed_records_are_truncated_after_an_unclean_election_or_with_durability_os() {
+    let diverge = |committed: &Committed| {
         let (mut follower, first) = follower_of(committed);
         follower.diverged(&first, &leader_marks(80), theirs(80), offset(80), at(1))
     };
     let mut committed = Committed::new(2, 2, 1);
     committed.unclean_epoch = Some(epoch(5));
     let (to, keeps_copy) = (offset(80), true);
-    assert_eq!(cut(&committed), Ok(Some(Step::Truncate { to, keeps_copy })));
+    assert_eq!(
+        diverge(&committed),
+        Ok(Some(Step::Truncate { to, keeps_copy }))
+    );
     // The log already contains that election's epoch, so the election cannot explain the loss.
     committed.unclean_epoch = Some(epoch(4));
-    assert!(cut(&committed).is_err());
+    assert!(diverge(&committed).is_err());
     committed.durability = Durability::Written;
-    assert_eq!(cut(&committed), Ok(Some(truncate(80))));
+    assert_eq!(diverge(&committed), Ok(Some(truncate(80))));
 }
 
 #[test]
-fn a_log_begins_anew_where_the_leaders_starts() {
+fn an_out_of_range_log_restarts_at_the_leaders_log_start() {
     let (mut follower, first) = follower();
     let marks = LeaderMarks {
         log_start: offset(300),
         ..leader_marks(400)
     };
-    assert_eq!(follower.outrun(&first, &marks, at(1)), Some(restart(300)));
+    assert_eq!(
+        follower.out_of_range(&first, &marks, at(1)),
+        Some(restart(300))
+    );
     let empty = LogMarks {
         start: offset(300),
         record_epoch: None,
         reached_epoch: None,
         ..log(300, 300)
     };
-    follower.carried_out(empty, at(2));
+    follower.step_completed(empty, at(2));
     assert_eq!(follower.high_watermark(), offset(300));
     let second = follower.poll(at(2)).unwrap();
     assert_eq!((second.offset, second.last_epoch), (offset(300), None));
@@ -213,15 +219,15 @@ fn emptied(committed: &Committed) -> (Follower, Fetch) {
         start: offset(100),
         ..log(100, 100)
     };
-    let mut follower = Follower::new(&committed.partition(), empty, offset(100), PATIENCE, at(0));
+    let mut follower = Follower::new(&committed.partition(), empty, offset(100), TIMEOUTS, at(0));
     let fetch = follower.poll(at(0)).unwrap();
     (follower, fetch)
 }
 
 #[test]
-fn an_empty_log_promises_nothing_while_it_may_start_again_lower() {
+fn an_empty_log_reports_no_progress_while_it_may_restart_lower() {
     let (mut follower, first) = emptied(&Committed::new(2, 1, 1));
-    assert_eq!(first.promised_end, offset(0));
+    assert_eq!(first.persisted_end, offset(0));
     let step = follower.matched(&first, &leader_marks(100), at(1));
     assert_eq!(step, Some(restart(0)));
 
@@ -236,29 +242,29 @@ fn an_empty_log_promises_nothing_while_it_may_start_again_lower() {
         start: offset(100),
         ..log(100, 100)
     };
-    follower.carried_out(empty, at(1));
-    assert_eq!(follower.poll(at(1)).unwrap().promised_end, offset(100));
+    follower.step_completed(empty, at(1));
+    assert_eq!(follower.poll(at(1)).unwrap().persisted_end, offset(100));
 }
 
 #[test]
-pub(crate) fn an_electable_follower_never_gives_up_its_end() {
+pub(crate) fn an_electable_follower_never_restarts_at_a_lower_offset() {
     let mut committed = Committed::new(2, 2, 1);
     committed.is_electable = true;
     let (mut follower, first) = emptied(&committed);
-    assert_eq!(first.promised_end, offset(100));
+    assert_eq!(first.persisted_end, offset(100));
     let step = follower.matched(&first, &leader_marks(100), at(1));
     assert_eq!(step, Some(Step::Append));
 
     // The follower leaves the ISR, but its fetch is in flight and may add it again.
     let (mut follower, first) = emptied(&committed);
     committed.is_electable = false;
-    follower.commit(&committed.next(&[0]).partition(), at(1));
+    follower.update_metadata(&committed.next(&[0]).partition(), at(1));
     let step = follower.matched(&first, &leader_marks(100), at(2));
     assert_eq!(step, Some(Step::Append));
 }
 
 #[test]
-pub(crate) fn a_follower_that_falls_behind_removed_tombstones_within_an_epoch_starts_again() {
+pub(crate) fn a_follower_restarts_if_it_misses_tombstones_within_an_epoch() {
     let (mut follower, mut fetch) = follower();
     // The copy continues while the mark stays the same, and restarts only if the mark advances past
     // its end.
@@ -276,13 +282,13 @@ pub(crate) fn a_follower_that_falls_behind_removed_tombstones_within_an_epoch_st
             ..leader_marks(500)
         };
         assert_eq!(follower.matched(&fetch, &marks, at(1)), Some(want));
-        follower.carried_out(after, at(1));
+        follower.step_completed(after, at(1));
         fetch = follower.poll(at(1)).unwrap();
     }
 }
 
 #[test]
-fn a_log_that_missed_the_end_of_tombstones_is_copied_anew() {
+fn a_log_that_ends_below_removed_tombstones_is_copied_again() {
     let (mut follower, first) = follower();
     let removed_to = |end| LeaderMarks {
         tombstones_removed_to: offset(end),
@@ -292,57 +298,60 @@ fn a_log_that_missed_the_end_of_tombstones_is_copied_anew() {
         follower.matched(&first, &removed_to(101), at(1)),
         Some(restart(0))
     );
-    follower.carried_out(log(0, 0), at(2));
+    follower.step_completed(log(0, 0), at(2));
     let second = follower.poll(at(2)).unwrap();
     // The mark advances during the restart, but the copy proceeds and inherits the new mark.
     assert_eq!(
         follower.matched(&second, &removed_to(200), at(3)),
         Some(Step::Append)
     );
-    assert_eq!(follower.inheritance().tombstones_removed_to, offset(200));
+    assert_eq!(
+        follower.inherited_state().tombstones_removed_to,
+        offset(200)
+    );
 }
 
 #[test]
-pub(crate) fn a_log_takes_over_the_start_and_the_epoch_of_its_leader() {
+pub(crate) fn a_log_inherits_the_log_start_and_epoch_of_its_leader() {
     let (mut follower, first) = follower();
     let marks = LeaderMarks {
         epoch_start: offset(110),
         log_start: offset(95),
         ..leader_marks(100)
     };
-    let before = follower.inheritance();
+    let before = follower.inherited_state();
     assert_eq!((before.log_start, before.epoch), (offset(0), None));
     follower.matched(&first, &marks, at(1));
-    assert_eq!(follower.inheritance().log_start, offset(95));
-    follower.carried_out(log(109, 109), at(1));
-    assert_eq!(follower.inheritance().epoch, None);
+    assert_eq!(follower.inherited_state().log_start, offset(95));
+    follower.step_completed(log(109, 109), at(1));
+    assert_eq!(follower.inherited_state().epoch, None);
     // The log reaches the start of the epoch, which has no records yet.
-    follower.moved(log(110, 110));
+    follower.update_log(log(110, 110));
     let (epoch, start) = (epoch(5), offset(110));
     assert_eq!(
-        follower.inheritance().epoch,
+        follower.inherited_state().epoch,
         Some(EpochStart { epoch, start })
     );
     let reached = LogMarks {
         reached_epoch: Some(epoch),
         ..log(110, 110)
     };
-    follower.moved(reached);
-    assert_eq!(follower.inheritance().epoch, None);
+    follower.update_log(reached);
+    assert_eq!(follower.inherited_state().epoch, None);
     assert_eq!(reached.position().last_epoch, Some(epoch));
 }
 
 #[test]
-fn a_leader_that_changes_while_the_log_is_written_is_asked_afterwards() {
+fn a_new_leader_is_fetched_from_only_after_the_current_step() {
     let mut committed = Committed::new(2, 2, 1);
     let (mut follower, first) = follower_of(&committed);
     follower.matched(&first, &leader_marks(100), at(1));
     committed.leader_epoch = 6;
-    follower.commit(&committed.partition(), at(2));
+    follower.update_metadata(&committed.partition(), at(2));
     assert_eq!(follower.poll(at(2)), None);
-    follower.carried_out(log(100, 120), at(3));
+    follower.step_completed(log(100, 120), at(3));
     // The previous leader's response does not show which of the new records are committed.
-    follower.moved(log(120, 120));
+    follower.update_log(log(120, 120));
     assert_eq!(
         follower.high_watermark(),
         Offset::min(offset(100), offset(120))

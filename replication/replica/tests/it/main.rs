@@ -3,13 +3,12 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test stops where it fails, its helpers too"
+    reason = "tests and their helpers fail by panicking"
 )]
 
+mod arbitrary_input;
 mod follower;
-mod hostile;
 mod leader;
-mod rivals;
+mod recovery;
 mod simulation;
-mod standing;
 mod support;

@@ -87,11 +87,11 @@ impl Committed {
 }
 
 /// Returns a log with records of epoch 4 from offset 0 to `end`.
-pub(crate) fn log(promised_end: i64, end: i64) -> LogMarks {
+pub(crate) fn log(persisted_end: i64, end: i64) -> LogMarks {
     LogMarks {
         start: offset(0),
         end: offset(end),
-        promised_end: offset(promised_end),
+        persisted_end: offset(persisted_end),
         record_epoch: (end > 0).then_some(epoch(4)),
         reached_epoch: (end > 0).then_some(epoch(4)),
         tombstones_removed_to: offset(0),
@@ -99,13 +99,13 @@ pub(crate) fn log(promised_end: i64, end: i64) -> LogMarks {
 }
 
 /// Returns a fetch in epoch 5 from the end of [`log`].
-pub(crate) fn fetch(promised_end: i64, end: i64) -> Fetch {
+pub(crate) fn fetch(persisted_end: i64, end: i64) -> Fetch {
     Fetch {
         number: 1,
         leader_epoch: epoch(5),
         offset: offset(end),
         last_epoch: (end > 0).then_some(epoch(4)),
-        promised_end: offset(promised_end),
+        persisted_end: offset(persisted_end),
         log_start: offset(0),
         wants_records: true,
     }

@@ -3,11 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use replica::{Answer, Broker, EpochEnd, Fetch, Leader, LeaderMarks, Relation, Rivals};
+use replica::{
+    Broker, EpochEnd, Fetch, FetchResponse, Leader, LeaderMarks, LeadershipCheck, Relation,
+};
 use runtime::{Chunk, Queue};
 use storage::{FirstBatch, ReadError, ReadLimits};
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
-use wire::cluster::replication::PartitionAnswer;
+use wire::cluster::replication::PartitionFetchResponse;
 
 use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
 use crate::drivers::replication::fetches::{Asked, answer_message};
@@ -27,7 +29,7 @@ impl ReplicaDriver {
         for (node, parked) in &mut *self.parked.borrow_mut() {
             let due = match told.get(node) {
                 None => Some(now),
-                Some(_) if parked.fetch.offset < end || leader.awaits(*node) => Some(now),
+                Some(_) if parked.fetch.offset < end || leader.needs_fetch_from(*node) => Some(now),
                 Some((last, at)) => (*last != marks).then(|| at.after(NEWS_DELAY)),
             };
             if parked.is_ready {
@@ -45,9 +47,9 @@ impl ReplicaDriver {
 
     /// Returns who has to be asked before it is sure that there is no newer leader; `None` if this node does
     /// not lead.
-    pub(in super::super) fn rivals(&self) -> Option<Rivals> {
+    pub(in super::super) fn leadership_check(&self) -> Option<LeadershipCheck> {
         match &*self.machine.borrow() {
-            Machine::Leader(leader) => Some(leader.rivals()),
+            Machine::Leader(leader) => Some(leader.leadership_check()),
             Machine::Waiting | Machine::Follower(_) => None,
         }
     }
@@ -105,7 +107,7 @@ impl ReplicaDriver {
         let now = runtime::now();
         let relation = match &mut *self.machine.borrow_mut() {
             Machine::Leader(leader) => {
-                if leader.awaits(from.node) {
+                if leader.needs_fetch_from(from.node) {
                     // Another process, which knows nothing of what the former one was told.
                     self.told.borrow_mut().remove(&from.node);
                 }
@@ -126,16 +128,16 @@ impl ReplicaDriver {
                 }
             }
             Some((relation, leader)) => {
-                self.answer_now(&fetch, Some(&Answer { relation, leader }), mailbox);
+                self.answer_now(&fetch, Some(&FetchResponse { relation, leader }), mailbox);
             }
             None => self.answer_now(&fetch, None, mailbox),
         }
         self.drive();
     }
 
-    fn answer_now(&self, fetch: &Fetch, answer: Option<&Answer>, mailbox: &Mailbox) {
+    fn answer_now(&self, fetch: &Fetch, answer: Option<&FetchResponse>, mailbox: &Mailbox) {
         let message = answer_message(self.id(), fetch, answer);
-        mailbox.push(Ready::Answer(message, Vec::new()));
+        mailbox.push(Ready::FetchResponse(message, Vec::new()));
     }
 
     /// Returns whether the records that a follower waits for are in memory.
@@ -150,7 +152,7 @@ impl ReplicaDriver {
         &self,
         node: NodeId,
         size_max: ByteCount,
-    ) -> Option<(PartitionAnswer, Vec<Chunk>)> {
+    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
         let Parked { fetch, .. } = self.parked.borrow_mut().remove(&node)?;
         let limits = ReadLimits {
             size_max,
@@ -177,7 +179,7 @@ impl ReplicaDriver {
         let now = runtime::now();
         self.told.borrow_mut().insert(node, (leader, now));
         let relation = Relation::Matches;
-        let answer = Answer { relation, leader };
+        let answer = FetchResponse { relation, leader };
         let mut message = answer_message(self.id(), &fetch, Some(&answer));
         message.size = i32::try_from(read.size.0).ok()?;
         Some((message, read.chunks))

@@ -1,26 +1,26 @@
 //! Runs the simulation with many seeds, and checks that it catches every mutant.
 
-use crate::simulation::life::Life;
+use crate::simulation::run::SimRun;
 
 const SEEDS: std::ops::Range<u64> = 0..100;
 
 #[test]
-fn no_life_breaks_a_promise() {
+fn no_run_violates_an_invariant() {
     let mut synced = 0;
     for seed in SEEDS {
-        let mut life = Life::new(seed);
-        life.live();
-        synced += life.promises.synced_count();
+        let mut sim = SimRun::new(seed);
+        sim.run();
+        synced += sim.invariants.synced_count();
     }
-    assert!(synced > 1_000, "members hardly ever got an assignment");
+    assert!(synced > 1_000, "too few members got an assignment");
 }
 
 #[test]
-fn a_life_repeats_by_its_seed() {
+fn a_run_is_determined_by_its_seed() {
     let trace = |seed| {
-        let mut life = Life::new(seed);
-        life.live();
-        life.trace()
+        let mut sim = SimRun::new(seed);
+        sim.run();
+        sim.trace()
     };
     assert_eq!(trace(7), trace(7));
     assert_ne!(trace(7), trace(8));
@@ -32,22 +32,22 @@ mod mutants {
 
     use coordinator::mutants::{Mutant, choose};
 
-    use crate::simulation::life::Life;
+    use crate::simulation::run::SimRun;
 
     /// Every mutant must be caught within this many runs.
     const SEEDS_MAX: u64 = 50;
 
-    fn notice(mutant: Mutant) {
+    fn assert_caught(mutant: Mutant) {
         // The mutant is thread-local, so other tests are unaffected.
         choose(Some(mutant));
-        let noticed =
-            (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| Life::new(seed).live()).is_err());
+        let caught =
+            (0..SEEDS_MAX).find(|&seed| panic::catch_unwind(|| SimRun::new(seed).run()).is_err());
         choose(None);
-        assert!(noticed.is_some(), "{mutant:?} was not noticed");
+        assert!(caught.is_some(), "{mutant:?} was not caught");
     }
 
     #[test]
-    fn every_mutant_is_noticed() {
-        Mutant::ALL.iter().copied().for_each(notice);
+    fn every_mutant_is_caught() {
+        Mutant::ALL.iter().copied().for_each(assert_caught);
     }
 }

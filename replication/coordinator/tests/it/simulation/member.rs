@@ -10,7 +10,7 @@ use coordinator::{
 use types::TopicId;
 
 use crate::support::{partition, protocols, topic};
-use chance::Chance;
+use rng::Rng;
 
 pub(crate) const SESSION_MS: u64 = 10_000;
 pub(crate) const REBALANCE_MS: u64 = 20_000;
@@ -43,7 +43,7 @@ pub(crate) struct Member {
     /// Incremented on each start and crash, to recognize stale events.
     pub(crate) process: u64,
     /// Incremented for each request, to recognize stale responses.
-    pub(crate) asked: u64,
+    pub(crate) request_number: u64,
     pub(crate) is_waiting: bool,
     pub(crate) id: MemberId,
     pub(crate) generation: i32,
@@ -61,7 +61,7 @@ impl Member {
             stage: Stage::Down,
             is_zombie: false,
             process: 0,
-            asked: 0,
+            request_number: 0,
             is_waiting: false,
             id: MemberId::default(),
             generation: -1,
@@ -75,10 +75,10 @@ impl Member {
     pub(crate) fn start(&mut self) {
         assert!(!self.is_zombie);
         let process = self.process + 1;
-        let asked = self.asked;
+        let request_number = self.request_number;
         *self = Self::new(self.group, self.instance.clone());
         self.process = process;
-        self.asked = asked;
+        self.request_number = request_number;
         self.stage = Stage::Joining;
     }
 
@@ -115,19 +115,19 @@ impl Member {
     }
 
     /// Chooses the member's next request.
-    pub(crate) fn next_request(&mut self, chance: &mut Chance, stamp: u64) -> Option<Request> {
+    pub(crate) fn next_request(&mut self, rng: &mut Rng, stamp: u64) -> Option<Request> {
         match self.stage {
             Stage::Down | Stage::Fenced => None,
             Stage::Joining => Some(self.join()),
             Stage::Syncing => Some(self.sync()),
             Stage::Fetching => Some(self.fetch()),
-            Stage::Reading => Some(match chance.between(0, 99) {
+            Stage::Reading => Some(match rng.between(0, 99) {
                 0..=1 => self.leave(),
                 2..=3 => {
                     self.stage = Stage::Joining;
                     self.join()
                 }
-                4..=59 if !self.assignment.is_empty() => self.commit(chance, stamp),
+                4..=59 if !self.assignment.is_empty() => self.commit(rng, stamp),
                 60..=69 if !self.assignment.is_empty() => self.fetch(),
                 _ => Request::Heartbeat(Heartbeat {
                     group: self.group_id(),
@@ -191,8 +191,8 @@ impl Member {
         })
     }
 
-    fn commit(&mut self, chance: &mut Chance, stamp: u64) -> Request {
-        let index = i32::from(self.assignment[chance.below(self.assignment.len())]);
+    fn commit(&mut self, rng: &mut Rng, stamp: u64) -> Request {
+        let index = i32::from(self.assignment[rng.below(self.assignment.len())]);
         let position = self.positions.entry(index).or_insert(0);
         *position += 1;
         let offset = NewOffset {
@@ -204,7 +204,7 @@ impl Member {
             metadata: stamp.to_string().parse().unwrap(),
         };
         let mut claim = self.claim();
-        if chance.permille(10) {
+        if rng.permille(10) {
             claim.generation -= 1; // The commit began before the last rebalance.
         }
         Request::OffsetCommit(OffsetCommit {
@@ -226,15 +226,15 @@ impl Member {
         })
     }
 
-    pub(crate) fn take(&mut self, response: Response) {
+    pub(crate) fn on_response(&mut self, response: Response) {
         self.is_waiting = false;
         match response {
             Response::Join(Ok(joined)) => self.joined(joined),
-            Response::Join(Err(refusal)) => {
-                if refusal.error == GroupError::MemberIdRequired {
-                    self.id = refusal.member;
+            Response::Join(Err(failure)) => {
+                if failure.error == GroupError::MemberIdRequired {
+                    self.id = failure.member;
                 } else {
-                    self.refused(refusal.error);
+                    self.on_error(failure.error);
                 }
             }
             Response::Sync(Ok(synced)) => {
@@ -260,7 +260,7 @@ impl Member {
             Response::Sync(Err(error))
             | Response::OffsetFetch(Err(error))
             | Response::OffsetCommit(Err(error))
-            | Response::Heartbeat(Err(error)) => self.refused(error),
+            | Response::Heartbeat(Err(error)) => self.on_error(error),
             _ => {}
         }
     }
@@ -277,7 +277,7 @@ impl Member {
         self.stage = Stage::Syncing;
     }
 
-    fn refused(&mut self, error: GroupError) {
+    fn on_error(&mut self, error: GroupError) {
         match error {
             GroupError::FencedInstance => self.stage = Stage::Fenced,
             // A zombie stops here, because rejoining would take the instance ID back.
@@ -291,7 +291,7 @@ impl Member {
             | GroupError::GroupNotFound => self.stage = Stage::Joining,
             // These errors are retriable.
             GroupError::NotAvailable | GroupError::Loading | GroupError::NotCoordinator => {}
-            other => panic!("a member was told {other:?}"),
+            other => panic!("unexpected error: {other:?}"),
         }
     }
 }

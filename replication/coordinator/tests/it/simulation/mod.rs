@@ -6,6 +6,6 @@
 //! Mutants show that the checks can fail: `cargo test -p riverrun-coordinator --features mutants`.
 
 mod campaign;
-mod life;
+mod invariants;
 mod member;
-mod promises;
+mod run;

@@ -3,16 +3,15 @@
 
 use std::time::Duration;
 
-use replica::{EpochStart, Follower, Leader, LogMarks, Patience};
+use replica::{EpochStart, FetchTimeouts, Follower, Leader, LogMarks};
 
 use crate::simulation::cluster_mutants::{ClusterMutant, is_on};
-use crate::simulation::disk::{Entry, place};
-use crate::simulation::messages::{Event, Message, Metadata, node_id};
-use crate::simulation::nodes::NODES_MAX;
+use crate::simulation::disk::{Entry, to_index};
+use crate::simulation::messages::{Event, Message, Metadata, NODES_MAX, node_id};
 use crate::simulation::process::Role;
 use crate::simulation::world::{CONTROLLER, World};
 
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(150);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 const LAG_TIME_MAX: Duration = Duration::from_millis(2_500);
 const HEARTBEAT_MS: u64 = 100;
 
@@ -34,7 +33,7 @@ impl World {
     }
 
     /// Applies committed metadata unless it is stale.
-    pub(crate) fn learn(&mut self, node: usize, mut metadata: Metadata) {
+    pub(crate) fn apply_metadata(&mut self, node: usize, mut metadata: Metadata) {
         let is_obeyed = is_on(ClusterMutant::OldMetadataObeyed);
         let process = &mut self.nodes[node].process;
         let is_registered = process.broker_epoch.is_some() || is_obeyed;
@@ -46,12 +45,12 @@ impl World {
             metadata.min_isr = self.nodes[node].process.min_in_file;
         }
         self.nodes[node].process.metadata = Some(metadata);
-        self.settle(node);
+        self.update_role(node);
         self.drive(node);
     }
 
     /// Switches to the role given by the metadata, unless a step is in progress.
-    pub(crate) fn settle(&mut self, node: usize) {
+    pub(crate) fn update_role(&mut self, node: usize) {
         let (now, marks) = (self.now(), self.marks(node));
         let (count, durability) = (self.count, self.durability());
         let process = &mut self.nodes[node].process;
@@ -64,11 +63,11 @@ impl World {
         let mut begins = None;
         process.role = metadata.with_partition(count, durability, |partition| match role {
             Role::Leader(mut leader) if leader.epoch() == partition.leader_epoch => {
-                leader.commit(partition, now);
+                leader.update_metadata(partition, now);
                 Role::Leader(leader)
             }
             Role::Follower(mut follower) if !leads => {
-                follower.commit(partition, now);
+                follower.update_metadata(partition, now);
                 Role::Follower(follower)
             }
             _ if leads => {
@@ -79,17 +78,17 @@ impl World {
                 Role::Leader(leader)
             }
             _ => {
-                let patience = Patience {
-                    answer: ANSWER_TIMEOUT,
-                    refusal: Duration::from_millis(50),
+                let timeouts = FetchTimeouts {
+                    response: RESPONSE_TIMEOUT,
+                    initial_backoff: Duration::from_millis(50),
                 };
-                let follower = Follower::new(partition, marks, high_watermark, patience, now);
+                let follower = Follower::new(partition, marks, high_watermark, timeouts, now);
                 Role::Follower(follower)
             }
         });
         if !process.is_leader() || begins.is_some() {
             process.produces.clear();
-            (process.parked, process.told) = ([None; NODES_MAX], [None; NODES_MAX]);
+            (process.parked, process.sent_marks) = ([None; NODES_MAX], [None; NODES_MAX]);
         }
         if let Some(begun) = begins {
             self.begin_epoch(node, begun);
@@ -97,19 +96,19 @@ impl World {
     }
 
     fn begin_epoch(&mut self, node: usize, begun: EpochStart) {
-        self.write(node, Entry::Epoch(begun.epoch, place(begun.start)));
+        self.write(node, Entry::Epoch(begun.epoch, to_index(begun.start)));
         self.nodes[node].process.matched_epoch = begun.epoch;
         self.check_new_leader(node, begun.epoch);
-        self.moved(node);
+        self.update_log(node);
     }
 
     /// Passes the log's current offsets to the state machine.
-    pub(crate) fn moved(&mut self, node: usize) {
+    pub(crate) fn update_log(&mut self, node: usize) {
         let (now, marks) = (self.now(), self.marks(node));
         match &mut self.nodes[node].process.role {
             Role::None => {}
-            Role::Leader(leader) => leader.moved(marks, now),
-            Role::Follower(follower) => follower.moved(marks),
+            Role::Leader(leader) => leader.update_log(marks, now),
+            Role::Follower(follower) => follower.update_log(marks),
         }
     }
 
@@ -146,8 +145,8 @@ impl World {
         let it = &mut self.nodes[node];
         if at < it.process.wake_at {
             it.process.wake_at = at;
-            let (life, delay) = (it.life, at.saturating_sub(self.now_ms));
-            self.after(delay, Event::Wake { node, life });
+            let (generation, delay) = (it.generation, at.saturating_sub(self.now_ms));
+            self.after(delay, Event::Wake { node, generation });
         }
     }
 
@@ -158,7 +157,7 @@ impl World {
             Role::Leader(_) => self.drive_leader(node),
             Role::Follower(_) => self.drive_follower(node),
         }
-        self.show(node);
+        self.check_visible(node);
         self.acknowledge(node);
         self.sync(node);
         let process = &self.nodes[node].process;
@@ -176,7 +175,7 @@ impl World {
     fn sync(&mut self, node: usize) {
         let is_os = self.is_os();
         let it = &mut self.nodes[node];
-        let high_watermark = place(it.process.high_watermark());
+        let high_watermark = to_index(it.process.high_watermark());
         let is_registered = it.process.broker_epoch.is_some();
         if it.process.is_syncing || it.process.step.is_some() {
             return;
@@ -191,14 +190,14 @@ impl World {
             return;
         }
         it.process.is_syncing = true;
-        let (life, slow_ms) = (it.life, it.slow_ms);
+        let (generation, slow_ms) = (it.generation, it.slow_ms);
         let (count, end) = (it.disk.entry_count(), it.process.log.end());
         let truncations = it.process.truncations;
-        let (least, most) = if is_os { (20, 50) } else { (1, 4) };
-        let delay = self.chance.between(least, most) + slow_ms;
+        let (min, max) = if is_os { (20, 50) } else { (1, 4) };
+        let delay = self.rng.between(min, max) + slow_ms;
         let event = Event::Synced {
             node,
-            life,
+            generation,
             count,
             end,
             truncations,
@@ -228,7 +227,7 @@ impl World {
         if it.process.truncations == truncations {
             it.process.synced_end = it.process.synced_end.max(end);
         }
-        self.moved(node);
+        self.update_log(node);
         self.drive(node);
     }
 }

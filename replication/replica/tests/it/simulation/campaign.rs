@@ -17,8 +17,8 @@ pub(crate) const WRITTEN: Kind = Kind {
 };
 
 /// Runs a simulation, and returns the panic message if an invariant is violated.
-pub(crate) fn live(world: &mut World) -> Result<(), String> {
-    let result = panic::catch_unwind(AssertUnwindSafe(|| world.live()));
+pub(crate) fn try_run(world: &mut World) -> Result<(), String> {
+    let result = panic::catch_unwind(AssertUnwindSafe(|| world.run()));
     result.map_err(|panic| match panic.downcast::<String>() {
         Ok(text) => *text,
         Err(panic) => panic
@@ -28,15 +28,15 @@ pub(crate) fn live(world: &mut World) -> Result<(), String> {
 }
 
 /// Runs every seed. A failing seed is run again with tracing, and its trace is printed.
-fn live_all(seeds: Range<u64>, kind: Kind) {
+fn run_all(seeds: Range<u64>, kind: Kind) {
     let mut acknowledged = 0;
     let count = seeds.end - seeds.start;
     for seed in seeds {
         let mut world = World::new(seed, kind, false);
-        if live(&mut world).is_err() {
-            let mut again = World::new(seed, kind, true);
-            let broken = live(&mut again).unwrap_err();
-            panic!("{}\nseed {seed} of {kind:?}: {broken}", again.story());
+        if try_run(&mut world).is_err() {
+            let mut traced = World::new(seed, kind, true);
+            let violation = try_run(&mut traced).unwrap_err();
+            panic!("{}\nseed {seed} of {kind:?}: {violation}", traced.trace());
         }
         acknowledged += world.acknowledged;
     }
@@ -47,30 +47,30 @@ fn live_all(seeds: Range<u64>, kind: Kind) {
 }
 
 #[test]
-fn no_life_breaks_a_promise() {
-    live_all(0..400, SYNCED);
+fn no_run_violates_an_invariant() {
+    run_all(0..400, SYNCED);
 }
 
 #[test]
-fn no_life_breaks_a_promise_with_durability_os() {
-    live_all(0..400, WRITTEN);
+fn no_run_violates_an_invariant_with_durability_os() {
+    run_all(0..400, WRITTEN);
 }
 
 #[test]
-fn no_life_of_five_replicas_breaks_a_promise() {
+fn no_run_violates_an_invariant_with_five_replicas() {
     for kind in [SYNCED, WRITTEN] {
         let replicas = 5;
-        live_all(0..50, Kind { replicas, ..kind });
+        run_all(0..50, Kind { replicas, ..kind });
     }
 }
 
 #[test]
-fn a_life_repeats_by_its_seed() {
-    let story = |seed| {
+fn a_run_is_determined_by_its_seed() {
+    let trace = |seed| {
         let mut world = World::new(seed, SYNCED, true);
-        world.live();
-        world.story()
+        world.run();
+        world.trace()
     };
-    assert_eq!(story(7), story(7));
-    assert_ne!(story(7), story(8));
+    assert_eq!(trace(7), trace(7));
+    assert_ne!(trace(7), trace(8));
 }

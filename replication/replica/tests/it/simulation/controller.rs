@@ -5,14 +5,13 @@ use replica::{LogPosition, Proposal};
 use types::LeaderEpoch;
 
 use crate::simulation::cluster_mutants::{ClusterMutant, is_on};
-use crate::simulation::messages::{Message, Metadata, Registration, index};
-use crate::simulation::nodes::{NODES_MAX, Nodes};
+use crate::simulation::messages::{Message, Metadata, NODES_MAX, Nodes, Registration, index};
 use crate::simulation::world::{CONTROLLER, World};
 
 pub(crate) struct Controller {
     pub(crate) metadata: Metadata,
     /// The time of each broker's last heartbeat.
-    heard_at: [u64; NODES_MAX],
+    last_heartbeat: [u64; NODES_MAX],
     pub(crate) directories: [u64; NODES_MAX],
     pub(crate) incarnations: [u64; NODES_MAX],
     replaced: Vec<u64>,
@@ -38,7 +37,7 @@ impl Controller {
         };
         Self {
             metadata,
-            heard_at: [0; NODES_MAX],
+            last_heartbeat: [0; NODES_MAX],
             directories: std::array::from_fn(|node| u64::try_from(node).unwrap()),
             incarnations: [0; NODES_MAX],
             replaced: Vec::new(),
@@ -78,7 +77,7 @@ impl World {
             new.partition_epoch = old.partition_epoch + 1;
         }
         self.controller.metadata = new;
-        self.promises.committed(&new);
+        self.invariants.committed(&new);
         self.log(|| format!("committed {new:?}"));
         for node in 0..self.count {
             self.send(CONTROLLER, node, Message::Committed(new));
@@ -129,7 +128,7 @@ impl World {
             return None;
         }
         let compared = if is_on(ClusterMutant::FewLogsCompared) {
-            self.promises.holders()
+            self.invariants.custodians()
         } else {
             Nodes::first(self.count)
         };
@@ -188,7 +187,7 @@ impl World {
         }
         controller.directories[node] = registration.directory;
         controller.incarnations[node] = registration.incarnation;
-        controller.heard_at[node] = now;
+        controller.last_heartbeat[node] = now;
         if !is_on(ClusterMutant::OldLogEndsCompared) {
             controller.logs[node] = None;
         }
@@ -197,7 +196,7 @@ impl World {
         metadata.broker_epochs[node] = controller.broker_epoch;
         metadata.alive = metadata.alive.with(node);
         let is_replaced = has_new_directory && !is_on(ClusterMutant::BlankDiskKeepsPlace);
-        let lost = if is_replaced || !registration.keeps_place {
+        let lost = if is_replaced || !registration.is_intact {
             Nodes::one(node)
         } else {
             Nodes::NONE
@@ -219,7 +218,7 @@ impl World {
             let message = Message::StaleBrokerEpoch { broker_epoch };
             return self.send(CONTROLLER, node, message);
         }
-        self.controller.heard_at[node] = self.now_ms;
+        self.controller.last_heartbeat[node] = self.now_ms;
         if leader_epoch == Some(old.leader_epoch) {
             self.controller.logs[node] = Some(log);
         }
@@ -257,7 +256,7 @@ impl World {
             self.joined(in_sync.without(now.in_sync));
             self.commit(in_sync, Nodes::NONE, false);
             if !self.is_os() {
-                self.promises.end_if_broken();
+                self.invariants.end_if_broken();
             }
         } else {
             // Increment the partition epoch, so that the leader sees the rejected proposal as
@@ -270,7 +269,7 @@ impl World {
     /// Fences the brokers whose heartbeats have timed out.
     pub(crate) fn fence(&mut self) {
         for node in self.controller.metadata.alive.iter() {
-            if self.now_ms - self.controller.heard_at[node] > self.controller.fencing_ms {
+            if self.now_ms - self.controller.last_heartbeat[node] > self.controller.fencing_ms {
                 let silent = Nodes::one(node);
                 let metadata = &mut self.controller.metadata;
                 metadata.alive = metadata.alive.without(silent);

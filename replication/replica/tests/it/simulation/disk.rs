@@ -6,11 +6,11 @@
 use replica::{EpochEnd, LogMarks, Step};
 use types::{LeaderEpoch, Offset};
 
-pub(crate) fn offset(place: usize) -> Offset {
-    Offset::new(i64::try_from(place).unwrap()).unwrap()
+pub(crate) fn offset(index: usize) -> Offset {
+    Offset::new(i64::try_from(index).unwrap()).unwrap()
 }
 
-pub(crate) fn place(offset: Offset) -> usize {
+pub(crate) fn to_index(offset: Offset) -> usize {
     usize::try_from(offset.get()).unwrap()
 }
 
@@ -48,7 +48,7 @@ impl Log {
 
     /// Returns the records in `from..to`, clamped to the log's range.
     pub(crate) fn range(&self, from: usize, to: usize) -> &[Record] {
-        let at = |place: usize| place.clamp(self.start, self.end()) - self.start;
+        let at = |index: usize| index.clamp(self.start, self.end()) - self.start;
         &self.records[at(from)..at(to.max(from))]
     }
 
@@ -96,26 +96,28 @@ impl Log {
         }
     }
 
-    pub(crate) fn epoch_end(&self, asked: LeaderEpoch) -> Option<EpochEnd> {
-        let above = self.epochs.partition_point(|&(epoch, _)| epoch <= asked);
+    pub(crate) fn epoch_end(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
+        let above = self
+            .epochs
+            .partition_point(|&(epoch, _)| epoch <= requested);
         let epoch = above.checked_sub(1).map(|at| self.epochs[at].0);
         let next = self.epochs.get(above).map(|&(_, start)| start);
-        if next.is_none() && epoch != Some(asked) {
+        if next.is_none() && epoch != Some(requested) {
             return None;
         }
         Some(EpochEnd {
-            epoch: epoch.unwrap_or(asked),
+            epoch: epoch.unwrap_or(requested),
             end: offset(next.unwrap_or_else(|| self.end())),
         })
     }
 
-    pub(crate) fn marks(&self, promised_end: usize) -> LogMarks {
+    pub(crate) fn marks(&self, persisted_end: usize) -> LogMarks {
         let has_record = |&&(_, start): &&(LeaderEpoch, usize)| start < self.end();
         let with_record = self.epochs.iter().rev().find(has_record);
         LogMarks {
             start: offset(self.start),
             end: offset(self.end()),
-            promised_end: offset(promised_end),
+            persisted_end: offset(persisted_end),
             record_epoch: with_record.map(|&(epoch, _)| epoch),
             reached_epoch: self.epochs.last().map(|&(epoch, _)| epoch),
             tombstones_removed_to: Offset::ZERO,
@@ -127,8 +129,8 @@ impl Log {
 pub(crate) fn entry_of(step: Step) -> Option<Entry> {
     match step {
         Step::Append => None,
-        Step::Truncate { to, .. } => Some(Entry::Truncate(place(to))),
-        Step::Restart { at, .. } => Some(Entry::Restart(place(at))),
+        Step::Truncate { to, .. } => Some(Entry::Truncate(to_index(to))),
+        Step::Restart { at, .. } => Some(Entry::Restart(to_index(at))),
     }
 }
 

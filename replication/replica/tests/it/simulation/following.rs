@@ -1,9 +1,9 @@
 //! The follower side of a simulated broker, which sends fetches and executes steps.
 
-use replica::{Answer, Fetch, Relation, Step};
+use replica::{Fetch, FetchResponse, Relation, Step};
 
-use crate::simulation::disk::{Entry, Record, entry_of, offset, place};
-use crate::simulation::messages::{Asked, Event, Message, index};
+use crate::simulation::disk::{Entry, Record, entry_of, offset, to_index};
+use crate::simulation::messages::{Event, Message, SentFetch, index};
 use crate::simulation::process::Role;
 use crate::simulation::world::World;
 
@@ -11,7 +11,7 @@ impl World {
     pub(crate) fn drive_follower(&mut self, node: usize) {
         self.inherit(node);
         let now = self.now();
-        let life = self.nodes[node].life;
+        let generation = self.nodes[node].generation;
         let process = &mut self.nodes[node].process;
         let broker = process.metadata.map(|metadata| metadata.broker(node));
         let Role::Follower(follower) = &mut process.role else {
@@ -23,7 +23,11 @@ impl World {
             self.send(
                 node,
                 index(leader),
-                Message::Fetch(Asked { by, life, fetch }),
+                Message::Fetch(SentFetch {
+                    by,
+                    generation,
+                    fetch,
+                }),
             );
         }
     }
@@ -34,17 +38,17 @@ impl World {
         let Role::Follower(follower) = &process.role else {
             return;
         };
-        let inheritance = follower.inheritance();
-        let start = place(inheritance.log_start);
+        let inherited_state = follower.inherited_state();
+        let start = to_index(inherited_state.log_start);
         let deletes = start > process.log.start;
         if deletes {
             self.write(node, Entry::DeleteTo(start));
         }
-        if let Some(begun) = inheritance.epoch {
-            self.write(node, Entry::Epoch(begun.epoch, place(begun.start)));
+        if let Some(begun) = inherited_state.epoch {
+            self.write(node, Entry::Epoch(begun.epoch, to_index(begun.start)));
         }
-        if deletes || inheritance.epoch.is_some() {
-            self.moved(node);
+        if deletes || inherited_state.epoch.is_some() {
+            self.update_log(node);
         }
     }
 
@@ -52,7 +56,7 @@ impl World {
         &mut self,
         node: usize,
         fetch: &Fetch,
-        answer: &Answer,
+        response: &FetchResponse,
         records: &[Record],
     ) {
         let now = self.now();
@@ -60,8 +64,8 @@ impl World {
         let Role::Follower(follower) = &mut process.role else {
             return;
         };
-        let leader = &answer.leader;
-        let step = match answer.relation {
+        let leader = &response.leader;
+        let step = match response.relation {
             Relation::Matches => {
                 if fetch.leader_epoch == follower.epoch() {
                     process.matched_epoch = fetch.leader_epoch;
@@ -75,7 +79,7 @@ impl World {
                 let step = follower.diverged(fetch, leader, theirs, ours, now);
                 step.unwrap_or_else(|halted| panic!("halted: {halted}"))
             }
-            Relation::StartsLater => follower.outrun(fetch, leader, now),
+            Relation::StartsLater => follower.out_of_range(fetch, leader, now),
         };
         match step {
             None => {}
@@ -83,14 +87,14 @@ impl World {
                 for &record in records {
                     self.write(node, Entry::Append(record));
                 }
-                self.carried_out(node);
+                self.step_completed(node);
             }
             Some(_) => {
                 let it = &mut self.nodes[node];
                 it.process.step = step;
-                let (life, slow_ms) = (it.life, it.slow_ms);
-                let delay = self.chance.between(1, 4) + slow_ms;
-                self.after(delay, Event::Reshaped { node, life });
+                let (generation, slow_ms) = (it.generation, it.slow_ms);
+                let delay = self.rng.between(1, 4) + slow_ms;
+                self.after(delay, Event::Truncated { node, generation });
             }
         }
         self.drive(node);
@@ -99,24 +103,24 @@ impl World {
     pub(crate) fn on_fetch_refused(&mut self, node: usize, fetch: &Fetch) {
         let now = self.now();
         if let Role::Follower(follower) = &mut self.nodes[node].process.role {
-            follower.refused(fetch, now);
+            follower.fetch_failed(fetch, now);
             self.drive(node);
         }
     }
 
-    fn carried_out(&mut self, node: usize) {
+    fn step_completed(&mut self, node: usize) {
         let (now, marks) = (self.now(), self.marks(node));
         if let Role::Follower(follower) = &mut self.nodes[node].process.role {
-            follower.carried_out(marks, now);
+            follower.step_completed(marks, now);
         }
     }
 
     /// Completes a truncation or restart, which also syncs all earlier writes.
-    pub(crate) fn on_reshaped(&mut self, node: usize) {
+    pub(crate) fn on_truncated(&mut self, node: usize) {
         let it = &mut self.nodes[node];
         if it.paused_until > self.now_ms {
-            let (life, delay) = (it.life, it.paused_until - self.now_ms);
-            return self.after(delay, Event::Reshaped { node, life });
+            let (generation, delay) = (it.generation, it.paused_until - self.now_ms);
+            return self.after(delay, Event::Truncated { node, generation });
         }
         let entry = it.process.step.take().and_then(entry_of);
         self.write(node, entry.unwrap());
@@ -124,10 +128,10 @@ impl World {
         it.disk.sync(it.disk.entry_count());
         it.process.truncations += 1;
         it.process.synced_end = it.process.log.end();
-        self.carried_out(node);
+        self.step_completed(node);
         let process = &mut self.nodes[node].process;
-        process.shown = process.shown.min(place(process.high_watermark()));
-        self.settle(node);
+        process.visible = process.visible.min(to_index(process.high_watermark()));
+        self.update_role(node);
         self.drive(node);
     }
 }

@@ -1,16 +1,16 @@
 //! The leader side of a simulated broker, which serves produce and fetch requests.
 
-use replica::{Acknowledgement, Answer, Relation};
+use replica::{Acknowledgement, FetchResponse, Relation};
 
-use crate::simulation::disk::{Entry, Record, offset, place};
-use crate::simulation::messages::{Asked, Message, index};
+use crate::simulation::disk::{Entry, Record, offset, to_index};
+use crate::simulation::messages::{Message, SentFetch, index};
 use crate::simulation::process::{Parked, Role};
 use crate::simulation::world::{CLIENT, CONTROLLER, World};
 
 /// The time for which a leader delays a fetch when it has nothing new to send.
 const FETCH_WAIT_MS: u64 = 60;
 /// The maximum number of records in a response.
-const ANSWER_RECORDS_MAX: usize = 64;
+const RESPONSE_RECORDS_MAX: usize = 64;
 
 impl World {
     pub(crate) fn drive_leader(&mut self, node: usize) {
@@ -23,60 +23,63 @@ impl World {
             self.send(node, CONTROLLER, Message::Alter(proposal));
         }
         for follower in 0..self.count {
-            self.answer_parked(node, follower);
+            self.complete_parked(node, follower);
         }
     }
 
     /// Completes a parked fetch if there are new records, the leader's marks have changed, or it
     /// has timed out.
-    fn answer_parked(&mut self, node: usize, follower: usize) {
+    fn complete_parked(&mut self, node: usize, follower: usize) {
         let process = &mut self.nodes[node].process;
         let (Some(parked), Role::Leader(leader)) = (process.parked[follower], &process.role) else {
             return;
         };
         let marks = leader.marks();
-        let from = place(parked.asked.fetch.offset);
-        let has_news = process.told[follower] != Some(marks) || from < process.log.end();
+        let from = to_index(parked.sent.fetch.offset);
+        let has_news = process.sent_marks[follower] != Some(marks) || from < process.log.end();
         if has_news || parked.until <= self.now_ms {
             process.parked[follower] = None;
-            process.told[follower] = Some(marks);
-            let records = process.log.range(from, from + ANSWER_RECORDS_MAX).to_vec();
-            self.answer(node, parked.asked, Relation::Matches, records);
+            process.sent_marks[follower] = Some(marks);
+            let records = process
+                .log
+                .range(from, from + RESPONSE_RECORDS_MAX)
+                .to_vec();
+            self.respond(node, parked.sent, Relation::Matches, records);
         }
     }
 
-    fn answer(&mut self, node: usize, asked: Asked, relation: Relation, records: Vec<Record>) {
+    fn respond(&mut self, node: usize, sent: SentFetch, relation: Relation, records: Vec<Record>) {
         let Role::Leader(leader) = &self.nodes[node].process.role else {
             return;
         };
         let leader = leader.marks();
         let message = Message::Fetched {
-            asked,
-            answer: Answer { relation, leader },
+            sent,
+            response: FetchResponse { relation, leader },
             records,
         };
-        self.send(node, index(asked.by.node), message);
+        self.send(node, index(sent.by.node), message);
     }
 
-    pub(crate) fn on_fetch(&mut self, node: usize, asked: Asked) {
+    pub(crate) fn on_fetch(&mut self, node: usize, sent: SentFetch) {
         let now = self.now();
         let until = self.now_ms + FETCH_WAIT_MS;
-        let (fetch, follower) = (&asked.fetch, index(asked.by.node));
+        let (fetch, follower) = (&sent.fetch, index(sent.by.node));
         let process = &mut self.nodes[node].process;
         let Role::Leader(leader) = &mut process.role else {
-            return self.send(node, follower, Message::FetchRefused(asked));
+            return self.send(node, follower, Message::FetchRefused(sent));
         };
         let known = fetch
             .last_epoch
             .and_then(|epoch| process.log.epoch_end(epoch));
-        match leader.fetched(asked.by, fetch, known, now) {
-            Err(_) => self.send(node, follower, Message::FetchRefused(asked)),
+        match leader.fetched(sent.by, fetch, known, now) {
+            Err(_) => self.send(node, follower, Message::FetchRefused(sent)),
             Ok(Relation::Matches) => {
                 if fetch.wants_records {
-                    process.parked[follower] = Some(Parked { asked, until });
+                    process.parked[follower] = Some(Parked { sent, until });
                 }
             }
-            Ok(relation) => self.answer(node, asked, relation, Vec::new()),
+            Ok(relation) => self.respond(node, sent, relation, Vec::new()),
         }
         self.drive(node);
     }
@@ -92,7 +95,7 @@ impl World {
         let epoch = leader.epoch();
         process.produces.push((process.log.end() + 1, value));
         self.write(node, Entry::Append(Record { value, epoch }));
-        self.moved(node);
+        self.update_log(node);
         self.drive(node);
     }
 
@@ -117,14 +120,14 @@ impl World {
     /// Deletes a random prefix of the committed records if `node` is the leader.
     pub(crate) fn delete_records(&mut self, node: usize) {
         let process = &self.nodes[node].process;
-        let (start, high_watermark) = (process.log.start, place(process.high_watermark()));
+        let (start, high_watermark) = (process.log.start, to_index(process.high_watermark()));
         if !process.is_leader() || start >= high_watermark {
             return;
         }
-        let to = start + self.chance.below(high_watermark - start);
-        self.promises.deleted(to);
+        let to = start + self.rng.below(high_watermark - start);
+        self.invariants.deleted(to);
         self.write(node, Entry::DeleteTo(to));
-        self.moved(node);
+        self.update_log(node);
         self.drive(node);
     }
 }

@@ -1,13 +1,12 @@
 //! The simulation's network messages, events and node sets.
 
 use replica::{
-    Answer, Broker, BrokerEpoch, Durability, Fetch, LogPosition, Partition, PartitionEpoch,
+    Broker, BrokerEpoch, Durability, Fetch, FetchResponse, LogPosition, Partition, PartitionEpoch,
     Proposal, Replica,
 };
 use types::{LeaderEpoch, NodeId};
 
 use crate::simulation::disk::Record;
-use crate::simulation::nodes::{NODES_MAX, Nodes};
 
 /// The committed state of the partition. Brokers ignore any version that is not newer than theirs.
 #[derive(Clone, Copy, Debug)]
@@ -75,15 +74,15 @@ pub(crate) struct Registration {
     pub(crate) incarnation: u64,
     /// The broker epoch that this registration supersedes.
     pub(crate) replaces: i64,
-    pub(crate) keeps_place: bool,
+    pub(crate) is_intact: bool,
 }
 
 /// A fetch and its sender. As on a real connection, only the sending process can receive the
 /// response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct SentFetch {
     pub(crate) by: Broker,
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     pub(crate) fetch: Fetch,
 }
 
@@ -95,13 +94,13 @@ pub(crate) enum Message {
     Produced {
         value: u64,
     },
-    Fetch(Asked),
+    Fetch(SentFetch),
     Fetched {
-        asked: Asked,
-        answer: Answer,
+        sent: SentFetch,
+        response: FetchResponse,
         records: Vec<Record>,
     },
-    FetchRefused(Asked),
+    FetchRefused(SentFetch),
     Register(Registration),
     RegisterRefused {
         refused: Registration,
@@ -132,30 +131,30 @@ pub(crate) enum Event {
     /// A broker's timer fires.
     Wake {
         node: usize,
-        life: u64,
+        generation: u64,
     },
     /// A broker's journal has synced its first `count` entries. `end` is the log end offset when
     /// the sync began.
     Synced {
         node: usize,
-        life: u64,
+        generation: u64,
         count: usize,
         end: usize,
         truncations: u64,
     },
     /// A truncation or restart has become durable.
-    Reshaped {
+    Truncated {
         node: usize,
-        life: u64,
+        generation: u64,
     },
     Start {
         node: usize,
-        life: u64,
+        generation: u64,
     },
     /// A broker has finished log recovery.
     Recovered {
         node: usize,
-        life: u64,
+        generation: u64,
     },
     /// An operator edits a broker's config file.
     MinimumInFile {
@@ -164,7 +163,57 @@ pub(crate) enum Event {
     },
     Produce,
     Fence,
-    Trouble,
+    InjectedFault,
     RackPowerFails,
     Heal,
+}
+
+/// The maximum number of brokers.
+pub(crate) const NODES_MAX: usize = 5;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Nodes(u8);
+
+impl Nodes {
+    pub(crate) const NONE: Self = Self(0);
+
+    pub(crate) fn first(count: usize) -> Self {
+        (0..count).fold(Self::NONE, Self::with)
+    }
+
+    pub(crate) fn one(node: usize) -> Self {
+        Self::NONE.with(node)
+    }
+
+    pub(crate) fn with(self, node: usize) -> Self {
+        Self(self.0 | 1 << node)
+    }
+
+    pub(crate) fn or(self, others: Self) -> Self {
+        Self(self.0 | others.0)
+    }
+
+    pub(crate) fn and(self, others: Self) -> Self {
+        Self(self.0 & others.0)
+    }
+
+    pub(crate) fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0)
+    }
+
+    pub(crate) fn has(self, node: usize) -> bool {
+        self.0 >> node & 1 == 1
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn count(self) -> usize {
+        usize::try_from(self.0.count_ones()).unwrap()
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
+        (0..NODES_MAX).filter(move |&node| self.has(node))
+    }
 }

@@ -13,12 +13,11 @@ mod controller;
 mod disk;
 mod faults;
 mod following;
+mod invariants;
 mod leading;
 mod messages;
 #[cfg(feature = "mutants")]
 mod mutants;
-mod nodes;
 mod process;
-mod promises;
 mod registration;
 mod world;

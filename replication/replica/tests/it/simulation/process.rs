@@ -4,8 +4,7 @@ use replica::{Follower, Leader, LeaderMarks, Shutdown, Step};
 use types::{LeaderEpoch, Monotonic, Offset};
 
 use crate::simulation::disk::{Log, offset};
-use crate::simulation::messages::{Asked, Metadata};
-use crate::simulation::nodes::NODES_MAX;
+use crate::simulation::messages::{Metadata, NODES_MAX, SentFetch};
 
 #[derive(Default)]
 pub(crate) enum Role {
@@ -19,7 +18,7 @@ pub(crate) enum Role {
 /// A fetch that is waiting for new data.
 #[derive(Clone, Copy)]
 pub(crate) struct Parked {
-    pub(crate) asked: Asked,
+    pub(crate) sent: SentFetch,
     pub(crate) until: u64,
 }
 
@@ -39,14 +38,14 @@ pub(crate) struct Process {
     /// The step in progress. Role changes wait until it completes.
     pub(crate) step: Option<Step>,
     /// The high watermark last exposed to consumers.
-    pub(crate) shown: usize,
+    pub(crate) visible: usize,
     /// The latest epoch in which this replica was the leader or its log matched the leader's.
     pub(crate) matched_epoch: LeaderEpoch,
     /// The end offset and value of each unacknowledged produce request.
     pub(crate) produces: Vec<(usize, u64)>,
     pub(crate) parked: [Option<Parked>; NODES_MAX],
     /// The marks last sent to each follower.
-    pub(crate) told: [Option<LeaderMarks>; NODES_MAX],
+    pub(crate) sent_marks: [Option<LeaderMarks>; NODES_MAX],
     pub(crate) heartbeat_at: u64,
     pub(crate) wake_at: u64,
 }
@@ -68,7 +67,7 @@ impl Process {
         };
         Self {
             synced_end: log.end(),
-            shown: log.high_watermark,
+            visible: log.high_watermark,
             log,
             truncations: 0,
             is_syncing: false,
@@ -83,7 +82,7 @@ impl Process {
             matched_epoch: LeaderEpoch::ZERO,
             produces: Vec::new(),
             parked: [None; NODES_MAX],
-            told: [None; NODES_MAX],
+            sent_marks: [None; NODES_MAX],
             heartbeat_at: 0,
             wake_at: u64::MAX,
         }

@@ -1,6 +1,6 @@
 //! Broker startup: log recovery, the check for data loss, and registration.
 
-use replica::{BrokerEpoch, Recovered, Shutdown, keeps_place};
+use replica::{BrokerEpoch, Recovered, Shutdown, check_recovered_log};
 
 use crate::simulation::cluster_mutants::{ClusterMutant, is_on};
 use crate::simulation::disk::offset;
@@ -11,12 +11,12 @@ use crate::simulation::world::{CONTROLLER, World};
 impl World {
     pub(crate) fn start(&mut self, node: usize) {
         let slow_ms = self.nodes[node].slow_ms;
-        let delay = self.chance.between(1, 4) + slow_ms;
+        let delay = self.rng.between(1, 4) + slow_ms;
         let it = &mut self.nodes[node];
         it.disk.incarnation += 1;
         it.is_up = true;
-        let life = it.life;
-        self.after(delay, Event::Recovered { node, life });
+        let generation = it.generation;
+        self.after(delay, Event::Recovered { node, generation });
     }
 
     /// Recovers the log. It is synced first, because data that a crash left in the page cache could
@@ -35,7 +35,7 @@ impl World {
             },
         };
         it.process = Process::recovered(log, shutdown, min_in_file);
-        self.judge(node);
+        self.check_for_loss(node);
         // Update the boot ID only after any loss has been recorded, because the old ID is the
         // evidence.
         let it = &mut self.nodes[node];
@@ -44,7 +44,7 @@ impl World {
     }
 
     /// Returns whether the log is intact, and records a loss on disk if it is not.
-    fn judge(&mut self, node: usize) -> bool {
+    fn check_for_loss(&mut self, node: usize) -> bool {
         let durability = self.durability();
         let it = &mut self.nodes[node];
         let process = &it.process;
@@ -56,19 +56,19 @@ impl World {
             has_unreported_loss: it.disk.has_unreported_loss,
         };
         let replaced = BrokerEpoch(process.replaces);
-        let verdict = keeps_place(process.shutdown, replaced, Some(&recovered));
+        let verdict = check_recovered_log(process.shutdown, replaced, Some(&recovered));
         it.disk.has_unreported_loss |= verdict.is_err();
         verdict.is_ok()
     }
 
     pub(crate) fn register_node(&mut self, node: usize) {
-        let keeps_place = self.judge(node);
+        let is_intact = self.check_for_loss(node);
         let it = &self.nodes[node];
         let registration = Registration {
             directory: it.disk.directory,
             incarnation: it.disk.incarnation,
             replaces: it.process.replaces,
-            keeps_place,
+            is_intact,
         };
         self.send(node, CONTROLLER, Message::Register(registration));
     }
@@ -99,6 +99,6 @@ impl World {
         let it = &mut self.nodes[node];
         it.process.broker_epoch = Some(metadata.broker_epochs[node]);
         it.disk.has_unreported_loss = false;
-        self.learn(node, metadata);
+        self.apply_metadata(node, metadata);
     }
 }

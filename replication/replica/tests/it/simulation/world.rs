@@ -4,24 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use replica::Durability;
+use rng::Rng;
 use types::Monotonic;
 
 use crate::simulation::controller::Controller;
 use crate::simulation::disk::Disk;
-use crate::simulation::messages::{Event, Message};
-use crate::simulation::nodes::{NODES_MAX, Nodes};
+use crate::simulation::invariants::Invariants;
+use crate::simulation::messages::{Event, Message, NODES_MAX, Nodes};
 use crate::simulation::process::Process;
-use crate::simulation::promises::Promises;
-use chance::Chance;
 
 pub(crate) const CONTROLLER: usize = NODES_MAX;
 pub(crate) const CLIENT: usize = NODES_MAX + 1;
 const HOSTS: usize = NODES_MAX + 2;
 
 /// The length of the fault injection phase.
-pub(crate) const TROUBLE_MS: u64 = 20_000;
+pub(crate) const FAULTS_MS: u64 = 20_000;
 /// The time allowed for the cluster to recover after the faults end.
-const HEALING_MS: u64 = 10_000;
+const RECOVERY_MS: u64 = 10_000;
 
 /// The parameters of a run other than its seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +33,11 @@ pub(crate) struct Kind {
 pub(crate) struct Node {
     pub(crate) disk: Disk,
     /// A disk that was removed and may be put back.
-    pub(crate) shelf: Option<Disk>,
+    pub(crate) spare_disk: Option<Disk>,
     pub(crate) process: Process,
     pub(crate) is_up: bool,
     /// Incremented when a process exits, so that its remaining events are ignored.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     /// Incremented on each reboot.
     pub(crate) boot: u64,
     pub(crate) paused_until: u64,
@@ -47,7 +46,7 @@ pub(crate) struct Node {
 }
 
 /// The fault rates of one run.
-pub(crate) struct Weather {
+pub(crate) struct FaultProfile {
     pub(crate) loss_permille: u64,
     repeat_permille: u64,
     delay_ms: u64,
@@ -59,16 +58,16 @@ pub(crate) struct Weather {
     pub(crate) is_harsh: bool,
 }
 
-impl Weather {
-    fn draw(chance: &mut Chance) -> Self {
-        let loses = chance.permille(500);
+impl FaultProfile {
+    fn draw(rng: &mut Rng) -> Self {
+        let loses = rng.permille(500);
         Self {
-            loss_permille: if loses { chance.between(0, 100) } else { 0 },
-            repeat_permille: chance.between(0, 200),
-            delay_ms: chance.between(1, 15),
-            late_permille: [3, 3, 30, 100][chance.below(4)],
-            calm_ms: [300, 700, 1_500, 1_500][chance.below(4)],
-            is_harsh: chance.permille(500),
+            loss_permille: if loses { rng.between(0, 100) } else { 0 },
+            repeat_permille: rng.between(0, 200),
+            delay_ms: rng.between(1, 15),
+            late_permille: [3, 3, 30, 100][rng.below(4)],
+            calm_ms: [300, 700, 1_500, 1_500][rng.below(4)],
+            is_harsh: rng.permille(500),
         }
     }
 }
@@ -77,13 +76,13 @@ pub(crate) struct World {
     kind: Kind,
     pub(crate) count: usize,
     pub(crate) now_ms: u64,
-    pub(crate) chance: Chance,
-    pub(crate) weather: Weather,
+    pub(crate) rng: Rng,
+    pub(crate) profile: FaultProfile,
     pub(crate) nodes: Vec<Node>,
     pub(crate) controller: Controller,
-    pub(crate) promises: Promises,
+    pub(crate) invariants: Invariants,
     /// Whether messages are dropped, indexed by sender and then receiver.
-    pub(crate) is_cut: [[bool; HOSTS]; HOSTS],
+    pub(crate) is_blocked: [[bool; HOSTS]; HOSTS],
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
     /// The number of records that clients have sent.
@@ -92,26 +91,26 @@ pub(crate) struct World {
     is_served: bool,
     pub(crate) acknowledged: u64,
     /// The trace of the run, if tracing is enabled.
-    story: Option<Vec<String>>,
+    trace: Option<Vec<String>>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, kind: Kind, is_told: bool) -> Self {
-        let mut chance = Chance::new(seed);
-        let weather = Weather::draw(&mut chance);
+    pub(crate) fn new(seed: u64, kind: Kind, is_traced: bool) -> Self {
+        let mut rng = Rng::new(seed);
+        let profile = FaultProfile::draw(&mut rng);
         let count = kind.replicas;
-        let controller = Controller::new(count, chance.between(350, 1_500));
-        let slow_ms = if chance.permille(300) {
-            chance.between(5, 200)
+        let controller = Controller::new(count, rng.between(350, 1_500));
+        let slow_ms = if rng.permille(300) {
+            rng.between(5, 200)
         } else {
             0
         };
         let node = |index| Node {
             disk: Disk::blank(controller.directories[index], 1),
-            shelf: None,
+            spare_disk: None,
             process: Process::default(),
             is_up: false,
-            life: 0,
+            generation: 0,
             boot: 1,
             paused_until: 0,
             slow_ms,
@@ -120,38 +119,38 @@ impl World {
             kind,
             count,
             now_ms: 0,
-            chance,
-            weather,
+            rng,
+            profile,
             nodes: (0..count).map(node).collect(),
             controller,
-            promises: Promises::new(count),
-            is_cut: [[false; HOSTS]; HOSTS],
+            invariants: Invariants::new(count),
+            is_blocked: [[false; HOSTS]; HOSTS],
             events: BTreeMap::new(),
             event_count: 0,
             produced: 0,
             produced_before_healing: u64::MAX,
             is_served: false,
             acknowledged: 0,
-            story: is_told.then(Vec::new),
+            trace: is_traced.then(Vec::new),
         }
     }
 
     /// Injects faults and then lets the cluster recover. Panics if an invariant is violated.
-    pub(crate) fn live(&mut self) {
+    pub(crate) fn run(&mut self) {
         for node in 0..self.count {
             self.start(node);
         }
         self.after(1, Event::Produce);
         self.after(25, Event::Fence);
-        self.after(500, Event::Trouble);
-        self.after(TROUBLE_MS, Event::Heal);
+        self.after(500, Event::InjectedFault);
+        self.after(FAULTS_MS, Event::Heal);
         while let Some(((at, _), event)) = self.events.pop_first() {
-            if at > TROUBLE_MS + HEALING_MS {
+            if at > FAULTS_MS + RECOVERY_MS {
                 break;
             }
             self.now_ms = at;
-            self.happen(event);
-            if self.promises.is_over() {
+            self.handle(event);
+            if self.invariants.is_over() {
                 return;
             }
         }
@@ -159,7 +158,7 @@ impl World {
             self.is_served,
             "offline: nothing was acknowledged after healing"
         );
-        self.check_that_all_is_whole();
+        self.check_recovered();
     }
 
     pub(crate) fn now(&self) -> Monotonic {
@@ -181,57 +180,65 @@ impl World {
     }
 
     pub(crate) fn pick(&mut self, nodes: Nodes) -> usize {
-        let index = self.chance.below(nodes.count());
+        let index = self.rng.below(nodes.count());
         nodes.iter().nth(index).unwrap()
     }
 
     pub(crate) fn log(&mut self, line: impl Fn() -> String) {
-        if let Some(story) = &mut self.story {
-            story.push(format!("{:>6} {}", self.now_ms, line()));
+        if let Some(trace) = &mut self.trace {
+            trace.push(format!("{:>6} {}", self.now_ms, line()));
         }
     }
 
     /// Returns the last lines of the trace.
-    pub(crate) fn story(&self) -> String {
-        let lines = self.story.iter().flatten();
-        let skipped = lines.clone().count().saturating_sub(STORY_LINES);
+    pub(crate) fn trace(&self) -> String {
+        let lines = self.trace.iter().flatten();
+        let skipped = lines.clone().count().saturating_sub(TRACE_LINES);
         lines.skip(skipped).cloned().collect::<Vec<_>>().join("\n")
     }
 
     pub(crate) fn send(&mut self, from: usize, to: usize, message: Message) {
-        if self.is_cut[from][to] || self.chance.permille(self.weather.loss_permille) {
+        if self.is_blocked[from][to] || self.rng.permille(self.profile.loss_permille) {
             return;
         }
-        let is_repeated = self.chance.permille(self.weather.repeat_permille);
+        let is_repeated = self.rng.permille(self.profile.repeat_permille);
         let message = Box::new(message);
         let copy = is_repeated.then(|| message.clone());
         for message in copy.into_iter().chain([message]) {
-            let mut delay = self.chance.between(1, 1 + self.weather.delay_ms);
-            if self.chance.permille(20) {
-                delay += self.chance.between(0, 400);
+            let mut delay = self.rng.between(1, 1 + self.profile.delay_ms);
+            if self.rng.permille(20) {
+                delay += self.rng.between(0, 400);
             }
-            if self.chance.permille(self.weather.late_permille) {
-                delay += self.chance.between(0, 4_000);
+            if self.rng.permille(self.profile.late_permille) {
+                delay += self.rng.between(0, 4_000);
             }
             self.after(delay, Event::Deliver { from, to, message });
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Deliver { from, to, message } => self.deliver(from, to, message),
-            Event::Wake { node, life } if self.lives(node, life) => self.wake(node),
-            Event::Synced { node, life, .. } if self.lives(node, life) => self.on_synced(event),
-            Event::Reshaped { node, life } if self.lives(node, life) => self.on_reshaped(node),
-            Event::Recovered { node, life } if self.lives(node, life) => self.recover(node),
-            Event::Start { node, life } => {
-                if self.nodes[node].life == life && !self.nodes[node].is_up {
+            Event::Wake { node, generation } if self.is_running(node, generation) => {
+                self.wake(node)
+            }
+            Event::Synced {
+                node, generation, ..
+            } if self.is_running(node, generation) => self.on_synced(event),
+            Event::Truncated { node, generation } if self.is_running(node, generation) => {
+                self.on_truncated(node)
+            }
+            Event::Recovered { node, generation } if self.is_running(node, generation) => {
+                self.recover(node)
+            }
+            Event::Start { node, generation } => {
+                if self.nodes[node].generation == generation && !self.nodes[node].is_up {
                     self.start(node);
                 }
             }
             Event::Wake { .. }
             | Event::Synced { .. }
-            | Event::Reshaped { .. }
+            | Event::Truncated { .. }
             | Event::Recovered { .. } => {}
             Event::MinimumInFile { node, min_isr } => {
                 self.nodes[node].process.min_in_file = min_isr;
@@ -241,15 +248,15 @@ impl World {
                 self.fence();
                 self.after(25, Event::Fence);
             }
-            Event::Trouble => {
-                if self.now_ms < TROUBLE_MS {
-                    self.trouble();
-                    let calm = self.chance.between(20, self.weather.calm_ms);
-                    self.after(calm, Event::Trouble);
+            Event::InjectedFault => {
+                if self.now_ms < FAULTS_MS {
+                    self.inject_fault();
+                    let calm = self.rng.between(20, self.profile.calm_ms);
+                    self.after(calm, Event::InjectedFault);
                 }
             }
             Event::RackPowerFails => {
-                if self.now_ms < TROUBLE_MS {
+                if self.now_ms < FAULTS_MS {
                     self.crash_rack(true);
                 }
             }
@@ -260,8 +267,8 @@ impl World {
         }
     }
 
-    fn lives(&self, node: usize, life: u64) -> bool {
-        self.nodes[node].life == life && self.nodes[node].is_up
+    fn is_running(&self, node: usize, generation: u64) -> bool {
+        self.nodes[node].generation == generation && self.nodes[node].is_up
     }
 
     /// Delivers a message, or postpones it if the receiver is paused.
@@ -270,7 +277,7 @@ impl World {
             return self.on_produced(&message);
         }
         if to == CONTROLLER {
-            return self.ask_controller(from, *message);
+            return self.deliver_to_controller(from, *message);
         }
         let node = &self.nodes[to];
         if !node.is_up {
@@ -280,18 +287,20 @@ impl World {
             let delay = node.paused_until - self.now_ms;
             return self.after(delay, Event::Deliver { from, to, message });
         }
-        let life = node.life;
+        let generation = node.generation;
         self.log(|| format!("{from} to {to}: {message:?}"));
         match *message {
             Message::Produce { value } => self.on_produce(to, value),
-            Message::Fetch(asked) => self.on_fetch(to, asked),
+            Message::Fetch(sent) => self.on_fetch(to, sent),
             Message::Fetched {
-                asked,
-                answer,
+                sent,
+                response,
                 records,
-            } if asked.life == life => self.on_fetched(to, &asked.fetch, &answer, &records),
-            Message::FetchRefused(asked) if asked.life == life => {
-                self.on_fetch_refused(to, &asked.fetch);
+            } if sent.generation == generation => {
+                self.on_fetched(to, &sent.fetch, &response, &records)
+            }
+            Message::FetchRefused(sent) if sent.generation == generation => {
+                self.on_fetch_refused(to, &sent.fetch);
             }
             Message::Fetched { .. } | Message::FetchRefused(_) => {}
             Message::RegisterRefused { refused, current } => {
@@ -305,12 +314,12 @@ impl World {
                     self.stop(to, 10);
                 }
             }
-            Message::Committed(metadata) => self.learn(to, metadata),
+            Message::Committed(metadata) => self.apply_metadata(to, metadata),
             other => panic!("{other:?} is not for a broker"),
         }
     }
 
-    fn ask_controller(&mut self, from: usize, message: Message) {
+    fn deliver_to_controller(&mut self, from: usize, message: Message) {
         match message {
             Message::Register(registration) => self.on_register(from, registration),
             Message::Heartbeat {
@@ -327,15 +336,15 @@ impl World {
     fn produce(&mut self) {
         self.produced += 1;
         let value = self.produced;
-        let to = if self.chance.permille(150) {
-            Some(self.chance.below(self.count))
+        let to = if self.rng.permille(150) {
+            Some(self.rng.below(self.count))
         } else {
             self.controller.metadata.leader
         };
         if let Some(to) = to {
             self.send(CLIENT, to, Message::Produce { value });
         }
-        let pause = self.chance.between(4, 30);
+        let pause = self.rng.between(4, 30);
         self.after(pause, Event::Produce);
     }
 
@@ -349,4 +358,4 @@ impl World {
 }
 
 /// The number of trace lines to print for a failed run.
-const STORY_LINES: usize = 300;
+const TRACE_LINES: usize = 300;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator::{
-    Action, AppendFailure, Claim, Coordinator, GroupId, GroupState, Now, OffsetDelete, Record,
-    RecordBytes, Request, Response, Settings, Ticket, Token,
+    Action, AppendFailure, AppendId, Claim, Coordinator, GroupId, GroupState, Now, OffsetDelete,
+    Record, RecordBytes, Request, RequestId, Response, Settings,
 };
 use types::{Monotonic, TimestampMs};
 
 use crate::log::{Log, finish_load};
+use crate::simulation::invariants::Invariants;
 use crate::simulation::member::{Member, PARTITIONS, REBALANCE_MS, SESSION_MS, Stage};
-use crate::simulation::promises::Promises;
-use crate::support::{commit, nobody, partition, topic};
-use chance::Chance;
+use crate::support::{commit, non_member, partition, topic};
+use rng::Rng;
 
 pub(crate) const RETENTION_MS: u64 = 60_000;
 /// The number of groups with members.
@@ -21,18 +21,18 @@ const GROUPS: usize = 2;
 /// The index of an additional group that has no members and accepts commits from anyone.
 const SIMPLE: usize = GROUPS;
 /// The length of the fault injection phase.
-const TROUBLE_MS: u64 = 300_000;
+const FAULTS_MS: u64 = 300_000;
 /// The time allowed for members to get all partitions assigned after the faults end.
-const HEALING_MS: u64 = 3 * (SESSION_MS + REBALANCE_MS);
+const RECOVERY_MS: u64 = 3 * (SESSION_MS + REBALANCE_MS);
 
 enum Event {
     /// A request arrives at the coordinator.
-    Arrive(Box<Sent>),
+    Arrive(Box<InFlight>),
     /// A response arrives at a member.
-    Answer {
+    Response {
         member: usize,
         process: u64,
-        asked: u64,
+        request_number: u64,
         response: Response,
     },
     /// A member sends its next request.
@@ -41,15 +41,15 @@ enum Event {
         process: u64,
     },
     /// A member's request times out, and the member retries.
-    GiveUp {
+    Timeout {
         member: usize,
         process: u64,
-        asked: u64,
+        request_number: u64,
     },
     /// An append completes or fails.
     Log {
-        reign: u64,
-        ticket: Ticket,
+        coordinator_epoch: u64,
+        append_id: AppendId,
     },
     /// A member's process starts.
     Start {
@@ -57,12 +57,12 @@ enum Event {
     },
     /// A new coordinator finishes replaying the log.
     Load,
-    Trouble,
+    InjectedFault,
 }
 
 /// A request in flight.
 #[derive(Clone)]
-struct Sent {
+struct InFlight {
     /// The member, process and request number that expect the response. `None` for duplicates and
     /// administrative requests.
     from: Option<(usize, u64, u64)>,
@@ -73,36 +73,36 @@ struct Sent {
     request: Request,
 }
 
-pub(crate) struct Life {
+pub(crate) struct SimRun {
     seed: u64,
-    chance: Chance,
+    rng: Rng,
     now_ms: u64,
-    is_troubled: bool,
+    injects_faults: bool,
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
     settings: Settings,
     /// `None` while the coordinator is down.
     coordinator: Option<Coordinator>,
     /// Incremented each time a coordinator starts.
-    reign: u64,
+    coordinator_epoch: u64,
     log: Log,
-    appends: BTreeMap<Ticket, Vec<RecordBytes>>,
+    appends: BTreeMap<AppendId, Vec<RecordBytes>>,
     log_free_at: u64,
-    waiting: BTreeMap<Token, Sent>,
-    token_count: u64,
+    waiting: BTreeMap<RequestId, InFlight>,
+    request_count: u64,
     stamp: u64,
     members: Vec<Member>,
-    pub(crate) promises: Promises,
+    pub(crate) invariants: Invariants,
     trace: u64,
 }
 
-impl Life {
+impl SimRun {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let mut members = Vec::new();
         for group in 0..GROUPS {
-            for index in 0..chance.between(1, 4) {
-                let is_static = chance.permille(400);
+            for index in 0..rng.between(1, 4) {
+                let is_static = rng.permille(400);
                 let instance = is_static.then(|| format!("static-{group}-{index}"));
                 members.push(Member::new(group, instance));
             }
@@ -114,22 +114,22 @@ impl Life {
         };
         Self {
             seed,
-            chance,
+            rng,
             now_ms: 0,
-            is_troubled: true,
+            injects_faults: true,
             events: BTreeMap::new(),
             event_count: 0,
             settings,
             coordinator: None,
-            reign: 0,
+            coordinator_epoch: 0,
             log: Log::default(),
             appends: BTreeMap::new(),
             log_free_at: 0,
             waiting: BTreeMap::new(),
-            token_count: 0,
+            request_count: 0,
             stamp: 0,
             members,
-            promises: Promises::new(GROUPS + 1),
+            invariants: Invariants::new(GROUPS + 1),
             trace: 0,
         }
     }
@@ -140,22 +140,22 @@ impl Life {
     }
 
     /// Injects faults, lets the groups recover, and finally stops all members.
-    pub(crate) fn live(&mut self) {
+    pub(crate) fn run(&mut self) {
         let seed = self.seed;
         let mut guard = Guard { seed, done: false };
         self.load();
         for member in 0..self.members.len() {
-            let delay = self.chance.between(0, 5_000);
-            self.later(delay, Event::Start { member });
+            let delay = self.rng.between(0, 5_000);
+            self.schedule(delay, Event::Start { member });
         }
-        self.later(1_000, Event::Trouble);
-        self.run_until(TROUBLE_MS);
+        self.schedule(1_000, Event::InjectedFault);
+        self.run_until(FAULTS_MS);
         self.heal();
-        self.run_until(TROUBLE_MS + HEALING_MS);
-        self.check_that_all_is_shared();
-        self.fall_silent();
-        self.run_until(self.now_ms + HEALING_MS);
-        self.check_that_all_is_empty();
+        self.run_until(FAULTS_MS + RECOVERY_MS);
+        self.check_all_assigned();
+        self.crash_all_members();
+        self.run_until(self.now_ms + RECOVERY_MS);
+        self.check_all_empty();
         guard.done = true;
     }
 
@@ -167,7 +167,7 @@ impl Life {
         }
     }
 
-    fn later(&mut self, delay: u64, event: Event) {
+    fn schedule(&mut self, delay: u64, event: Event) {
         self.event_count += 1;
         self.events
             .insert((self.now_ms + delay, self.event_count), event);
@@ -190,73 +190,82 @@ impl Life {
             if deadline <= next_event {
                 let now = self.now();
                 let actions = self.coordinator.as_mut().unwrap().expire(now);
-                self.carry_out(actions);
+                self.execute(actions);
             } else {
                 let (_, event) = self.events.pop_first().unwrap();
-                self.happen(event);
+                self.handle(event);
             }
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive(sent) => self.arrive(*sent),
-            Event::Answer {
+            Event::Response {
                 member,
                 process,
-                asked,
+                request_number,
                 response,
             } => {
-                let there = &mut self.members[member];
-                if there.process == process && there.asked == asked && there.is_waiting {
-                    there.take(response);
-                    if there.stage == Stage::Fenced && !there.is_zombie {
+                let client = &mut self.members[member];
+                if client.process == process
+                    && client.request_number == request_number
+                    && client.is_waiting
+                {
+                    client.on_response(response);
+                    if client.stage == Stage::Fenced && !client.is_zombie {
                         // The member was fenced by one of its own delayed requests, so its operator
                         // restarts it.
-                        self.later(1_000, Event::Start { member });
+                        self.schedule(1_000, Event::Start { member });
                     }
                     self.wake_soon(member);
                 }
             }
             Event::Wake { member, process } => self.wake(member, process),
-            Event::GiveUp {
+            Event::Timeout {
                 member,
                 process,
-                asked,
+                request_number,
             } => {
-                let there = &mut self.members[member];
-                if there.process == process && there.asked == asked && there.is_waiting {
-                    there.is_waiting = false;
+                let client = &mut self.members[member];
+                if client.process == process
+                    && client.request_number == request_number
+                    && client.is_waiting
+                {
+                    client.is_waiting = false;
                     self.wake_soon(member);
                 }
             }
-            Event::Log { reign, ticket } => self.answer_append(reign, ticket),
+            Event::Log {
+                coordinator_epoch,
+                append_id,
+            } => self.complete_append(coordinator_epoch, append_id),
             Event::Start { member } => {
-                let there = &self.members[member];
-                let is_gone = matches!(there.stage, Stage::Down | Stage::Fenced);
-                if is_gone && !there.is_zombie {
+                let client = &self.members[member];
+                let is_gone = matches!(client.stage, Stage::Down | Stage::Fenced);
+                if is_gone && !client.is_zombie {
                     self.members[member].start();
                     self.wake_soon(member);
                 }
             }
             Event::Load => self.load(),
-            Event::Trouble => self.trouble(),
+            Event::InjectedFault => self.inject_fault(),
         }
     }
 
     fn wake_soon(&mut self, member: usize) {
         let process = self.members[member].process;
         let delay = match self.members[member].stage {
-            Stage::Reading => self.chance.between(100, 2_500),
-            _ => self.chance.between(1, 300),
+            Stage::Reading => self.rng.between(100, 2_500),
+            _ => self.rng.between(1, 300),
         };
         // A process may pause for longer than its session timeout without noticing.
-        let pause = if self.is_troubled && self.chance.permille(10) {
-            self.chance.between(1_000, 2 * SESSION_MS)
+        let pause = if self.injects_faults && self.rng.permille(10) {
+            self.rng.between(1_000, 2 * SESSION_MS)
         } else {
             0
         };
-        self.later(delay + pause, Event::Wake { member, process });
+        self.schedule(delay + pause, Event::Wake { member, process });
     }
 
     fn wake(&mut self, member: usize, process: u64) {
@@ -265,119 +274,128 @@ impl Life {
         }
         self.stamp += 1;
         let stamp = self.stamp;
-        let there = &mut self.members[member];
-        let Some(request) = there.next_request(&mut self.chance, stamp) else {
+        let client = &mut self.members[member];
+        let Some(request) = client.next_request(&mut self.rng, stamp) else {
             return;
         };
         let claim = match &request {
             Request::OffsetCommit(commit) => commit.claim.clone(),
-            _ => there.claim(),
+            _ => client.claim(),
         };
-        there.asked += 1;
-        there.is_waiting = true;
-        let (group, asked) = (there.group, there.asked);
-        let sent = Sent {
-            from: Some((member, process, asked)),
+        client.request_number += 1;
+        client.is_waiting = true;
+        let (group, request_number) = (client.group, client.request_number);
+        let sent = InFlight {
+            from: Some((member, process, request_number)),
             group,
             claim,
             at: self.now_ms,
             commit: None,
             request,
         };
-        if self.is_troubled && self.chance.permille(30) {
-            let copy = Sent {
+        if self.injects_faults && self.rng.permille(30) {
+            let copy = InFlight {
                 from: None,
                 ..sent.clone()
             };
             self.send(copy, stamp);
         }
         self.send(sent, stamp);
-        let patience = REBALANCE_MS + 5_000;
-        let give_up = Event::GiveUp {
+        let timeout_ms = REBALANCE_MS + 5_000;
+        let timeout = Event::Timeout {
             member,
             process,
-            asked,
+            request_number,
         };
-        self.later(patience, give_up);
+        self.schedule(timeout_ms, timeout);
     }
 
-    fn send(&mut self, mut sent: Sent, stamp: u64) {
+    fn send(&mut self, mut sent: InFlight, stamp: u64) {
         if let Request::OffsetCommit(commit) = &sent.request {
             let partition = commit.offsets[0].partition.get();
             let number = self
-                .promises
+                .invariants
                 .committing(self.now_ms, sent.group, partition, stamp);
             sent.commit = Some(number);
         }
-        let is_late = self.is_troubled && self.chance.permille(20);
+        let is_late = self.injects_faults && self.rng.permille(20);
         let delay = if is_late {
-            self.chance.between(500, 2 * SESSION_MS)
+            self.rng.between(500, 2 * SESSION_MS)
         } else {
-            self.chance.between(0, 10)
+            self.rng.between(0, 10)
         };
-        self.later(delay, Event::Arrive(Box::new(sent)));
+        self.schedule(delay, Event::Arrive(Box::new(sent)));
     }
 
-    fn arrive(&mut self, sent: Sent) {
+    fn arrive(&mut self, sent: InFlight) {
         let now = self.now();
         let Some(coordinator) = &mut self.coordinator else {
             return; // The request is lost.
         };
-        self.token_count += 1;
-        let token = Token(self.token_count);
+        self.request_count += 1;
+        let request_id = RequestId(self.request_count);
         let mut request = sent.request.clone();
         if let Request::Join(join) = &mut request {
-            join.random = self.chance.bytes(); // The broker supplies these bytes.
+            join.random = self.rng.bytes(); // The broker supplies these bytes.
         }
         if matches!(request, Request::DeleteGroup(_) | Request::OffsetDelete(_)) {
-            self.promises.deletion_begins(sent.group);
+            self.invariants.deletion_begins(sent.group);
         }
-        self.waiting.insert(token, sent);
-        let actions = coordinator.request(now, token, request);
-        self.carry_out(actions);
+        self.waiting.insert(request_id, sent);
+        let actions = coordinator.request(now, request_id, request);
+        self.execute(actions);
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn execute(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Append { ticket, records } => self.append(ticket, records),
-                Action::Reply { token, response } => self.reply(token, response),
+                Action::Append { append_id, records } => self.append(append_id, records),
+                Action::Reply {
+                    request_id,
+                    response,
+                } => self.reply(request_id, response),
             }
         }
     }
 
     /// Schedules the completion of an append. Appends complete in order and are occasionally slow.
-    fn append(&mut self, ticket: Ticket, records: Vec<RecordBytes>) {
-        self.appends.insert(ticket, records);
-        let is_slow = self.is_troubled && self.chance.permille(50);
+    fn append(&mut self, append_id: AppendId, records: Vec<RecordBytes>) {
+        self.appends.insert(append_id, records);
+        let is_slow = self.injects_faults && self.rng.permille(50);
         let delay = if is_slow {
-            self.chance.between(100, 3_000)
+            self.rng.between(100, 3_000)
         } else {
-            self.chance.between(1, 20)
+            self.rng.between(1, 20)
         };
         self.log_free_at = self.log_free_at.max(self.now_ms + delay);
-        let reign = self.reign;
-        self.later(self.log_free_at - self.now_ms, Event::Log { reign, ticket });
+        let coordinator_epoch = self.coordinator_epoch;
+        self.schedule(
+            self.log_free_at - self.now_ms,
+            Event::Log {
+                coordinator_epoch,
+                append_id,
+            },
+        );
     }
 
-    fn answer_append(&mut self, reign: u64, ticket: Ticket) {
-        if reign != self.reign || self.coordinator.is_none() {
+    fn complete_append(&mut self, coordinator_epoch: u64, append_id: AppendId) {
+        if coordinator_epoch != self.coordinator_epoch || self.coordinator.is_none() {
             return;
         }
         let now = self.now();
-        let records = self.appends.remove(&ticket).unwrap();
-        let fails = self.is_troubled && self.chance.permille(10);
+        let records = self.appends.remove(&append_id).unwrap();
+        let fails = self.injects_faults && self.rng.permille(10);
         if !fails {
             self.make_durable(records);
         }
         let coordinator = self.coordinator.as_mut().unwrap();
         let actions = if fails {
-            coordinator.failed(now, ticket, AppendFailure::Unavailable)
+            coordinator.failed(now, append_id, AppendFailure::Unavailable)
         } else {
-            coordinator.committed(now, ticket)
+            coordinator.committed(now, append_id)
         };
-        self.carry_out(actions);
-        if self.chance.permille(20) {
+        self.execute(actions);
+        if self.rng.permille(20) {
             self.compact();
         }
     }
@@ -385,10 +403,10 @@ impl Life {
     /// Compacts part of the log and checks that replaying it still gives the coordinator's state.
     fn compact(&mut self) {
         let mut up_to = |most: usize| {
-            if self.chance.permille(500) {
+            if self.rng.permille(500) {
                 return most;
             }
-            self.chance.below(most + 1)
+            self.rng.below(most + 1)
         };
         let mapped = up_to(self.log.len());
         let end = up_to(mapped);
@@ -399,7 +417,7 @@ impl Life {
     fn check_log(&self) {
         let loaded = self.log.load(&self.settings);
         let running = self.coordinator.as_ref().unwrap();
-        assert_eq!(loaded.logged(), running.logged());
+        assert_eq!(loaded.persistent(), running.persistent());
     }
 
     fn make_durable(&mut self, records: Vec<RecordBytes>) {
@@ -407,29 +425,29 @@ impl Life {
             let record = Record::decode(Some(&bytes.key), bytes.value.as_deref());
             let record = record.unwrap().unwrap();
             let group: usize = record.group().as_str()[1..].parse().unwrap();
-            self.promises.logged(self.now_ms, group, &record);
+            self.invariants.on_durable(self.now_ms, group, &record);
             self.log.push(bytes);
         }
     }
 
-    fn reply(&mut self, token: Token, response: Response) {
-        let sent = self.waiting.remove(&token);
-        let sent = sent.unwrap_or_else(|| panic!("{token:?} was answered twice")); // invariant 1
-        self.trace = self.trace.rotate_left(7) ^ self.now_ms ^ token.0;
-        self.look_at(&sent, &response);
-        if let Some((member, process, asked)) = sent.from {
-            let answer = Event::Answer {
+    fn reply(&mut self, request_id: RequestId, response: Response) {
+        let sent = self.waiting.remove(&request_id);
+        let sent = sent.unwrap_or_else(|| panic!("{request_id:?} got two responses")); // invariant 1
+        self.trace = self.trace.rotate_left(7) ^ self.now_ms ^ request_id.0;
+        self.check_response(&sent, &response);
+        if let Some((member, process, request_number)) = sent.from {
+            let event = Event::Response {
                 member,
                 process,
-                asked,
+                request_number,
                 response,
             };
-            let delay = self.chance.between(0, 10);
-            self.later(delay, answer);
+            let delay = self.rng.between(0, 10);
+            self.schedule(delay, event);
         }
     }
 
-    fn look_at(&mut self, sent: &Sent, response: &Response) {
+    fn check_response(&mut self, sent: &InFlight, response: &Response) {
         let (now, group) = (self.now_ms, sent.group);
         match response {
             Response::OffsetCommit(result) => {
@@ -438,13 +456,13 @@ impl Life {
                     .as_ref()
                     .map_err(|error| *error)
                     .and_then(|each| each[0]);
-                self.promises.committed(now, number, &sent.claim, result);
+                self.invariants.committed(now, number, &sent.claim, result);
             }
             Response::Heartbeat(Ok(())) => {
-                self.promises.well(now, group, &sent.claim, sent.at);
+                self.invariants.on_success(now, group, &sent.claim, sent.at);
             }
             Response::Sync(Ok(synced)) => {
-                self.promises
+                self.invariants
                     .synced(now, group, &sent.claim, sent.at, synced);
             }
             Response::OffsetFetch(Ok(topics)) => {
@@ -452,38 +470,38 @@ impl Life {
                     let stamp = committed
                         .as_ref()
                         .map(|c| c.metadata.as_str().parse().unwrap());
-                    self.promises
+                    self.invariants
                         .fetched(sent.at, group, partition.get(), stamp);
                 }
             }
             Response::DeleteGroup(_) | Response::OffsetDelete(_) => {
-                self.promises.deletion_ends(group);
+                self.invariants.deletion_ends(group);
             }
             _ => {}
         }
     }
 
-    fn trouble(&mut self) {
-        if !self.is_troubled {
+    fn inject_fault(&mut self) {
+        if !self.injects_faults {
             return;
         }
-        match self.chance.between(0, 9) {
+        match self.rng.between(0, 9) {
             0..=1 => self.crash_coordinator(),
             2..=4 => {
-                let member = self.chance.below(self.members.len());
+                let member = self.rng.below(self.members.len());
                 self.members[member].crash();
-                let delay = if self.chance.permille(500) {
-                    self.chance.between(10, 2_000)
+                let delay = if self.rng.permille(500) {
+                    self.rng.between(10, 2_000)
                 } else {
-                    self.chance.between(2_000, 80_000)
+                    self.rng.between(2_000, 80_000)
                 };
-                self.later(delay, Event::Start { member });
+                self.schedule(delay, Event::Start { member });
             }
             5 => {
                 // Start a second process with the same instance ID while the first keeps running.
-                let member = self.chance.below(self.members.len());
-                let there = &self.members[member];
-                if there.instance.is_some() && !there.is_zombie {
+                let member = self.rng.below(self.members.len());
+                let client = &self.members[member];
+                if client.instance.is_some() && !client.is_zombie {
                     let zombie = self.members[member].zombie();
                     self.members.push(zombie);
                     let process = self.members[member].process;
@@ -496,26 +514,26 @@ impl Life {
             6..=7 => self.administer(),
             _ => {}
         }
-        let delay = self.chance.between(500, 8_000);
-        self.later(delay, Event::Trouble);
+        let delay = self.rng.between(500, 8_000);
+        self.schedule(delay, Event::InjectedFault);
     }
 
     /// Deletes a group or an offset, which fails while the group has members, or commits to the
     /// simple group.
     fn administer(&mut self) {
-        let group = self.chance.below(GROUPS + 1);
+        let group = self.rng.below(GROUPS + 1);
         let id: GroupId = format!("g{group}").parse().unwrap();
         self.stamp += 1;
         let stamp = self.stamp;
         // The simple group uses one partition, so that its last offset is deleted often.
         let index = match group {
             SIMPLE => 0,
-            _ => self.chance.below(usize::try_from(PARTITIONS).unwrap()),
+            _ => self.rng.below(usize::try_from(PARTITIONS).unwrap()),
         };
         let index = i32::try_from(index).unwrap();
-        let request = match self.chance.between(0, 3) {
+        let request = match self.rng.between(0, 3) {
             0..=1 if group == SIMPLE => {
-                let mut commit = commit(nobody(), "t", index, 1);
+                let mut commit = commit(non_member(), "t", index, 1);
                 commit.group = id;
                 commit.offsets[0].metadata = stamp.to_string().parse().unwrap();
                 Request::OffsetCommit(commit)
@@ -526,10 +544,10 @@ impl Life {
                 partitions: vec![(topic("t"), partition(index))],
             }),
         };
-        let sent = Sent {
+        let sent = InFlight {
             from: None,
             group,
-            claim: nobody(),
+            claim: non_member(),
             at: self.now_ms,
             commit: None,
             request,
@@ -543,24 +561,24 @@ impl Life {
             return;
         }
         let appends = std::mem::take(&mut self.appends);
-        let survivors = self.chance.below(appends.len() + 1);
+        let survivors = self.rng.below(appends.len() + 1);
         for (_, records) in appends.into_iter().take(survivors) {
             self.make_durable(records);
         }
-        self.promises.deletions_end();
+        self.invariants.deletions_end();
         for (_, sent) in std::mem::take(&mut self.waiting) {
-            if let Some((member, process, asked)) = sent.from {
-                let lost = Event::GiveUp {
+            if let Some((member, process, request_number)) = sent.from {
+                let lost = Event::Timeout {
                     member,
                     process,
-                    asked,
+                    request_number,
                 };
-                let delay = self.chance.between(1, 1_000);
-                self.later(delay, lost);
+                let delay = self.rng.between(1, 1_000);
+                self.schedule(delay, lost);
             }
         }
-        let delay = self.chance.between(10, 6_000);
-        self.later(delay, Event::Load);
+        let delay = self.rng.between(10, 6_000);
+        self.schedule(delay, Event::Load);
     }
 
     /// Starts a coordinator from the compacted log.
@@ -569,20 +587,20 @@ impl Life {
             return;
         }
         let mut coordinator = self.log.load(&self.settings);
-        self.reign += 1;
+        self.coordinator_epoch += 1;
         self.log_free_at = self.now_ms;
         let actions = finish_load(&mut coordinator, self.now());
         self.coordinator = Some(coordinator);
-        self.carry_out(actions);
+        self.execute(actions);
     }
 
     /// Stops injecting faults and restarts all crashed members.
     fn heal(&mut self) {
-        self.is_troubled = false;
+        self.injects_faults = false;
         self.load();
         for member in 0..self.members.len() {
-            let there = &self.members[member];
-            if there.stage == Stage::Down && !there.is_zombie {
+            let client = &self.members[member];
+            if client.stage == Stage::Down && !client.is_zombie {
                 self.members[member].start();
                 self.wake_soon(member);
             }
@@ -598,9 +616,9 @@ impl Life {
                 monotonic: Monotonic::ZERO,
                 wall: TimestampMs(0),
             };
-            let actions = coordinator.request(now, Token(u64::MAX), Request::Describe(id));
+            let actions = coordinator.request(now, RequestId(u64::MAX), Request::Describe(id));
             let Some(Action::Reply { response, .. }) = actions.into_iter().next() else {
-                panic!("a description waits for nothing")
+                panic!("DescribeGroups responds immediately")
             };
             match response {
                 Response::Describe(described) => {
@@ -614,10 +632,10 @@ impl Life {
 
     /// Checks that every partition has exactly one live owner. Members still leave and rejoin
     /// voluntarily, so this polls until the group is between rebalances.
-    fn check_that_all_is_shared(&mut self) {
+    fn check_all_assigned(&mut self) {
         for group in 0..GROUPS {
-            let end = self.now_ms + HEALING_MS;
-            while !self.is_shared(group) {
+            let end = self.now_ms + RECOVERY_MS;
+            while !self.is_fully_assigned(group) {
                 assert!(
                     self.now_ms < end,
                     "group {group} is stuck: {:?}",
@@ -628,9 +646,9 @@ impl Life {
         }
     }
 
-    fn is_shared(&self, group: usize) -> bool {
-        let there = |member: &&Member| member.group == group && !member.is_zombie;
-        let members: Vec<&Member> = self.members.iter().filter(there).collect();
+    fn is_fully_assigned(&self, group: usize) -> bool {
+        let is_live = |member: &&Member| member.group == group && !member.is_zombie;
+        let members: Vec<&Member> = self.members.iter().filter(is_live).collect();
         let generation = members.iter().map(|member| member.generation).max();
         let mut owned: Vec<u8> = Vec::new();
         for member in members {
@@ -646,23 +664,26 @@ impl Life {
     }
 
     /// Crashes all members at once, and usually the coordinator too.
-    fn fall_silent(&mut self) {
+    fn crash_all_members(&mut self) {
         for member in &mut self.members {
             member.crash();
         }
-        if self.chance.permille(700) {
+        if self.rng.permille(700) {
             self.crash_coordinator();
         }
     }
 
-    fn check_that_all_is_empty(&mut self) {
+    fn check_all_empty(&mut self) {
         let states = self.states();
         assert!(
             states.iter().all(|&state| state == GroupState::Empty),
             "{states:?}"
         );
         let waiting: Vec<&Request> = self.waiting.values().map(|sent| &sent.request).collect();
-        assert!(waiting.is_empty(), "answered never: {waiting:?}"); // invariant 1
+        assert!(
+            waiting.is_empty(),
+            "requests without a response: {waiting:?}"
+        ); // invariant 1
         self.check_log();
     }
 }

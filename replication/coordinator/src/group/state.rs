@@ -6,10 +6,9 @@ use std::time::Duration;
 use types::TimestampMs;
 
 use crate::error::GroupError;
-use crate::group::member::{self, Member};
-use crate::group::protocols::Support;
+use crate::group::member::{self, Member, ProtocolCounts};
 use crate::mutants::{self, Mutant};
-use crate::request::{Claim, Join, Token};
+use crate::request::{Claim, Join, RequestId};
 use crate::response::GroupState;
 use crate::text::{Blob, InstanceId, MemberId, Text};
 
@@ -28,7 +27,7 @@ pub(crate) enum Phase {
     /// The group has no members.
     Empty,
     /// Waiting for new members to join and existing members to rejoin.
-    Preparing(Gathering),
+    Preparing(JoinWindow),
     /// Waiting for the leader's assignments.
     Completing,
     /// The assignments are durable.
@@ -37,7 +36,7 @@ pub(crate) enum Phase {
 
 /// Determines when the `Preparing` phase ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gathering {
+pub(crate) enum JoinWindow {
     /// The group was empty, so the rebalance waits for other members that start at about the same
     /// time.
     Initial {
@@ -50,7 +49,7 @@ pub(crate) enum Gathering {
     },
     /// The group was not empty, or the initial delay is over. The phase ends as soon as all
     /// members, including pending ones, have joined.
-    Again,
+    Rejoin,
 }
 
 /// The in-memory state of a group.
@@ -75,9 +74,9 @@ pub(crate) struct Group {
     /// Member IDs that have been issued but not yet used to join.
     pending: BTreeSet<MemberId>,
     instances: BTreeMap<InstanceId, MemberId>,
-    pub(super) support: Support,
+    pub(super) protocol_counts: ProtocolCounts,
     joining_count: usize,
-    said_bytes: usize,
+    metadata_bytes: usize,
     assigned_bytes: usize,
     /// The subscribed topics, or `None` if they are unknown.
     pub(super) topics: Option<BTreeSet<String>>,
@@ -97,9 +96,9 @@ impl Group {
             unsynced: BTreeSet::new(),
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
-            support: Support::default(),
+            protocol_counts: ProtocolCounts::default(),
             joining_count: 0,
-            said_bytes: 0,
+            metadata_bytes: 0,
             assigned_bytes: 0,
             topics: None,
         }
@@ -152,8 +151,8 @@ impl Group {
     }
 
     /// Returns the approximate memory used by members and pending members, excluding assignments.
-    pub(crate) fn said_bytes(&self) -> usize {
-        self.said_bytes
+    pub(crate) fn metadata_bytes(&self) -> usize {
+        self.metadata_bytes
     }
 
     pub(crate) fn assigned_bytes(&self) -> usize {
@@ -161,7 +160,7 @@ impl Group {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        self.said_bytes + self.assigned_bytes
+        self.metadata_bytes + self.assigned_bytes
     }
 
     /// Validates the sender of a request, like Kafka's `ClassicGroup.validateMember`.
@@ -171,13 +170,13 @@ impl Group {
         instance: Option<&InstanceId>,
     ) -> Result<(), GroupError> {
         if let Some(instance) = instance {
-            let Some(holder) = self.instances.get(instance) else {
+            let Some(owner) = self.instances.get(instance) else {
                 return Err(GroupError::UnknownMember);
             };
             if mutants::is_on(Mutant::StaticMemberNotFenced) {
                 return Ok(());
             }
-            if holder != id {
+            if owner != id {
                 return Err(GroupError::FencedInstance);
             }
         }
@@ -211,14 +210,14 @@ impl Group {
     pub(super) fn insert(&mut self, id: MemberId, member: Member) {
         if let Some(instance) = &member.instance {
             let earlier = self.instances.insert(instance.clone(), id.clone());
-            assert!(earlier.is_none(), "a name has one holder"); // invariant 1
+            assert!(earlier.is_none(), "instance IDs are unique"); // invariant 1
         }
-        self.support.add(&member);
-        self.said_bytes += member.size_bytes(&id);
+        self.protocol_counts.add(&member);
+        self.metadata_bytes += member.size_bytes(&id);
         self.assigned_bytes += member.assignment.len();
         self.joining_count += usize::from(member.joining.is_some());
         let earlier = self.members.insert(id, member);
-        assert!(earlier.is_none(), "member ids are not used twice");
+        assert!(earlier.is_none(), "member IDs are unique");
     }
 
     fn take(&mut self, id: &MemberId) -> Option<Member> {
@@ -226,8 +225,8 @@ impl Group {
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
-        self.support.remove(&member);
-        self.said_bytes -= member.size_bytes(id);
+        self.protocol_counts.remove(&member);
+        self.metadata_bytes -= member.size_bytes(id);
         self.assigned_bytes -= member.assignment.len();
         self.joining_count -= usize::from(member.joining.is_some());
         Some(member)
@@ -255,14 +254,14 @@ impl Group {
 
     /// Records a member ID that has been issued but not yet used to join.
     pub(crate) fn add_pending(&mut self, id: MemberId) {
-        self.said_bytes += member::pending_size_bytes(&id);
+        self.metadata_bytes += member::pending_size_bytes(&id);
         let is_new = self.pending.insert(id);
-        assert!(is_new, "member ids are not used twice");
+        assert!(is_new, "member IDs are unique");
     }
 
     fn remove_pending(&mut self, id: &MemberId) {
         if self.pending.remove(id) {
-            self.said_bytes -= member::pending_size_bytes(id);
+            self.metadata_bytes -= member::pending_size_bytes(id);
         }
     }
 
@@ -294,30 +293,38 @@ impl Group {
     }
 
     /// Takes the member's parked JoinGroup request.
-    pub(crate) fn take_joining(&mut self, id: &MemberId) -> Option<Token> {
-        let token = self.members.get_mut(id)?.joining.take()?;
+    pub(crate) fn take_joining(&mut self, id: &MemberId) -> Option<RequestId> {
+        let request_id = self.members.get_mut(id)?.joining.take()?;
         self.joining_count -= 1;
-        Some(token)
+        Some(request_id)
     }
 
     /// Parks a JoinGroup request, and returns the one that it supersedes.
-    pub(crate) fn park_joining(&mut self, id: &MemberId, token: Token) -> Option<Token> {
+    pub(crate) fn park_joining(
+        &mut self,
+        id: &MemberId,
+        request_id: RequestId,
+    ) -> Option<RequestId> {
         let earlier = self.take_joining(id);
         if let Some(member) = self.members.get_mut(id) {
-            member.joining = Some(token);
+            member.joining = Some(request_id);
             self.joining_count += 1;
         }
         earlier
     }
 
     /// Takes the member's parked SyncGroup request.
-    pub(crate) fn take_syncing(&mut self, id: &MemberId) -> Option<Token> {
+    pub(crate) fn take_syncing(&mut self, id: &MemberId) -> Option<RequestId> {
         self.members.get_mut(id)?.syncing.take()
     }
 
     /// Parks a SyncGroup request, and returns the one that it supersedes.
-    pub(crate) fn park_syncing(&mut self, id: &MemberId, token: Token) -> Option<Token> {
-        self.members.get_mut(id)?.syncing.replace(token)
+    pub(crate) fn park_syncing(
+        &mut self,
+        id: &MemberId,
+        request_id: RequestId,
+    ) -> Option<RequestId> {
+        self.members.get_mut(id)?.syncing.replace(request_id)
     }
 
     pub(crate) fn set_assignment(&mut self, id: &MemberId, assignment: Blob) {
@@ -329,7 +336,7 @@ impl Group {
     }
 
     /// Marks a member as part of the new generation and as expected to send SyncGroup.
-    pub(crate) fn settle(&mut self, id: &MemberId) {
+    pub(crate) fn add_to_generation(&mut self, id: &MemberId) {
         if let Some(member) = self.members.get_mut(id) {
             member.is_new = false;
             self.unsynced.insert(id.clone());
@@ -341,10 +348,10 @@ impl Group {
     }
 
     /// Returns the dynamic members that have not rejoined.
-    pub(crate) fn silent_members(&self) -> Vec<MemberId> {
-        let silent = |member: &Member| member.joining.is_none() && member.instance.is_none();
+    pub(crate) fn unjoined_dynamic_members(&self) -> Vec<MemberId> {
+        let is_unjoined = |it: &Member| it.joining.is_none() && it.instance.is_none();
         let members = self.members.iter();
-        let silent = members.filter(|(_, member)| silent(member));
-        silent.map(|(id, _)| id.clone()).collect()
+        let unjoined = members.filter(|(_, member)| is_unjoined(member));
+        unjoined.map(|(id, _)| id.clone()).collect()
     }
 }

@@ -3,8 +3,8 @@
 
 use types::{BrokerEpoch, Offset};
 
+use crate::model::Durability;
 use crate::mutants::{self, Mutant};
-use crate::partition::Durability;
 
 /// The way in which the previous process on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +43,13 @@ pub enum Loss {
         log_end: Offset,
         high_watermark: Offset,
     },
-    #[error("a power failure may have taken records that were not synced")]
+    #[error("a power failure may have lost unsynced records")]
     PowerFailure,
-    #[error("the data directory is an older copy: broker epoch {} ended in order, not {}", copied.0, replaced.0)]
+    #[error(
+        "the data directory is an older copy: its clean shutdown marker has broker epoch {}, not {}",
+        copied.0,
+        replaced.0
+    )]
     OldCopy {
         copied: BrokerEpoch,
         replaced: BrokerEpoch,
@@ -65,7 +69,7 @@ pub enum Loss {
 /// The caller must durably record a loss before writing anything else, and report it in every
 /// registration until one is acknowledged. A node that crashes in between would otherwise find a
 /// log that looks intact.
-pub fn keeps_place(
+pub fn check_recovered_log(
     shutdown: Shutdown,
     replaced: BrokerEpoch,
     recovered: Option<&Recovered>,

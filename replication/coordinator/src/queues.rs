@@ -12,13 +12,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::deleted::TopicsDeleted;
-use crate::request::{OffsetFetch, Request, Stability, Token};
+use crate::request::{OffsetFetch, Request, RequestId, Stability};
 use crate::text::GroupId;
 use crate::timers::TimerKey;
 
 /// The tasks that a write blocks while it is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum LockScope {
     /// All tasks of the group.
     Group,
     /// Only tasks that need stable offsets.
@@ -28,18 +28,18 @@ pub(crate) enum Hold {
 /// A unit of work for one group.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Request(Token, Request),
+    Request(RequestId, Request),
     /// One of the group's timers fired.
     Timer(TimerKey),
     /// Delete expired offsets.
     Expire,
     /// Delete the offsets of deleted topics.
-    Forget(TopicsDeleted),
+    TopicsDeleted(TopicsDeleted),
 }
 
 impl Task {
     /// Returns whether the task must wait for all offset commits in flight.
-    fn needs_every_offset(&self) -> bool {
+    fn needs_stable_offsets(&self) -> bool {
         match self {
             Self::Request(_, request) => matches!(
                 request,
@@ -51,96 +51,101 @@ impl Task {
                     })
             ),
             Self::Timer(_) => false,
-            Self::Expire | Self::Forget(_) => true,
+            Self::Expire | Self::TopicsDeleted(_) => true,
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct GroupQueue {
     commits: usize,
-    is_held: bool,
+    is_locked: bool,
     waiting: VecDeque<Task>,
 }
 
-impl Lane {
-    fn is_open_for(&self, task: &Task) -> bool {
-        !self.is_held && (self.commits == 0 || !task.needs_every_offset())
+impl GroupQueue {
+    fn can_run(&self, task: &Task) -> bool {
+        !self.is_locked && (self.commits == 0 || !task.needs_stable_offsets())
     }
 
     fn is_idle(&self) -> bool {
-        self.commits == 0 && !self.is_held && self.waiting.is_empty()
+        self.commits == 0 && !self.is_locked && self.waiting.is_empty()
     }
 }
 
 /// The queues of all busy groups.
 #[derive(Debug, Default)]
-pub(crate) struct Lanes {
-    lanes: BTreeMap<GroupId, Lane>,
+pub(crate) struct GroupQueues {
+    queues: BTreeMap<GroupId, GroupQueue>,
 }
 
-impl Lanes {
+impl GroupQueues {
     /// Returns whether a new task can run without being queued.
-    pub(crate) fn is_open_for(&self, group: &GroupId, task: &Task) -> bool {
-        let lane = self.lanes.get(group);
-        lane.is_none_or(|lane| lane.waiting.is_empty() && lane.is_open_for(task))
+    pub(crate) fn can_run(&self, group: &GroupId, task: &Task) -> bool {
+        let queue = self.queues.get(group);
+        queue.is_none_or(|queue| queue.waiting.is_empty() && queue.can_run(task))
     }
 
     /// Returns the groups that have a write in flight or a waiting task.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupId> {
-        self.lanes.keys()
+        self.queues.keys()
     }
 
     pub(crate) fn waiting_count(&self, group: &GroupId) -> usize {
-        self.lanes.get(group).map_or(0, |lane| lane.waiting.len())
+        self.queues
+            .get(group)
+            .map_or(0, |queue| queue.waiting.len())
     }
 
-    pub(crate) fn wait(&mut self, group: &GroupId, task: Task) {
-        let lane = self.lanes.entry(group.clone()).or_default();
-        lane.waiting.push_back(task);
+    pub(crate) fn push_back(&mut self, group: &GroupId, task: Task) {
+        let queue = self.queues.entry(group.clone()).or_default();
+        queue.waiting.push_back(task);
     }
 
-    pub(crate) fn put_first(&mut self, group: &GroupId, task: Task) {
-        let lane = self.lanes.entry(group.clone()).or_default();
-        lane.waiting.push_front(task);
+    pub(crate) fn push_front(&mut self, group: &GroupId, task: Task) {
+        let queue = self.queues.entry(group.clone()).or_default();
+        queue.waiting.push_front(task);
     }
 
     /// Takes the next task unless it is blocked. Removes the queue if it is idle.
     pub(crate) fn next(&mut self, group: &GroupId) -> Option<Task> {
-        let lane = self.lanes.get_mut(group)?;
-        if lane.is_idle() {
-            self.lanes.remove(group);
+        let queue = self.queues.get_mut(group)?;
+        if queue.is_idle() {
+            self.queues.remove(group);
             return None;
         }
-        if !lane.is_open_for(lane.waiting.front()?) {
+        if !queue.can_run(queue.waiting.front()?) {
             return None;
         }
-        lane.waiting.pop_front()
+        queue.waiting.pop_front()
     }
 
     /// Records that a write is in flight.
-    pub(crate) fn enter(&mut self, group: &GroupId, hold: Hold) {
-        let lane = self.lanes.entry(group.clone()).or_default();
-        assert!(!lane.is_held, "nothing runs while a group is held");
-        match hold {
-            Hold::Group => lane.is_held = true,
-            Hold::Offsets => lane.commits += 1,
+    pub(crate) fn lock(&mut self, group: &GroupId, lock_scope: LockScope) {
+        let queue = self.queues.entry(group.clone()).or_default();
+        assert!(!queue.is_locked, "no task runs while its group is locked");
+        match lock_scope {
+            LockScope::Group => queue.is_locked = true,
+            LockScope::Offsets => queue.commits += 1,
         }
     }
 
     /// Records that a write has completed or failed.
-    pub(crate) fn leave(&mut self, group: &GroupId, hold: Hold) {
-        let lane = self.lanes.get_mut(group);
-        let lane = lane.expect("a write holds its group's lane");
-        match hold {
-            Hold::Group => lane.is_held = false,
-            Hold::Offsets => lane.commits -= 1,
+    pub(crate) fn unlock(&mut self, group: &GroupId, lock_scope: LockScope) {
+        let queue = self.queues.get_mut(group);
+        let queue = queue.expect("a group with a write in flight has a queue");
+        match lock_scope {
+            LockScope::Group => queue.is_locked = false,
+            LockScope::Offsets => queue.commits -= 1,
         }
     }
 
     /// Removes all queues and returns their waiting tasks.
     pub(crate) fn take_all(&mut self) -> Vec<Task> {
-        let lanes = std::mem::take(&mut self.lanes);
-        lanes.into_values().flat_map(|lane| lane.waiting).collect()
+        let queues = std::mem::take(&mut self.queues);
+        queues
+            .into_values()
+            .flat_map(|queue| queue.waiting)
+            .collect()
     }
 }

@@ -1,6 +1,6 @@
 //! The check for data loss at startup.
 
-use replica::{BrokerEpoch, Durability, Loss, Recovered, Shutdown, keeps_place};
+use replica::{BrokerEpoch, Durability, Loss, Recovered, Shutdown, check_recovered_log};
 
 use crate::support::offset;
 
@@ -22,29 +22,31 @@ fn recovered(durability: Durability) -> Recovered {
 }
 
 #[test]
-fn a_whole_log_keeps_its_place_and_a_written_one_only_without_a_power_failure() {
+fn an_intact_log_passes_unless_a_power_failure_hit_unsynced_data() {
     let (synced, written) = (Durability::Synced, Durability::Written);
-    let judge =
-        |shutdown, durability| keeps_place(shutdown, REPLACED, Some(&recovered(durability)));
+    let check = |shutdown, durability| {
+        check_recovered_log(shutdown, REPLACED, Some(&recovered(durability)))
+    };
     let clean = Shutdown::Clean(REPLACED);
     for shutdown in [clean, KILLED, LOST_POWER] {
-        assert_eq!(judge(shutdown, synced), Ok(()));
+        assert_eq!(check(shutdown, synced), Ok(()));
     }
-    assert_eq!(judge(clean, written), Ok(()));
-    assert_eq!(judge(KILLED, written), Ok(()));
-    assert_eq!(judge(LOST_POWER, written), Err(Loss::PowerFailure));
+    assert_eq!(check(clean, written), Ok(()));
+    assert_eq!(check(KILLED, written), Ok(()));
+    assert_eq!(check(LOST_POWER, written), Err(Loss::PowerFailure));
 }
 
 #[test]
-fn a_log_that_lost_something_loses_its_place() {
-    let whole = recovered(Durability::Synced);
-    let judge = |recovered: Option<Recovered>| keeps_place(KILLED, REPLACED, recovered.as_ref());
-    assert_eq!(judge(None), Err(Loss::Missing));
+fn missing_damaged_and_short_logs_are_losses() {
+    let intact = recovered(Durability::Synced);
+    let check =
+        |recovered: Option<Recovered>| check_recovered_log(KILLED, REPLACED, recovered.as_ref());
+    assert_eq!(check(None), Err(Loss::Missing));
     let is_damaged = true;
     assert_eq!(
-        judge(Some(Recovered {
+        check(Some(Recovered {
             is_damaged,
-            ..whole
+            ..intact
         })),
         Err(Loss::Damaged)
     );
@@ -53,20 +55,20 @@ fn a_log_that_lost_something_loses_its_place() {
         log_end,
         high_watermark,
     };
-    assert_eq!(judge(Some(Recovered { log_end, ..whole })), Err(short));
+    assert_eq!(check(Some(Recovered { log_end, ..intact })), Err(short));
     let has_unreported_loss = true;
     let unreported = Recovered {
         has_unreported_loss,
-        ..whole
+        ..intact
     };
-    assert_eq!(judge(Some(unreported)), Err(Loss::Unreported));
+    assert_eq!(check(Some(unreported)), Err(Loss::Unreported));
 }
 
 #[test]
-fn a_marker_of_an_earlier_registration_shows_an_old_copy() {
-    let whole = recovered(Durability::Synced);
+fn a_marker_with_an_older_broker_epoch_reveals_an_old_copy() {
+    let intact = recovered(Durability::Synced);
     let copied = BrokerEpoch(5);
-    let verdict = keeps_place(Shutdown::Clean(copied), REPLACED, Some(&whole));
+    let verdict = check_recovered_log(Shutdown::Clean(copied), REPLACED, Some(&intact));
     let replaced = REPLACED;
     assert_eq!(verdict, Err(Loss::OldCopy { copied, replaced }));
 }

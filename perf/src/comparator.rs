@@ -1,37 +1,38 @@
 //! Runs the scenarios on two revisions and produces a verdict for each.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use crate::args::{self, Setup};
-use crate::builds::{Build, Builds, Unbuildable};
+use crate::builds::{Build, BuildFailure, Builds};
 use crate::cache::Cache;
-use crate::clock;
+use crate::callgrind::Counter;
 use crate::config::{Config, Count, Load, Recipe};
-use crate::count::Counter;
 use crate::error::Error;
-use crate::interrupt::Interrupt;
-use crate::load::{Disturbance, Loader};
-use crate::noise::Noise;
+use crate::load::{Disturbance, LoadRunner};
+use crate::measurements::{Measured, Measurements, Run};
 use crate::pairs::Side;
-use crate::report::{Change, Comparison, Cost, Kind, Machine, Ruling, Scenario, Told};
+use crate::process::{Interrupt, unix_time};
+use crate::report::{Change, Comparison, Cost, FigureComparison, Kind, Machine, Scenario};
 use crate::repository::{Repository, Revision};
 use crate::statistics::{interval, median};
-use crate::takes::{Run, Taken, Takes};
-use crate::verdict::{ALPHA, Judgement, Rule};
+use crate::verdict::{ALPHA, Assessment, Rule, Verdict};
 
 /// The default numbers of pairs of runs.
 const LOAD_PAIRS: u16 = 10;
 const COUNT_PAIRS: u16 = 3;
 
 /// Figures that are reported but do not affect the verdict.
-const TOLD: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
+const SECONDARY_FIGURES: &[&str] = &["/latency/p50_us", "/latency/p99_us", "/mib_per_second"];
 
 /// The maximum number of changed functions to list, and the minimum change for one to be listed.
 const FUNCTIONS_MAX: usize = 5;
 const FUNCTION_SHARE_MIN: f64 = 0.001;
 
 /// Builds, measures and compares revisions.
-pub(crate) struct Judge<'a> {
+pub(crate) struct Comparator<'a> {
     setup: &'a Setup,
     repository: &'a Repository,
     cache: &'a Cache,
@@ -57,7 +58,7 @@ enum Subject<'a> {
     Count(&'a Count),
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Comparator<'a> {
     pub(crate) fn new(
         setup: &'a Setup,
         repository: &'a Repository,
@@ -73,7 +74,7 @@ impl<'a> Judge<'a> {
             config,
             interrupt,
             builds: Builds::new(repository, cache, interrupt),
-            noise: Noise::read(cache.folder(), &machine)?,
+            noise: Noise::read(cache.dir(), &machine)?,
             machine,
             factor: 1,
         })
@@ -81,7 +82,7 @@ impl<'a> Judge<'a> {
 
     /// Resolves a revision name.
     pub(crate) fn revision(&self, name: &str) -> Result<Revision, Error> {
-        self.repository.revision(name, self.cache.folder())
+        self.repository.revision(name, self.cache.dir())
     }
 
     pub(crate) fn repository(&self) -> &Repository {
@@ -100,10 +101,10 @@ impl<'a> Judge<'a> {
         let mut scenarios = Vec::new();
         for &(name, subject) in &subjects {
             eprintln!("measuring {name}");
-            scenarios.push(self.judge(revisions, name, subject, subjects.len())?);
+            scenarios.push(self.compare_scenario(revisions, name, subject, subjects.len())?);
         }
         Ok(Comparison {
-            time: clock::since_1970().as_secs(),
+            time: unix_time().as_secs(),
             base: revisions.base.clone(),
             head: revisions.head.clone(),
             machine: self.machine.clone(),
@@ -137,7 +138,7 @@ impl<'a> Judge<'a> {
         Ok(all)
     }
 
-    fn judge(
+    fn compare_scenario(
         &mut self,
         revisions: Revisions<'_>,
         name: &str,
@@ -148,15 +149,15 @@ impl<'a> Judge<'a> {
             Subject::Load(_) => Kind::Load,
             Subject::Count(_) => Kind::Count,
         };
-        let takes = match self.take(revisions, subject)? {
-            Taken::Both(takes) => takes,
-            Taken::OnlyHead(problem) => {
+        let measurements = match self.measure_pairs(revisions, subject)? {
+            Measured::Both(measurements) => measurements,
+            Measured::OnlyHead(problem) => {
                 return Ok(Scenario {
                     name: name.to_owned(),
                     kind,
-                    verdict: Ruling::New,
+                    verdict: Verdict::New,
                     cost: None,
-                    told: Vec::new(),
+                    secondary: Vec::new(),
                     functions: Vec::new(),
                     notes: vec![format!("the base cannot do it: {problem}")],
                 });
@@ -166,43 +167,53 @@ impl<'a> Judge<'a> {
             Subject::Load(load) => (load.cost.as_str(), Rule::LOAD),
             Subject::Count(_) => ("instructions", Rule::COUNT),
         };
-        let pairs = takes.figure(figure);
+        let pairs = measurements.figure(figure);
         let (ratios, own_noise) = (pairs.ratios(), pairs.noise());
         let mut noise = vec![own_noise.as_slice()];
         if let Subject::Load(load) = subject {
             noise.push(self.noise.of(name, load));
         }
-        let judged = Judgement::of(&ratios, &noise, rule, scenarios);
+        let assessment = Assessment::of(&ratios, &noise, rule, scenarios);
         if let Subject::Load(load) = subject
             && revisions.base.tree == revisions.head.tree
         {
             self.noise.add(name, load, &[ratios, own_noise].concat())?;
         }
-        let cost = judged.zip(told(&takes, figure)).map(|(judged, told)| Cost {
-            told: Told {
-                low: judged.low,
-                high: judged.high,
-                ..told
-            },
-            visible: judged.visible,
-            pairs: judged.pairs,
-        });
+        let cost =
+            assessment
+                .zip(compare_figure(&measurements, figure))
+                .map(|(assessment, compared)| Cost {
+                    compared: FigureComparison {
+                        low: assessment.low,
+                        high: assessment.high,
+                        ..compared
+                    },
+                    visible: assessment.visible,
+                    pairs: assessment.pairs,
+                });
         Ok(Scenario {
             name: name.to_owned(),
             kind,
-            verdict: judged.map_or(Ruling::Inconclusive, |it| it.verdict.into()),
-            notes: notes(&takes, figure, cost.is_some()),
+            verdict: assessment.map_or(Verdict::Inconclusive, |it| it.verdict),
+            notes: notes(&measurements, figure, cost.is_some()),
             cost,
-            told: match subject {
-                Subject::Load(_) => TOLD.iter().filter_map(|it| told(&takes, it)).collect(),
+            secondary: match subject {
+                Subject::Load(_) => SECONDARY_FIGURES
+                    .iter()
+                    .filter_map(|it| compare_figure(&measurements, it))
+                    .collect(),
                 Subject::Count(_) => Vec::new(),
             },
-            functions: changes(&takes),
+            functions: changes(&measurements),
         })
     }
 
     /// Builds both sides and runs the scenario in pairs.
-    fn take(&mut self, revisions: Revisions<'_>, subject: Subject<'_>) -> Result<Taken, Error> {
+    fn measure_pairs(
+        &mut self,
+        revisions: Revisions<'_>,
+        subject: Subject<'_>,
+    ) -> Result<Measured, Error> {
         let named = match subject {
             Subject::Load(load) => &load.build,
             Subject::Count(count) => &count.build,
@@ -213,8 +224,8 @@ impl<'a> Judge<'a> {
         let head = self.head_build(revisions.head, recipe)?;
         let base = match base {
             Ok(base) => base,
-            Err(Unbuildable(output)) => {
-                return Ok(Taken::OnlyHead(format!("it cannot be built\n{output}")));
+            Err(BuildFailure(output)) => {
+                return Ok(Measured::OnlyHead(format!("it cannot be built\n{output}")));
             }
         };
         let build = |side| match side {
@@ -232,17 +243,17 @@ impl<'a> Judge<'a> {
         let runs = self.cache.runs();
         match subject {
             Subject::Load(load) => {
-                let loader = Loader {
+                let runner = LoadRunner {
                     generator: self.generator(revisions.head)?,
                     limits: self.config.limits,
                     runs,
                     interrupt: self.interrupt,
                 };
                 let measure = |side, _| {
-                    let loaded = loader.run(load, build(side))?;
-                    Ok(loaded.map(Run::Load).map_err(|broken| broken.0))
+                    let loaded = runner.run(load, build(side))?;
+                    Ok(loaded.map(Run::Load).map_err(|failure| failure.0))
                 };
-                Takes::take(self.pairs(LOAD_PAIRS), measure, failed)
+                Measurements::collect(self.pairs(LOAD_PAIRS), measure, failed)
             }
             Subject::Count(count) => {
                 let counter = Counter {
@@ -251,7 +262,7 @@ impl<'a> Judge<'a> {
                 };
                 let measure =
                     |side, pair| Ok(counter.run(count, build(side), pair)?.map(Run::Count));
-                Takes::take(self.pairs(COUNT_PAIRS), measure, failed)
+                Measurements::collect(self.pairs(COUNT_PAIRS), measure, failed)
             }
         }
     }
@@ -263,7 +274,7 @@ impl<'a> Judge<'a> {
     /// Builds the head revision. Unlike for the base, a build failure is an error.
     fn head_build(&mut self, head: &Revision, recipe: (&str, &Recipe)) -> Result<Build, Error> {
         let built = self.builds.get(head, recipe)?;
-        built.map_err(|Unbuildable(output)| Error::Head {
+        built.map_err(|BuildFailure(output)| Error::Head {
             what: format!("the build {}", recipe.0),
             revision: head.short().to_owned(),
             output,
@@ -286,24 +297,21 @@ impl<'a> Judge<'a> {
         if let Some(generator) = &self.config.generator {
             let recipe = self.config.recipe(Some(&generator.build));
             let recipe = recipe.ok_or_else(|| Error::Usage("there is no build".to_owned()))?;
-            return Ok(self
-                .head_build(head, recipe)?
-                .folder
-                .join(&generator.program));
+            return Ok(self.head_build(head, recipe)?.dir.join(&generator.program));
         }
-        let beside = std::env::current_exe().ok();
-        let beside = beside.and_then(|it| Some(it.parent()?.join(NAME)));
-        let beside = beside.filter(|path| path.exists());
-        Ok(beside.unwrap_or_else(|| Path::new(NAME).to_owned()))
+        let sibling = std::env::current_exe().ok();
+        let sibling = sibling.and_then(|it| Some(it.parent()?.join(NAME)));
+        let sibling = sibling.filter(|path| path.exists());
+        Ok(sibling.unwrap_or_else(|| Path::new(NAME).to_owned()))
     }
 }
 
 /// Compares one figure between base and head, or returns `None` if no pair has it.
-fn told(takes: &Takes, figure: &str) -> Option<Told> {
-    let pairs = takes.figure(figure);
+fn compare_figure(measurements: &Measurements, figure: &str) -> Option<FigureComparison> {
+    let pairs = measurements.figure(figure);
     let ratios = pairs.ratios();
     let interval = interval(&ratios, ALPHA)?;
-    Some(Told {
+    Some(FigureComparison {
         figure: figure.to_owned(),
         base: median(&pairs.of(Side::Base))?,
         head: median(&pairs.of(Side::Head))?,
@@ -314,8 +322,8 @@ fn told(takes: &Takes, figure: &str) -> Option<Told> {
 }
 
 /// Returns the functions whose instruction counts changed most, omitting negligible changes.
-fn changes(takes: &Takes) -> Vec<Change> {
-    let functions = takes.functions();
+fn changes(measurements: &Measurements) -> Vec<Change> {
+    let functions = measurements.functions();
     let total: f64 = functions.values().map(|(base, _)| base).sum();
     let change = |(name, (base, head)): (&str, (f64, f64))| Change {
         function: name.to_owned(),
@@ -329,8 +337,8 @@ fn changes(takes: &Takes) -> Vec<Change> {
 }
 
 /// Describes discarded runs, missing figures and runs that were too short.
-fn notes(takes: &Takes, figure: &str, is_judged: bool) -> Vec<String> {
-    let repeated = takes.repeated.iter().map(|(disturbance, count)| {
+fn notes(measurements: &Measurements, figure: &str, has_verdict: bool) -> Vec<String> {
+    let repeated = measurements.repeated.iter().map(|(disturbance, count)| {
         let reason = match disturbance {
             Disturbance::GeneratorLate => "the load generator was late",
             Disturbance::Steal => "the host ran other machines",
@@ -339,19 +347,19 @@ fn notes(takes: &Takes, figure: &str, is_judged: bool) -> Vec<String> {
         format!("runs that did not count because {reason}: {count}")
     });
     let mut notes: Vec<String> = repeated.collect();
-    if takes.dropped > 0 {
+    if measurements.dropped > 0 {
         notes.push(format!(
             "pairs without a run that counts: {}",
-            takes.dropped
+            measurements.dropped
         ));
-    } else if !is_judged {
+    } else if !has_verdict {
         notes.push(format!("no pair has a figure at {figure}"));
     }
-    let cpu = takes.figure("/broker/cpu_s");
-    let least = cpu.of(Side::Head).into_iter().fold(f64::INFINITY, f64::min);
-    if least < CPU_SECONDS_MIN {
+    let cpu = measurements.figure("/broker/cpu_s");
+    let cpu_min = cpu.of(Side::Head).into_iter().fold(f64::INFINITY, f64::min);
+    if cpu_min < CPU_SECONDS_MIN {
         notes.push(format!(
-            "a run takes only {least:.2} CPU-seconds, which the kernel counts in steps of 0.01: longer \
+            "a run takes only {cpu_min:.2} CPU-seconds, which the kernel counts in steps of 0.01: longer \
              runs would show more"
         ));
     }
@@ -360,3 +368,59 @@ fn notes(takes: &Takes, figure: &str, is_judged: bool) -> Vec<String> {
 
 /// Below this CPU time, the kernel's 10 ms accounting granularity exceeds 2 % of a run.
 const CPU_SECONDS_MIN: f64 = 0.5;
+
+/// The number of most recent ratios to keep per scenario.
+const RATIOS_MAX: usize = 200;
+
+/// Log-ratios between runs of the same build, by scenario and machine. They are stored in the cache
+/// and raise the detection threshold of later comparisons.
+#[derive(Debug)]
+struct Noise {
+    file: PathBuf,
+    machine: Machine,
+    ratios: BTreeMap<String, Vec<f64>>,
+}
+
+impl Noise {
+    /// Reads the file. A missing file counts as empty.
+    fn read(cache: &Path, machine: &Machine) -> Result<Self, Error> {
+        let file = cache.join("noise.json");
+        let ratios = match fs::read(&file) {
+            Ok(bytes) => serde_json::from_slice(&bytes)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
+            Err(error) => return Err(Error::file(&file)(error)),
+        };
+        Ok(Self {
+            file,
+            machine: machine.clone(),
+            ratios,
+        })
+    }
+
+    /// Returns the ratios recorded for a scenario. Changing the scenario's definition invalidates
+    /// them.
+    fn of(&self, name: &str, load: &Load) -> &[f64] {
+        let ratios = self.ratios.get(&self.key(name, load));
+        ratios.map_or(&[], Vec::as_slice)
+    }
+
+    /// Appends ratios for a scenario and saves the file.
+    fn add(&mut self, name: &str, load: &Load, new: &[f64]) -> Result<(), Error> {
+        let key = self.key(name, load);
+        let ratios = self.ratios.entry(key).or_default();
+        ratios.extend_from_slice(new);
+        ratios.drain(..ratios.len().saturating_sub(RATIOS_MAX));
+        // Replace the file atomically.
+        let next = self.file.with_extension("next");
+        fs::write(&next, serde_json::to_vec(&self.ratios)?).map_err(Error::file(&next))?;
+        fs::rename(&next, &self.file).map_err(Error::file(&self.file))
+    }
+
+    fn key(&self, name: &str, load: &Load) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.machine.hash(&mut hasher);
+        (&load.start, &load.environment, &load.prepare).hash(&mut hasher);
+        (&load.measure, &load.cost).hash(&mut hasher);
+        format!("{name} {:016x}", hasher.finish())
+    }
+}

@@ -7,10 +7,10 @@ use types::{PartitionIndex, TimestampMs, TopicName};
 use crate::deleted::TopicsDeleted;
 use crate::error::GroupError;
 use crate::group::Phase;
-use crate::lanes::{Hold, Task};
 use crate::mutants::{self, Mutant};
+use crate::queues::{LockScope, Task};
 use crate::record::{CommittedOffset, GroupMetadata, Record, written_bytes};
-use crate::request::{Request, Token};
+use crate::request::{Request, RequestId};
 use crate::response::Response;
 use crate::rules::scope::{Effect, Scope};
 
@@ -19,7 +19,7 @@ const WRITE_BYTES_MAX: usize = 512 * 1024;
 
 /// Whether tombstones remain that did not fit in one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rest {
+enum Remaining {
     Some,
     None,
 }
@@ -34,37 +34,37 @@ enum Retention {
 
 impl Scope<'_> {
     /// Handles DeleteGroups, which deletes an empty group and its offsets.
-    pub(crate) fn delete_group(&mut self, token: Token) {
+    pub(crate) fn delete_group(&mut self, request_id: RequestId) {
         if self.group.phase != Phase::Empty {
             let error = GroupError::GroupNotEmpty;
-            return self.reply(token, Response::DeleteGroup(Err(error)));
+            return self.reply(request_id, Response::DeleteGroup(Err(error)));
         }
-        let (mut records, rest) = self.tombstones(self.all_offsets());
-        if rest == Rest::Some {
-            let task = Task::Request(token, Request::DeleteGroup(self.id.clone()));
+        let (mut records, remaining) = self.tombstones(self.all_offsets());
+        if remaining == Remaining::Some {
+            let task = Task::Request(request_id, Request::DeleteGroup(self.id.clone()));
             return self
                 .outbox
-                .write(records, Hold::Group, Effect::Resume(task));
+                .write(records, LockScope::Group, Effect::Resume(task));
         }
         records.push(self.group_tombstone());
-        self.outbox.write(records, Hold::Group, Effect::None);
+        self.outbox.write(records, LockScope::Group, Effect::None);
         self.outbox
-            .reply_when_durable(token, Response::DeleteGroup(Ok(())));
+            .reply_when_durable(request_id, Response::DeleteGroup(Ok(())));
     }
 
     /// Deletes the offsets of deleted topics. Offsets without a topic ID are matched by name,
     /// unless a new topic has taken that name.
-    pub(crate) fn forget_topics(&mut self, deleted: &TopicsDeleted) {
-        let concerned = deleted.concerned(&self.logged.offsets);
-        let gone = each_offset(concerned).filter(|it| deleted.takes(it.topic, it.committed));
-        let (mut records, rest) = self.tombstones(gone);
+    pub(crate) fn delete_topic_offsets(&mut self, deleted: &TopicsDeleted) {
+        let affected = deleted.affected(&self.persistent.offsets);
+        let gone = each_offset(affected).filter(|it| deleted.covers(it.topic, it.committed));
+        let (mut records, remaining) = self.tombstones(gone);
         if !records.is_empty() {
-            let effect = match rest {
-                Rest::Some => Effect::Resume(Task::Forget(deleted.clone())),
-                Rest::None => Effect::None,
+            let effect = match remaining {
+                Remaining::Some => Effect::Resume(Task::TopicsDeleted(deleted.clone())),
+                Remaining::None => Effect::None,
             };
             self.keep_group(&mut records);
-            self.outbox.write(records, Hold::Group, effect);
+            self.outbox.write(records, LockScope::Group, effect);
         }
     }
 
@@ -72,25 +72,25 @@ impl Scope<'_> {
     ///
     /// This follows KIP-211 and Kafka's `cleanupExpiredOffsets` and `maybeDeleteGroup`.
     pub(crate) fn expire_offsets(&mut self) {
-        let (mut records, mut rest) = (Vec::new(), Rest::None);
+        let (mut records, mut remaining) = (Vec::new(), Remaining::None);
         if let Some(retention) = self.retention() {
             let expired = self.all_offsets().filter(|it| {
-                let in_use =
-                    self.group.reads(it.topic) && !mutants::is_on(Mutant::ActiveOffsetsExpire);
+                let in_use = self.group.is_subscribed_to(it.topic)
+                    && !mutants::is_on(Mutant::ActiveOffsetsExpire);
                 !in_use && self.is_expired(it.committed, retention)
             });
-            (records, rest) = self.tombstones(expired);
+            (records, remaining) = self.tombstones(expired);
         }
-        let none_left = records.len() == self.logged.offset_count();
+        let none_left = records.len() == self.persistent.offset_count();
         if none_left && self.group.phase == Phase::Empty {
             records.push(self.group_tombstone());
         }
         if !records.is_empty() {
-            let effect = match rest {
-                Rest::Some => Effect::Resume(Task::Expire),
-                Rest::None => Effect::None,
+            let effect = match remaining {
+                Remaining::Some => Effect::Resume(Task::Expire),
+                Remaining::None => Effect::None,
             };
-            self.outbox.write(records, Hold::Group, effect);
+            self.outbox.write(records, LockScope::Group, effect);
         }
     }
 
@@ -107,7 +107,7 @@ impl Scope<'_> {
                 let since = self.group.since.map(Retention::Since);
                 Some(since.unwrap_or(Retention::SinceCommit))
             }
-            Phase::Stable if self.group.knows_its_topics() => Some(Retention::SinceCommit),
+            Phase::Stable if self.group.has_known_subscriptions() => Some(Retention::SinceCommit),
             Phase::Stable | Phase::Preparing(_) | Phase::Completing => None,
         }
     }
@@ -136,8 +136,8 @@ impl Scope<'_> {
         if mutants::is_on(Mutant::GroupWithoutRecord) {
             return;
         }
-        let is_simple = self.logged.metadata.is_none();
-        if is_simple && records.len() == self.logged.offset_count() {
+        let is_simple = self.persistent.metadata.is_none();
+        if is_simple && records.len() == self.persistent.offset_count() {
             records.push(Record::Group {
                 group: self.id.clone(),
                 value: Some(GroupMetadata::unused(self.now.wall)),
@@ -145,20 +145,23 @@ impl Scope<'_> {
         }
     }
 
-    fn all_offsets(&self) -> impl Iterator<Item = Place<'_>> {
-        each_offset(&self.logged.offsets)
+    fn all_offsets(&self) -> impl Iterator<Item = OffsetEntry<'_>> {
+        each_offset(&self.persistent.offsets)
     }
 
     /// Builds as many tombstones as fit in one write, and returns whether more remain.
-    fn tombstones<'a>(&self, going: impl Iterator<Item = Place<'a>>) -> (Vec<Record>, Rest) {
+    fn tombstones<'a>(
+        &self,
+        offsets: impl Iterator<Item = OffsetEntry<'a>>,
+    ) -> (Vec<Record>, Remaining) {
         let mut records = Vec::new();
         let mut size_bytes = 0;
-        for Place {
+        for OffsetEntry {
             topic, partition, ..
-        } in going
+        } in offsets
         {
             if size_bytes > WRITE_BYTES_MAX {
-                return (records, Rest::Some);
+                return (records, Remaining::Some);
             }
             size_bytes += written_bytes(self.id, topic, "");
             records.push(Record::Offset {
@@ -168,11 +171,11 @@ impl Scope<'_> {
                 value: None,
             });
         }
-        (records, Rest::None)
+        (records, Remaining::None)
     }
 }
 
-struct Place<'a> {
+struct OffsetEntry<'a> {
     topic: &'a TopicName,
     partition: PartitionIndex,
     committed: &'a CommittedOffset,
@@ -180,12 +183,14 @@ struct Place<'a> {
 
 fn each_offset<'a>(
     topics: impl IntoIterator<Item = (&'a TopicName, &'a BTreeMap<PartitionIndex, CommittedOffset>)>,
-) -> impl Iterator<Item = Place<'a>> {
+) -> impl Iterator<Item = OffsetEntry<'a>> {
     topics.into_iter().flat_map(|(topic, partitions)| {
-        partitions.iter().map(move |(&partition, committed)| Place {
-            topic,
-            partition,
-            committed,
-        })
+        partitions
+            .iter()
+            .map(move |(&partition, committed)| OffsetEntry {
+                topic,
+                partition,
+                committed,
+            })
     })
 }

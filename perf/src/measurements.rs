@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::callgrind::Profile;
 use crate::error::Error;
-use crate::load::{Disturbance, Loaded};
+use crate::load::{Disturbance, LoadResult};
 use crate::pairs::{Pairs, Side, order};
 
 /// The maximum number of attempts per run.
@@ -15,7 +15,7 @@ const DROPPED_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) enum Run {
-    Load(Loaded),
+    Load(LoadResult),
     Count(Profile),
 }
 
@@ -28,9 +28,9 @@ impl Run {
     }
 
     /// Looks up a figure by JSON pointer. A count run has only one figure and ignores the pointer.
-    pub(crate) fn figure(&self, place: &str) -> Option<f64> {
+    pub(crate) fn figure(&self, pointer: &str) -> Option<f64> {
         match self {
-            Self::Load(loaded) => loaded.figure(place),
+            Self::Load(loaded) => loaded.figure(pointer),
             Self::Count(profile) => Some(profile.instructions),
         }
     }
@@ -38,7 +38,7 @@ impl Run {
 
 /// All runs of one scenario.
 #[derive(Debug, Default)]
-pub(crate) struct Takes {
+pub(crate) struct Measurements {
     /// The base and head runs of each valid pair.
     runs: BTreeMap<usize, (Run, Run)>,
     /// The number of discarded runs, by reason.
@@ -48,35 +48,35 @@ pub(crate) struct Takes {
 }
 
 /// The outcome of measuring one scenario.
-pub(crate) enum Taken {
-    Both(Takes),
+pub(crate) enum Measured {
+    Both(Measurements),
     /// Only the head can run the scenario. Holds the base's error message.
     OnlyHead(String),
 }
 
-impl Takes {
+impl Measurements {
     /// Measures until there are `pairs` valid pairs. `measure` takes a side and the pair number,
     /// and its inner error describes a failure of that revision.
-    pub(crate) fn take(
+    pub(crate) fn collect(
         pairs: usize,
         mut measure: impl FnMut(Side, usize) -> Result<Result<Run, String>, Error>,
         failed: impl Fn(Side, &str) -> Error,
-    ) -> Result<Taken, Error> {
-        let mut takes = Self::default();
+    ) -> Result<Measured, Error> {
+        let mut measurements = Self::default();
         for pair in 0.. {
-            if takes.runs.len() == pairs || takes.dropped == DROPPED_MAX {
+            if measurements.runs.len() == pairs || measurements.dropped == DROPPED_MAX {
                 break;
             }
             let mut both = BTreeMap::new();
             for side in order(pair) {
-                match takes.attempt(side, pair, &mut measure)? {
+                match measurements.attempt(side, pair, &mut measure)? {
                     Ok(run) => {
                         both.insert(side, run);
                     }
                     Err(problem) if side == Side::Base && pair == 0 => {
                         let head = measure(Side::Head, pair)?;
                         return match head {
-                            Ok(_) => Ok(Taken::OnlyHead(problem)),
+                            Ok(_) => Ok(Measured::OnlyHead(problem)),
                             Err(problem) => Err(failed(Side::Head, &problem)),
                         };
                     }
@@ -85,12 +85,12 @@ impl Takes {
             }
             match (both.remove(&Side::Base), both.remove(&Side::Head)) {
                 (Some(Some(base)), Some(Some(head))) => {
-                    takes.runs.insert(pair, (base, head));
+                    measurements.runs.insert(pair, (base, head));
                 }
-                _ => takes.dropped += 1,
+                _ => measurements.dropped += 1,
             }
         }
-        Ok(Taken::Both(takes))
+        Ok(Measured::Both(measurements))
     }
 
     /// Retries until a run is undisturbed. Returns `None` if all attempts are disturbed.
@@ -114,10 +114,10 @@ impl Takes {
     }
 
     /// Extracts one figure from all pairs.
-    pub(crate) fn figure(&self, place: &str) -> Pairs {
+    pub(crate) fn figure(&self, pointer: &str) -> Pairs {
         let mut pairs = Pairs::default();
         for (&pair, (base, head)) in &self.runs {
-            if let (Some(base), Some(head)) = (base.figure(place), head.figure(place)) {
+            if let (Some(base), Some(head)) = (base.figure(pointer), head.figure(pointer)) {
                 pairs.add(pair, base, head);
             }
         }
@@ -157,15 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn a_scenario_that_the_base_does_not_know_is_new() {
+    fn a_scenario_that_the_base_cannot_run_is_new() {
         let measure = |side, _| {
             Ok(match side {
                 Side::Base => Err("no such work".to_owned()),
                 Side::Head => Ok(counted(1.0)),
             })
         };
-        let taken = Takes::take(3, measure, failed).unwrap();
-        assert!(matches!(taken, Taken::OnlyHead(why) if why == "no such work"));
+        let measured = Measurements::collect(3, measure, failed).unwrap();
+        assert!(matches!(measured, Measured::OnlyHead(why) if why == "no such work"));
     }
 
     #[test]
@@ -179,52 +179,60 @@ mod tests {
                     Ok(counted(1.0))
                 })
             };
-            let taken = Takes::take(3, measure, failed);
-            assert!(matches!(taken, Err(Error::Usage(it)) if it == "Head: crash"));
+            let measured = Measurements::collect(3, measure, failed);
+            assert!(matches!(measured, Err(Error::Usage(it)) if it == "Head: crash"));
         }
     }
 
     #[test]
-    fn runs_that_do_not_count_are_repeated_and_then_replaced_by_another_pair() {
+    fn disturbed_runs_are_retried_and_then_replaced_by_another_pair() {
         let mut calls = 0;
         let measure = |_, pair| {
             calls += 1;
             // The first pair needs one retry. Every run of the second pair is disturbed.
             let disturbed = (calls == 1 || pair == 1).then_some(Disturbance::Steal);
-            Ok(Ok(Run::Load(Loaded::of(
+            Ok(Ok(Run::Load(LoadResult::of(
                 serde_json::json!({"cost": 2}),
                 disturbed,
             ))))
         };
-        let Taken::Both(takes) = Takes::take(3, measure, failed).unwrap() else {
-            panic!("both work");
+        let Measured::Both(measurements) = Measurements::collect(3, measure, failed).unwrap()
+        else {
+            panic!("both revisions can run the scenario");
         };
         assert_eq!(
-            takes.repeated,
+            measurements.repeated,
             BTreeMap::from([(Disturbance::Steal, 1 + 3 + 3)])
         );
         assert_eq!(
-            (takes.dropped, takes.figure("/cost").ratios().len()),
+            (
+                measurements.dropped,
+                measurements.figure("/cost").ratios().len()
+            ),
             (1, 3)
         );
     }
 
     #[test]
-    fn a_machine_that_is_always_busy_is_given_up() {
+    fn measuring_stops_if_the_machine_is_always_busy() {
         let mut calls = 0;
         let measure = |_, _| {
             calls += 1;
             let result = serde_json::json!({"cost": 2});
-            Ok(Ok(Run::Load(Loaded::of(
+            Ok(Ok(Run::Load(LoadResult::of(
                 result,
                 Some(Disturbance::OtherPrograms),
             ))))
         };
-        let Taken::Both(takes) = Takes::take(10, measure, failed).unwrap() else {
-            panic!("both work");
+        let Measured::Both(measurements) = Measurements::collect(10, measure, failed).unwrap()
+        else {
+            panic!("both revisions can run the scenario");
         };
         assert_eq!(
-            (takes.dropped, takes.figure("/cost").ratios().len()),
+            (
+                measurements.dropped,
+                measurements.figure("/cost").ratios().len()
+            ),
             (DROPPED_MAX, 0)
         );
         assert_eq!(calls, DROPPED_MAX * 2 * ATTEMPTS);
@@ -233,9 +241,13 @@ mod tests {
     #[test]
     fn functions_are_summed_on_each_side() {
         let measure = |side, _| Ok(Ok(counted(if side == Side::Base { 10.0 } else { 11.0 })));
-        let Taken::Both(takes) = Takes::take(2, measure, failed).unwrap() else {
-            panic!("both work");
+        let Measured::Both(measurements) = Measurements::collect(2, measure, failed).unwrap()
+        else {
+            panic!("both revisions can run the scenario");
         };
-        assert_eq!(takes.functions(), BTreeMap::from([("work", (20.0, 22.0))]));
+        assert_eq!(
+            measurements.functions(),
+            BTreeMap::from([("work", (20.0, 22.0))])
+        );
     }
 }

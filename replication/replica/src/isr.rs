@@ -1,18 +1,18 @@
 //! The leader's view of the ISR: its members, proposals to change it, and the check for a newer
 //! leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionEpoch};
 
-use crate::fetch::Fetch;
-use crate::lag::{Lag, SLOW_FACTOR, SLOW_LEAST};
-use crate::log::LogMarks;
+use crate::lag::{Lag, SLOW_FACTOR, SLOW_LATENCY_MIN};
+use crate::model::{Broker, Fetch, LogMarks, Partition, Proposal};
 use crate::mutants::{self, Mutant};
-use crate::partition::{Broker, Partition};
-use crate::proposal::{Pending, Proposal};
 use crate::remote::RemoteReplica;
-use crate::rivals::Rivals;
+
+/// The retry interval for an unresolved proposal.
+const RETRY_AFTER: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(crate) struct InSyncReplicas {
@@ -23,7 +23,7 @@ pub(crate) struct InSyncReplicas {
     /// The size of the committed ISR, including the leader.
     in_sync_count: usize,
     followers: Vec<RemoteReplica>,
-    pending: Option<Box<Pending>>,
+    pending: Option<Box<PendingProposal>>,
     /// The time that the leader takes to persist its own appends.
     leader_lag: Lag,
     lag_time_max: Duration,
@@ -38,7 +38,7 @@ impl InSyncReplicas {
         now: Monotonic,
     ) -> Self {
         let mut leader_lag = Lag::new(log.end, now);
-        leader_lag.heard(log.promised_end, log.end, now);
+        leader_lag.reset(log.persisted_end, log.end, now);
         let epoch = BrokerEpoch(-1);
         let mut replicas = Self {
             leader: Broker {
@@ -54,18 +54,23 @@ impl InSyncReplicas {
             leader_lag,
             lag_time_max,
         };
-        replicas.commit(partition, log.end, now);
+        replicas.update_metadata(partition, log.end, now);
         replicas
     }
 
-    pub(crate) fn commit(&mut self, partition: &Partition<'_>, log_end: Offset, now: Monotonic) {
+    pub(crate) fn update_metadata(
+        &mut self,
+        partition: &Partition<'_>,
+        log_end: Offset,
+        now: Monotonic,
+    ) {
         assert_eq!(
             partition.leader_epoch, self.leader_epoch,
             "a leader has one epoch"
         );
         assert!(
             partition.partition_epoch >= self.partition_epoch,
-            "partition epochs rise"
+            "partition epochs never decrease"
         );
         if partition.partition_epoch > self.partition_epoch {
             self.pending = None;
@@ -82,7 +87,7 @@ impl InSyncReplicas {
             let known = self.followers.iter().find(|it| it.belongs_to(replica));
             followers.push(match known {
                 Some(&(mut follower)) => {
-                    follower.commit(replica, log_end, now);
+                    follower.update_metadata(replica, log_end, now);
                     follower
                 }
                 None => RemoteReplica::new(replica, log_end, now),
@@ -97,19 +102,19 @@ impl InSyncReplicas {
         self.leader_epoch
     }
 
-    pub(crate) fn has_minimum(&self) -> bool {
+    pub(crate) fn has_min_isr(&self) -> bool {
         self.in_sync_count >= self.min_isr
     }
 
-    pub(crate) fn rivals(&self) -> Rivals {
+    pub(crate) fn leadership_check(&self) -> LeadershipCheck {
         let has_proposal = self.pending.is_some();
         let all = || self.followers.iter();
         // Below `min.insync.replicas`, replicas that have left the ISR are electable too.
-        let electable = self.has_minimum().then(|| {
-            let counting = all().filter(|it| it.counts(has_proposal));
+        let electable = self.has_min_isr().then(|| {
+            let counting = all().filter(|it| it.is_in_maximal_isr(has_proposal));
             counting.map(|it| it.broker.node).collect()
         });
-        Rivals {
+        LeadershipCheck {
             leader_epoch: self.leader_epoch,
             nodes: all().map(|it| it.broker.node).collect(),
             electable,
@@ -123,7 +128,7 @@ impl InSyncReplicas {
 
     /// Updates the lag measurements after an append or sync on the leader. `log_end` is the
     /// previous log end offset.
-    pub(crate) fn moved(&mut self, log_end: Offset, log: &LogMarks, now: Monotonic) {
+    pub(crate) fn update_log(&mut self, log_end: Offset, log: &LogMarks, now: Monotonic) {
         if self.followers.is_empty() {
             return;
         }
@@ -134,7 +139,7 @@ impl InSyncReplicas {
             self.leader_lag.appended(log.end, now);
         }
         let lag = &mut self.leader_lag;
-        lag.promised(log.promised_end, log.end, SLOW_LEAST, now);
+        lag.persisted(log.persisted_end, log.end, SLOW_LATENCY_MIN, now);
     }
 
     /// Records a fetch from the follower at `index`, whose log matches.
@@ -145,18 +150,19 @@ impl InSyncReplicas {
 
     /// Returns the lowest persisted end of the maximal ISR and of the followers about to join it.
     /// `own` is the leader's. Returns `None` if one of them has not fetched yet.
-    pub(crate) fn promised_end(&self, own: Offset) -> Option<Offset> {
+    pub(crate) fn persisted_end(&self, own: Offset) -> Option<Offset> {
         let has_proposal = self.pending.is_some();
-        let mut least = own;
-        let counts = |it: &&RemoteReplica| it.counts(has_proposal) || it.awaited_until.is_some();
+        let mut lowest = own;
+        let counts =
+            |it: &&RemoteReplica| it.is_in_maximal_isr(has_proposal) || it.awaited_until.is_some();
         for follower in self.followers.iter().filter(counts) {
             match follower.reported {
-                Some(reported) => least = least.min(reported.promised_end),
+                Some(reported) => lowest = lowest.min(reported.persisted_end),
                 None if mutants::is_on(Mutant::SilentReplicaIgnored) => {}
                 None => return None,
             }
         }
-        Some(least)
+        Some(lowest)
     }
 
     /// Stops waiting for followers that have not joined the ISR in time. Returns whether there were
@@ -176,34 +182,34 @@ impl InSyncReplicas {
         let outside = live.filter(|it| !it.is_in_sync);
         let reports = outside.filter_map(|it| it.reported);
         let recent = reports.filter(|it| now.since(it.at) < self.lag_time_max);
-        recent.map(|it| it.promised_end).min()
+        recent.map(|it| it.persisted_end).min()
     }
 
     /// Returns the proposal to send now, if any. A replica can join once it has persisted up to
     /// `join_offset`.
-    pub(crate) fn poll(&mut self, joins_from: Offset, now: Monotonic) -> Option<&Proposal> {
+    pub(crate) fn poll(&mut self, join_offset: Offset, now: Monotonic) -> Option<&Proposal> {
         if self.followers.is_empty() {
             return None;
         }
         if self.pending.is_none() {
-            self.pending = self.propose(joins_from, now).map(Box::new);
+            self.pending = self.propose(join_offset, now).map(Box::new);
         }
         self.pending.as_mut()?.send(now)
     }
 
     /// Proposes to add every follower that has caught up, and to remove the slowest of those that
     /// lag.
-    fn propose(&mut self, joins_from: Offset, now: Monotonic) -> Option<Pending> {
-        let leaves = self.leaves(now);
-        let needs_more = !self.has_minimum();
+    fn propose(&mut self, join_offset: Offset, now: Monotonic) -> Option<PendingProposal> {
+        let removed = self.follower_to_remove(now);
+        let needs_more = !self.has_min_isr();
         let mut is_changed = false;
         for (index, follower) in self.followers.iter_mut().enumerate() {
             let has_enough = follower
                 .reported
-                .is_some_and(|it| it.promised_end >= joins_from);
+                .is_some_and(|it| it.persisted_end >= join_offset);
             let is_steady = needs_more || !follower.lag.is_slow(now);
             follower.is_proposed = if follower.is_in_sync {
-                leaves != Some(index)
+                removed != Some(index)
             } else {
                 follower.may_join && has_enough && is_steady
             };
@@ -219,13 +225,13 @@ impl InSyncReplicas {
             partition_epoch: self.partition_epoch,
             isr: std::iter::once(self.leader).chain(proposed).collect(),
         };
-        Some(Pending::new(proposal, now))
+        Some(PendingProposal::new(proposal, now))
     }
 
     /// Returns the slowest of the followers that have lagged for too long.
-    fn leaves(&self, now: Monotonic) -> Option<usize> {
+    fn follower_to_remove(&self, now: Monotonic) -> Option<usize> {
         let indexes = 0..self.followers.len();
-        let is_due = |index: &usize| self.leaves_at(*index, now).is_some_and(|at| at <= now);
+        let is_due = |index: &usize| self.removal_time(*index, now).is_some_and(|at| at <= now);
         let lag = |index: &usize| self.followers[*index].lag.latency(now);
         indexes.filter(is_due).max_by_key(lag)
     }
@@ -234,7 +240,7 @@ impl InSyncReplicas {
     /// progress.
     ///
     /// A follower that is only slow stays if it is needed for `min.insync.replicas`.
-    fn leaves_at(&self, index: usize, now: Monotonic) -> Option<Monotonic> {
+    fn removal_time(&self, index: usize, now: Monotonic) -> Option<Monotonic> {
         let follower = &self.followers[index];
         if !follower.is_in_sync {
             return None;
@@ -251,8 +257,8 @@ impl InSyncReplicas {
     /// other ISR members, including the leader, so that no follower is removed if all disks are
     /// slow.
     fn slow_limit(&self, index: usize, now: Monotonic) -> Duration {
-        if self.followers[index].lag.latency(now) <= SLOW_LEAST {
-            return SLOW_LEAST;
+        if self.followers[index].lag.latency(now) <= SLOW_LATENCY_MIN {
+            return SLOW_LATENCY_MIN;
         }
         let others = self.followers.iter().enumerate();
         let peers = others.filter(|(other, it)| *other != index && it.is_in_sync);
@@ -260,7 +266,7 @@ impl InSyncReplicas {
         let mut latencies: Vec<Duration> = lags.map(|lag| lag.latency(now)).collect();
         latencies.sort_unstable();
         let median = latencies[latencies.len() / 2];
-        SLOW_LEAST.max(median.saturating_mul(SLOW_FACTOR))
+        SLOW_LATENCY_MIN.max(median.saturating_mul(SLOW_FACTOR))
     }
 
     pub(crate) fn resend(&mut self, now: Monotonic) {
@@ -284,7 +290,7 @@ impl InSyncReplicas {
             return Some(pending.due);
         }
         let indexes = 0..self.followers.len();
-        let leaves = indexes.filter_map(|index| self.leaves_at(index, now));
+        let removals = indexes.filter_map(|index| self.removal_time(index, now));
         // An idle partition may see no append or fetch for a long time, so joining needs a deadline
         // too.
         let outside = self
@@ -292,6 +298,59 @@ impl InSyncReplicas {
             .iter()
             .filter(|it| !it.is_in_sync && it.may_join);
         let joins = outside.filter_map(|it| it.lag.fast_at());
-        leaves.chain(joins.filter(|&at| at > now)).min()
+        removals.chain(joins.filter(|&at| at > now)).min()
+    }
+}
+
+/// A proposal whose outcome is not known yet.
+#[derive(Clone, Debug)]
+struct PendingProposal {
+    proposal: Proposal,
+    due: Monotonic,
+}
+
+impl PendingProposal {
+    fn new(proposal: Proposal, now: Monotonic) -> Self {
+        Self { proposal, due: now }
+    }
+
+    /// Returns the proposal if it is due, and schedules the next retry.
+    fn send(&mut self, now: Monotonic) -> Option<&Proposal> {
+        if now < self.due {
+            return None;
+        }
+        self.due = now.after(RETRY_AFTER);
+        Some(&self.proposal)
+    }
+}
+
+/// Lets a possibly isolated leader confirm that no other replica has replaced it.
+///
+/// A newer leader cannot commit anything until the replicas that it needs have seen its epoch. The
+/// leader therefore queries the other replicas for their epochs until [`Self::is_confirmed`]
+/// returns `true`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeadershipCheck {
+    /// The epoch to confirm.
+    pub leader_epoch: LeaderEpoch,
+    /// The replicas to query.
+    pub nodes: BTreeSet<NodeId>,
+    /// The electable subset of `nodes`. `None` if it is unknown because the ISR is below
+    /// `min.insync.replicas`.
+    electable: Option<BTreeSet<NodeId>>,
+    min_isr: usize,
+}
+
+impl LeadershipCheck {
+    /// Returns whether no newer leader can have committed anything before the first query.
+    /// `confirmed_by` holds the replicas that reported no newer epoch.
+    pub fn is_confirmed(&self, confirmed_by: &BTreeSet<NodeId>) -> bool {
+        let is_confirmed = match &self.electable {
+            // All of them must confirm, because a newly elected leader may have been assigned
+            // different followers.
+            Some(electable) => electable.is_subset(confirmed_by),
+            None => self.nodes.difference(confirmed_by).count() < self.min_isr,
+        };
+        is_confirmed || mutants::is_on(Mutant::NewerLeaderIgnored)
     }
 }

@@ -16,16 +16,15 @@
 use types::LeaderEpoch;
 
 use crate::simulation::disk::{Log, Record};
-use crate::simulation::messages::Metadata;
-use crate::simulation::nodes::{NODES_MAX, Nodes};
+use crate::simulation::messages::{Metadata, NODES_MAX, Nodes};
 use crate::simulation::world::World;
 
-pub(crate) struct Promises {
+pub(crate) struct Invariants {
     /// All records that consumers could have read, starting at offset 0.
     committed: Vec<Record>,
     /// The highest offset up to which a leader has deleted records.
     deleted_to: usize,
-    holders: Nodes,
+    custodians: Nodes,
     /// The lowest `min.insync.replicas` since the ISR last met the minimum.
     least_minimum: usize,
     /// For each node that has lost data, the directory and minimum incarnation with which it must
@@ -37,12 +36,12 @@ pub(crate) struct Promises {
     is_over: bool,
 }
 
-impl Promises {
+impl Invariants {
     pub(crate) fn new(count: usize) -> Self {
         Self {
             committed: Vec::new(),
             deleted_to: 0,
-            holders: Nodes::first(count),
+            custodians: Nodes::first(count),
             least_minimum: 2,
             hit: [None; NODES_MAX],
             may_lose: None,
@@ -62,8 +61,8 @@ impl Promises {
         self.is_over = !self.survives(self.hit());
     }
 
-    pub(crate) fn holders(&self) -> Nodes {
-        self.holders
+    pub(crate) fn custodians(&self) -> Nodes {
+        self.custodians
     }
 
     pub(crate) fn hit(&self) -> Nodes {
@@ -72,19 +71,19 @@ impl Promises {
     }
 
     pub(crate) fn survives(&self, hit: Nodes) -> bool {
-        self.holders.and(hit).count() < self.least_minimum
+        self.custodians.and(hit).count() < self.least_minimum
     }
 
     pub(crate) fn survives_minimum(&self, min_isr: usize) -> bool {
-        self.holders.and(self.hit()).count() < min_isr.min(self.least_minimum)
+        self.custodians.and(self.hit()).count() < min_isr.min(self.least_minimum)
     }
 
     pub(crate) fn committed(&mut self, metadata: &Metadata) {
         let min_isr = metadata.min_isr;
         if metadata.in_sync.count() >= min_isr {
-            (self.holders, self.least_minimum) = (metadata.in_sync, min_isr);
+            (self.custodians, self.least_minimum) = (metadata.in_sync, min_isr);
         } else {
-            self.holders = self.holders.or(metadata.in_sync);
+            self.custodians = self.custodians.or(metadata.in_sync);
             self.least_minimum = self.least_minimum.min(min_isr);
         }
     }
@@ -108,8 +107,8 @@ impl Promises {
     }
 
     pub(crate) fn joined(&mut self, node: usize, directory: u64, incarnation: u64) {
-        let is_made_good = |(hit, since): (u64, u64)| hit == directory && since <= incarnation;
-        if self.hit[node].is_some_and(is_made_good) {
+        let has_recovered = |(hit, since): (u64, u64)| hit == directory && since <= incarnation;
+        if self.hit[node].is_some_and(has_recovered) {
             self.hit[node] = None;
         }
     }
@@ -127,48 +126,52 @@ impl Promises {
 
 impl World {
     /// Checks the records that a replica's high watermark has newly exposed to consumers.
-    pub(crate) fn show(&mut self, node: usize) {
+    pub(crate) fn check_visible(&mut self, node: usize) {
         let process = &mut self.nodes[node].process;
         let high_watermark = usize::try_from(process.high_watermark().get()).unwrap();
-        let from = std::mem::replace(&mut process.shown, high_watermark);
+        let from = std::mem::replace(&mut process.visible, high_watermark);
         // A replica that has not yet seen a permitted loss still exposes the lost records.
-        if process.matched_epoch < self.promises.loss_epoch {
+        if process.matched_epoch < self.invariants.loss_epoch {
             return;
         }
         let from = from.max(process.log.start);
-        let shown = process.log.range(from, high_watermark);
+        let visible = process.log.range(from, high_watermark);
         let is_leader = process.is_leader();
-        let committed = &mut self.promises.committed;
-        for (place, record) in (from..).zip(shown) {
-            if is_leader && place == committed.len() {
+        let committed = &mut self.invariants.committed;
+        for (at, record) in (from..).zip(visible) {
+            if is_leader && at == committed.len() {
                 committed.push(*record);
             }
-            let known = committed.get(place);
-            assert_eq!(known, Some(record), "changed: {node} shows it at {place}");
+            let known = committed.get(at);
+            assert_eq!(
+                known,
+                Some(record),
+                "changed: {node} exposes another record at {at}"
+            );
         }
     }
 
-    pub(crate) fn check_acknowledged(&self, node: usize, place: usize, value: u64) {
+    pub(crate) fn check_acknowledged(&self, node: usize, at: usize, value: u64) {
         let process = &self.nodes[node].process;
-        if process.matched_epoch >= self.promises.loss_epoch {
-            let known = self.promises.committed.get(place).map(|known| known.value);
-            assert_eq!(known, Some(value), "changed: acknowledged at {place}");
+        if process.matched_epoch >= self.invariants.loss_epoch {
+            let known = self.invariants.committed.get(at).map(|known| known.value);
+            assert_eq!(known, Some(value), "changed: acknowledged at {at}");
         }
     }
 
     /// Checks that a new leader has all committed records.
     pub(crate) fn check_new_leader(&mut self, node: usize, epoch: LeaderEpoch) {
-        let promises = &mut self.promises;
-        let is_allowed = promises.may_lose.is_some_and(|(since, _)| epoch > since);
+        let invariants = &mut self.invariants;
+        let is_allowed = invariants.may_lose.is_some_and(|(since, _)| epoch > since);
         if epoch != self.controller.metadata.leader_epoch && !is_allowed {
             // The broker is applying an epoch that has already ended.
             return;
         }
         if is_allowed {
-            promises.may_lose = promises.may_lose.filter(|&(_, last)| epoch <= last);
+            invariants.may_lose = invariants.may_lose.filter(|&(_, last)| epoch <= last);
         }
-        let has = promises.agreement(&self.nodes[node].process.log);
-        let all = promises.committed.len();
+        let has = invariants.agreement(&self.nodes[node].process.log);
+        let all = invariants.committed.len();
         if has == all {
             return;
         }
@@ -176,29 +179,33 @@ impl World {
         let disks = self
             .nodes
             .iter()
-            .map(|it| promises.agreement(&it.disk.synced));
+            .map(|it| invariants.agreement(&it.disk.synced));
         let left = disks.max().unwrap();
         assert!(
             is_allowed && has >= left,
             "lost: leader {node} of epoch {epoch} has {has} of {all} committed records, a disk has {left}"
         );
-        promises.committed.truncate(has);
-        promises.loss_epoch = epoch;
+        invariants.committed.truncate(has);
+        invariants.loss_epoch = epoch;
     }
 
-    pub(crate) fn check_that_all_is_whole(&self) {
+    pub(crate) fn check_recovered(&self) {
         let metadata = self.controller.metadata;
         let in_sync = metadata.in_sync;
         let leader = metadata
             .leader
             .unwrap_or_else(|| panic!("offline: {metadata:?}"));
-        assert_eq!(in_sync, Nodes::first(self.count), "not whole: {metadata:?}");
-        let shown = self.nodes[leader].process.shown;
+        assert_eq!(
+            in_sync,
+            Nodes::first(self.count),
+            "under-replicated: {metadata:?}"
+        );
+        let visible = self.nodes[leader].process.visible;
         for node in 0..self.count {
-            let has = self.promises.agreement(&self.nodes[node].process.log);
+            let has = self.invariants.agreement(&self.nodes[node].process.log);
             assert!(
-                has >= shown,
-                "lost: {node} agrees up to {has}, {shown} are committed"
+                has >= visible,
+                "lost: {node} agrees up to {has}, {visible} are committed"
             );
         }
     }

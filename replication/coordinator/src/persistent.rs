@@ -20,21 +20,21 @@ pub type Offsets = BTreeMap<TopicName, BTreeMap<PartitionIndex, CommittedOffset>
 /// Invariant: the group has metadata or offsets. Otherwise the log would contain only tombstones
 /// for it, and replay could not restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LoggedGroup {
+pub struct PersistentGroup {
     /// The last generation, or `None` for a simple group, which has only offsets.
     pub metadata: Option<GroupMetadata>,
     pub offsets: Offsets,
 }
 
-impl LoggedGroup {
+impl PersistentGroup {
     pub fn offset_count(&self) -> usize {
         self.offsets.values().map(BTreeMap::len).sum()
     }
 
     /// Returns the total weight of the group's offsets.
-    fn places(&self) -> usize {
+    fn weight(&self) -> usize {
         let partitions = self.offsets.values().flat_map(BTreeMap::values);
-        partitions.map(CommittedOffset::places).sum()
+        partitions.map(CommittedOffset::weight).sum()
     }
 
     pub fn offset(&self, topic: &TopicName, partition: PartitionIndex) -> Option<&CommittedOffset> {
@@ -44,25 +44,25 @@ impl LoggedGroup {
 
 /// The persistent state of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Logged {
-    groups: BTreeMap<GroupId, LoggedGroup>,
-    places: usize,
+pub struct PersistentState {
+    groups: BTreeMap<GroupId, PersistentGroup>,
+    weight: usize,
 }
 
-impl Logged {
-    pub fn group(&self, id: &GroupId) -> Option<&LoggedGroup> {
+impl PersistentState {
+    pub fn group(&self, id: &GroupId) -> Option<&PersistentGroup> {
         self.groups.get(id)
     }
 
     /// Returns all groups, sorted by ID.
-    pub fn groups(&self) -> impl Iterator<Item = (&GroupId, &LoggedGroup)> {
+    pub fn groups(&self) -> impl Iterator<Item = (&GroupId, &PersistentGroup)> {
         self.groups.iter()
     }
 
     /// Returns the group that follows `id`, or the first group if `id` is `None`.
-    pub(crate) fn group_behind(&self, id: Option<&GroupId>) -> Option<&GroupId> {
-        let behind = id.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut groups = self.groups.range::<GroupId, _>((behind, Bound::Unbounded));
+    pub(crate) fn group_after(&self, id: Option<&GroupId>) -> Option<&GroupId> {
+        let start = id.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut groups = self.groups.range::<GroupId, _>((start, Bound::Unbounded));
         groups.next().map(|(id, _)| id)
     }
 
@@ -72,12 +72,15 @@ impl Logged {
 
     /// Returns the number of offsets in all groups.
     pub fn offset_count(&self) -> usize {
-        self.groups.values().map(LoggedGroup::offset_count).sum()
+        self.groups
+            .values()
+            .map(PersistentGroup::offset_count)
+            .sum()
     }
 
     /// Returns the total weight of all offsets, which is limited by `Settings::offsets_max`.
-    pub(crate) fn places(&self) -> usize {
-        self.places
+    pub(crate) fn weight(&self) -> usize {
+        self.weight
     }
 
     /// Returns one record per live key. Applying these records reproduces the state.
@@ -111,9 +114,9 @@ impl Logged {
             } => {
                 let topics = &mut self.groups.entry(group).or_default().offsets;
                 let partitions = topics.entry(topic).or_default();
-                self.places += value.places();
+                self.weight += value.weight();
                 if let Some(before) = partitions.insert(partition, value) {
-                    self.places -= before.places();
+                    self.weight -= before.weight();
                 }
             }
             Record::Offset {
@@ -121,16 +124,16 @@ impl Logged {
                 topic,
                 partition,
                 value: None,
-            } => self.forget_offset(&group, &topic, partition),
+            } => self.remove_offset(&group, &topic, partition),
             Record::Group {
                 group,
                 value: Some(value),
             } => self.groups.entry(group).or_default().metadata = Some(value),
-            Record::Group { group, value: None } => self.forget_group(&group),
+            Record::Group { group, value: None } => self.remove_metadata(&group),
         }
     }
 
-    fn forget_offset(&mut self, id: &GroupId, topic: &TopicName, partition: PartitionIndex) {
+    fn remove_offset(&mut self, id: &GroupId, topic: &TopicName, partition: PartitionIndex) {
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
@@ -138,7 +141,7 @@ impl Logged {
             return;
         };
         if let Some(before) = partitions.remove(&partition) {
-            self.places -= before.places();
+            self.weight -= before.weight();
         }
         if partitions.is_empty() {
             group.offsets.remove(topic);
@@ -149,7 +152,7 @@ impl Logged {
     }
 
     /// Removes the group's metadata. If offsets remain, it becomes a simple group.
-    fn forget_group(&mut self, id: &GroupId) {
+    fn remove_metadata(&mut self, id: &GroupId) {
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
@@ -165,8 +168,8 @@ impl Logged {
     }
 
     /// Inserts a group from a snapshot. Returns `false` if the ID is a duplicate.
-    pub(crate) fn restore(&mut self, id: &GroupId, group: LoggedGroup) -> bool {
-        self.places += group.places();
+    pub(crate) fn restore(&mut self, id: &GroupId, group: PersistentGroup) -> bool {
+        self.weight += group.weight();
         let is_new = self.groups.insert(id.clone(), group).is_none();
         self.drop_if_empty(id);
         is_new

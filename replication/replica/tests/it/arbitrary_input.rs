@@ -5,7 +5,8 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use replica::{
-    Broker, BrokerEpoch, EpochEnd, Fetch, Follower, Leader, LeaderMarks, LogMarks, Patience, Step,
+    Broker, BrokerEpoch, EpochEnd, Fetch, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks,
+    Step,
 };
 use types::{LeaderEpoch, NodeId, Offset};
 
@@ -39,11 +40,11 @@ prop_compose! {
         leader_epoch in prop_oneof![4 => Just(epoch(5)), 1 => epochs()],
         offset in offsets(),
         last_epoch in proptest::option::of(epochs()),
-        promised_end in offsets(),
+        persisted_end in offsets(),
         log_start in offsets(),
         wants_records: bool,
     ) -> Fetch {
-        Fetch { number, leader_epoch, offset, last_epoch, promised_end, log_start, wants_records }
+        Fetch { number, leader_epoch, offset, last_epoch, persisted_end, log_start, wants_records }
     }
 }
 
@@ -59,24 +60,24 @@ prop_compose! {
 }
 
 #[derive(Clone, Debug)]
-enum Answer {
+enum Response {
     Matches,
     Diverges(EpochEnd, Offset),
     StartsLater,
-    Refused,
+    Failed,
 }
 
-fn answers() -> impl Strategy<Value = Answer> {
+fn responses() -> impl Strategy<Value = Response> {
     prop_oneof![
-        Just(Answer::Matches),
-        (epoch_ends(), offsets()).prop_map(|(theirs, ours)| Answer::Diverges(theirs, ours)),
-        Just(Answer::StartsLater),
-        Just(Answer::Refused),
+        Just(Response::Matches),
+        (epoch_ends(), offsets()).prop_map(|(theirs, ours)| Response::Diverges(theirs, ours)),
+        Just(Response::StartsLater),
+        Just(Response::Failed),
     ]
 }
 
 /// Returns the state of a log after `step`.
-fn carry_out(step: Step, log: LogMarks) -> LogMarks {
+fn execute(step: Step, log: LogMarks) -> LogMarks {
     let (start, end) = match step {
         Step::Append => (log.start, log.end.max(offset(150))),
         Step::Truncate { to, .. } => {
@@ -88,22 +89,22 @@ fn carry_out(step: Step, log: LogMarks) -> LogMarks {
     LogMarks {
         start,
         end,
-        promised_end: end,
+        persisted_end: end,
         ..log
     }
 }
 
 proptest! {
     #[test]
-    fn a_leader_takes_any_fetch(
-        asked in vec((brokers(), fetches(), proptest::option::of(epoch_ends())), 1..40),
+    fn a_leader_tolerates_any_fetch(
+        requests in vec((brokers(), fetches(), proptest::option::of(epoch_ends())), 1..40),
     ) {
         let committed = Committed::new(3, 3, 2);
         let partition = committed.partition();
         let (me, log) = (NodeId(0), log(100, 100));
         let mut leader = Leader::new(me, &partition, log, offset(50), TIME, at(0)).unwrap();
         let mut high_watermark = leader.high_watermark();
-        for (ms, (from, fetch, known)) in (0..).zip(asked) {
+        for (ms, (from, fetch, known)) in (0..).zip(requests) {
             let relation = leader.fetched(from, &fetch, known, at(ms * 100));
             let is_known = [1, 2].contains(&from.node.0) && i64::from(from.node.0) == from.epoch.0;
             prop_assert!(is_known || relation.is_err());
@@ -116,40 +117,40 @@ proptest! {
     }
 
     #[test]
-    fn a_follower_takes_any_answer(
-        answers in vec((answers(), leader_marks(), proptest::option::of(fetches())), 1..40),
+    fn a_follower_tolerates_any_response(
+        responses in vec((responses(), leader_marks(), proptest::option::of(fetches())), 1..40),
     ) {
         let committed = Committed::new(2, 2, 1);
         let mut log = log(100, 100);
-        let patience = Patience {
-            answer: TIME,
-            refusal: TIME,
+        let timeouts = FetchTimeouts {
+            response: TIME,
+            initial_backoff: TIME,
         };
-        let mut follower = Follower::new(&committed.partition(), log, offset(50), patience, at(0));
+        let mut follower = Follower::new(&committed.partition(), log, offset(50), timeouts, at(0));
         let mut latest = follower.poll(at(0)).unwrap();
-        for (ms, (answer, leader, other)) in (0..).zip(answers) {
+        for (ms, (response, leader, other)) in (0..).zip(responses) {
             let now = at(ms * 600);
             let fetch = other.unwrap_or(latest);
-            let step = match answer {
-                Answer::Matches => follower.matched(&fetch, &leader, now),
-                Answer::Diverges(theirs, ours) => {
+            let step = match response {
+                Response::Matches => follower.matched(&fetch, &leader, now),
+                Response::Diverges(theirs, ours) => {
                     let step = follower.diverged(&fetch, &leader, theirs, ours, now);
                     step.unwrap_or_default()
                 }
-                Answer::StartsLater => follower.outrun(&fetch, &leader, now),
-                Answer::Refused => {
-                    follower.refused(&fetch, now);
+                Response::StartsLater => follower.out_of_range(&fetch, &leader, now),
+                Response::Failed => {
+                    follower.fetch_failed(&fetch, now);
                     None
                 }
             };
             if let Some(step) = step {
-                log = carry_out(step, log);
-                follower.carried_out(log, now);
+                log = execute(step, log);
+                follower.step_completed(log, now);
             }
             let high_watermark = follower.high_watermark();
-            prop_assert!(log.start <= high_watermark && high_watermark <= log.promised_end);
-            let inheritance = follower.inheritance();
-            prop_assert!(inheritance.log_start <= high_watermark);
+            prop_assert!(log.start <= high_watermark && high_watermark <= log.persisted_end);
+            let inherited_state = follower.inherited_state();
+            prop_assert!(inherited_state.log_start <= high_watermark);
             latest = follower.poll(now).unwrap_or(latest);
         }
     }

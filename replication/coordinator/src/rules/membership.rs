@@ -2,7 +2,7 @@
 
 use crate::error::GroupError;
 use crate::group::Phase;
-use crate::request::{Claim, Leave, LeavingMember, Token};
+use crate::request::{Claim, Leave, LeavingMember, RequestId};
 use crate::response::Response;
 use crate::rules::scope::Scope;
 use crate::text::MemberId;
@@ -25,22 +25,22 @@ impl Scope<'_> {
     }
 
     /// Handles LeaveGroup. If the group becomes empty, the response waits until that is durable.
-    pub(crate) fn leave(&mut self, token: Token, leave: &Leave) {
+    pub(crate) fn leave(&mut self, request_id: RequestId, leave: &Leave) {
         let members = leave.members.iter();
         let left: Vec<_> = members.map(|member| self.leave_one(member)).collect();
         if left.iter().any(Result::is_ok) {
-            self.somebody_left();
+            self.on_member_left();
         }
         self.outbox
-            .reply_when_durable(token, Response::Leave(Ok(left)));
+            .reply_when_durable(request_id, Response::Leave(Ok(left)));
     }
 
     fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), GroupError> {
         let id = if leaving.member.is_empty() {
             // An administrator is removing a static member by instance ID.
             let instance = leaving.instance.as_ref();
-            let holder = instance.and_then(|instance| self.group.member_named(instance));
-            holder.cloned().ok_or(GroupError::UnknownMember)?
+            let owner = instance.and_then(|instance| self.group.member_named(instance));
+            owner.cloned().ok_or(GroupError::UnknownMember)?
         } else {
             if !self.group.is_pending(&leaving.member) {
                 self.group
@@ -52,7 +52,7 @@ impl Scope<'_> {
         Ok(())
     }
 
-    fn somebody_left(&mut self) {
+    fn on_member_left(&mut self) {
         match self.group.phase {
             Phase::Completing | Phase::Stable => self.prepare_rebalance(),
             Phase::Preparing(_) => self.complete_if_all_joined(),
@@ -63,23 +63,23 @@ impl Scope<'_> {
     /// Removes a member whose session has expired, or a pending member that never joined.
     ///
     /// A member with a parked request is kept. Its session restarts when the response is sent.
-    pub(crate) fn session_is_over(&mut self, id: &MemberId) {
+    pub(crate) fn on_session_timeout(&mut self, id: &MemberId) {
         if self.group.is_pending(id) {
             self.drop_member(id, GroupError::UnknownMember);
-            return self.nobody_else_is_missing();
+            return self.try_complete_join();
         }
         let member = self.group.member(id);
         if member.is_some_and(|member| !member.is_parked()) {
             self.drop_member(id, GroupError::UnknownMember);
             match self.group.phase {
                 Phase::Completing | Phase::Stable => self.prepare_rebalance(),
-                Phase::Preparing(_) | Phase::Empty => self.nobody_else_is_missing(),
+                Phase::Preparing(_) | Phase::Empty => self.try_complete_join(),
             }
         }
     }
 
     /// Ends the join phase, even during the initial delay, if only the removed member was missing.
-    fn nobody_else_is_missing(&mut self) {
+    fn try_complete_join(&mut self) {
         if matches!(self.group.phase, Phase::Preparing(_)) && self.group.have_all_joined() {
             self.complete_join();
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use coordinator::{Claim, GroupError, Record, Synced};
 
-use crate::simulation::life::RETENTION_MS;
+use crate::simulation::run::RETENTION_MS;
 
 /// A commit for one partition.
 #[derive(Clone, Debug)]
@@ -23,22 +23,22 @@ pub(crate) struct Commit {
     /// Identifies the commit. A duplicated request has the same stamp as the original.
     stamp: u64,
     sent_at: u64,
-    answered: Option<(u64, bool)>,
+    outcome: Option<(u64, bool)>,
     /// Whether the offset has since expired or been deleted.
     expired: bool,
 }
 
 /// The observations of one group.
 #[derive(Default)]
-struct Seen {
+struct GroupHistory {
     /// The number of times that the group has been deleted.
-    life: u64,
+    incarnation: u64,
     /// The owner of each partition, by group incarnation, generation and partition.
     owners: BTreeMap<(u64, i32, i32), String>,
     /// The time and generation of each successful SyncGroup.
     generations: Vec<(u64, i32)>,
     /// For each instance ID, the member IDs that have held it and since when.
-    holders: BTreeMap<String, Vec<(u64, String)>>,
+    instance_owners: BTreeMap<String, Vec<(u64, String)>>,
     /// The last time that a member's request succeeded.
     active_at: Option<u64>,
     /// The number of delete requests in flight.
@@ -46,21 +46,21 @@ struct Seen {
 }
 
 /// The history of a run, and the checks on it.
-pub(crate) struct Promises {
-    groups: Vec<Seen>,
+pub(crate) struct Invariants {
+    groups: Vec<GroupHistory>,
     commits: Vec<Commit>,
     synced_count: usize,
 }
 
-impl Promises {
+impl Invariants {
     pub(crate) fn new(groups: usize) -> Self {
-        let mut promises = Self {
+        let mut invariants = Self {
             groups: Vec::new(),
             commits: Vec::new(),
             synced_count: 0,
         };
-        promises.groups.resize_with(groups, Seen::default);
-        promises
+        invariants.groups.resize_with(groups, GroupHistory::default);
+        invariants
     }
 
     pub(crate) fn synced_count(&self) -> usize {
@@ -80,7 +80,7 @@ impl Promises {
             partition,
             stamp,
             sent_at: now,
-            answered: None,
+            outcome: None,
             expired: false,
         });
         self.commits.len() - 1
@@ -95,7 +95,7 @@ impl Promises {
         result: Result<(), GroupError>,
     ) {
         let commit = &mut self.commits[number];
-        commit.answered = Some((now, result.is_ok()));
+        commit.outcome = Some((now, result.is_ok()));
         if result.is_err() {
             return;
         }
@@ -103,26 +103,29 @@ impl Promises {
         if claim.member.is_empty() {
             return;
         }
-        self.well(now, group, claim, sent_at);
+        self.on_success(now, group, claim, sent_at);
         let newer = self.groups[group]
             .generations
             .iter()
             .any(|&(at, generation)| at < sent_at && generation > claim.generation);
         assert!(
             !newer,
-            "a commit of generation {} was taken",
+            "a commit of generation {} was accepted",
             claim.generation
         ); // invariant 5
     }
 
     /// Records that a member's request succeeded, and checks that the member was not fenced.
-    pub(crate) fn well(&mut self, now: u64, group: usize, claim: &Claim, sent_at: u64) {
-        let seen = &mut self.groups[group];
-        seen.active_at = Some(now);
+    pub(crate) fn on_success(&mut self, now: u64, group: usize, claim: &Claim, sent_at: u64) {
+        let history = &mut self.groups[group];
+        history.active_at = Some(now);
         if let Some(instance) = &claim.instance {
-            let holders = seen.holders.get(instance.as_str());
-            let before = holders.into_iter().flatten().rfind(|(at, _)| *at < sent_at);
-            let is_fenced = before.is_some_and(|(_, holder)| holder != claim.member.as_str());
+            let instance_owners = history.instance_owners.get(instance.as_str());
+            let before = instance_owners
+                .into_iter()
+                .flatten()
+                .rfind(|(at, _)| *at < sent_at);
+            let is_fenced = before.is_some_and(|(_, member_id)| member_id != claim.member.as_str());
             assert!(!is_fenced, "{claim:?} is fenced and was served"); // invariant 5
         }
     }
@@ -137,34 +140,34 @@ impl Promises {
         synced: &Synced,
     ) {
         self.synced_count += 1;
-        let seen = &mut self.groups[group];
-        seen.active_at = Some(now);
+        let history = &mut self.groups[group];
+        history.active_at = Some(now);
         let name = claim
             .instance
             .as_ref()
             .map_or(claim.member.as_str(), |name| name.as_str());
         for &partition in synced.assignment.iter() {
-            let place = (seen.life, claim.generation, i32::from(partition));
-            let owner = seen.owners.entry(place).or_insert_with(|| name.to_owned());
-            assert_eq!(owner, name, "{place:?} is owned twice"); // invariant 3
+            let key = (history.incarnation, claim.generation, i32::from(partition));
+            let owner = history.owners.entry(key).or_insert_with(|| name.to_owned());
+            assert_eq!(owner, name, "{key:?} is owned twice"); // invariant 3
         }
-        let later = seen.generations.iter().filter(|(at, _)| *at < sent_at);
+        let later = history.generations.iter().filter(|(at, _)| *at < sent_at);
         let highest = later.map(|(_, generation)| *generation).max();
         assert!(
             highest.unwrap_or(0) <= claim.generation,
-            "a generation went back"
+            "the generation decreased"
         ); // invariant 4
-        seen.generations.push((now, claim.generation));
+        history.generations.push((now, claim.generation));
         if let Some(instance) = &claim.instance {
-            let holders = seen
-                .holders
+            let instance_owners = history
+                .instance_owners
                 .entry(instance.as_str().to_owned())
                 .or_default();
-            if holders
+            if instance_owners
                 .last()
-                .is_none_or(|(_, holder)| holder != claim.member.as_str())
+                .is_none_or(|(_, member_id)| member_id != claim.member.as_str())
             {
-                holders.push((now, claim.member.as_str().to_owned()));
+                instance_owners.push((now, claim.member.as_str().to_owned()));
             }
         }
     }
@@ -183,15 +186,18 @@ impl Promises {
         // log.
         let read_until = read
             .iter()
-            .map(|commit| commit.answered.map_or(u64::MAX, |(at, _)| at))
+            .map(|commit| commit.outcome.map_or(u64::MAX, |(at, _)| at))
             .max();
         let lost = self.commits.iter().filter(here).find(|commit| {
-            let is_known = matches!(commit.answered, Some((at, true)) if at < sent_at);
+            let is_known = matches!(commit.outcome, Some((at, true)) if at < sent_at);
             is_known && !commit.expired && read_until.is_none_or(|until| until < commit.sent_at)
         });
-        assert!(lost.is_none(), "{lost:?} is lost, {read:?} is there"); // invariant 2
-        let refused = read.iter().all(|c| matches!(c.answered, Some((_, false))));
-        assert!(read.is_empty() || !refused, "{read:?} was refused"); // invariant 2
+        assert!(
+            lost.is_none(),
+            "{lost:?} was lost; the fetch returned {read:?}"
+        ); // invariant 2
+        let rejected = read.iter().all(|c| matches!(c.outcome, Some((_, false))));
+        assert!(read.is_empty() || !rejected, "{read:?} was refused"); // invariant 2
     }
 
     pub(crate) fn deletion_begins(&mut self, group: usize) {
@@ -208,21 +214,21 @@ impl Promises {
     }
 
     /// Records and checks a record that has become durable.
-    pub(crate) fn logged(&mut self, now: u64, group: usize, record: &Record) {
-        let seen = &mut self.groups[group];
+    pub(crate) fn on_durable(&mut self, now: u64, group: usize, record: &Record) {
+        let history = &mut self.groups[group];
         match record {
             Record::Group { value: None, .. } => {
-                seen.life += 1;
-                seen.generations.clear();
-                seen.holders.clear();
+                history.incarnation += 1;
+                history.generations.clear();
+                history.instance_owners.clear();
             }
             Record::Offset {
                 partition,
                 value: None,
                 ..
             } => {
-                let idle_for = seen.active_at.map_or(u64::MAX, |at| now - at);
-                let is_due = idle_for >= RETENTION_MS || seen.deletions > 0;
+                let idle_for = history.active_at.map_or(u64::MAX, |at| now - at);
+                let is_due = idle_for >= RETENTION_MS || history.deletions > 0;
                 assert!(is_due, "an offset in use expired"); // invariant 6
                 let expired = partition.get();
                 let commits = self.commits.iter_mut();

@@ -1,0 +1,58 @@
+//! The `bisect` and `history` subcommands.
+
+use crate::support::{Fixture, Outcome};
+
+#[test]
+fn bisect_finds_the_commit_that_raised_the_cost() {
+    let fixture = Fixture::new("bisect");
+    for cost in ["100", "100", "103", "103", "103", "103"] {
+        fixture.commit(cost);
+    }
+    // The third of these commits is the first with the higher cost.
+    let culprit = fixture.git(["rev-parse", "HEAD~3"]);
+    let mut command = fixture.command("bisect");
+    command.args(["--good", "HEAD~6", "--scenarios", "work"]);
+    let outcome = Outcome::of(&command.output().unwrap());
+    assert_eq!(outcome.code, Some(0), "{outcome:?}");
+    let first = outcome.stdout.lines().next().unwrap();
+    assert_eq!(
+        first,
+        format!("the first commit with the change is {}", culprit.trim())
+    );
+}
+
+#[test]
+fn bisect_fails_if_the_cost_did_not_change() {
+    let fixture = Fixture::new("bisect nothing");
+    fixture.commit("100");
+    let mut command = fixture.command("bisect");
+    command.args(["--good", "HEAD~1", "--scenarios", "work"]);
+    let outcome = Outcome::of(&command.output().unwrap());
+    assert!(
+        outcome.code == Some(2) && outcome.stderr.contains("work is same"),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn history_shows_the_commit_that_changed_the_cost() {
+    let fixture = Fixture::new("history");
+    let file = fixture.dir.join("history.jsonl");
+    for cost in ["100", "100", "90", "90"] {
+        fixture.commit(cost);
+        let append = ["--scenarios", "work", "--append", file.to_str().unwrap()];
+        assert_eq!(fixture.compare("HEAD~1", "HEAD", &append).code, Some(0));
+    }
+    let page = fixture.dir.join("history.html");
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_riverrun-perf"));
+    command.arg("history").arg(&file).arg("--html").arg(&page);
+    let outcome = Outcome::of(&command.output().unwrap());
+    let culprit = fixture.git(["rev-parse", "--short=12", "HEAD~1"]);
+    let want = format!(
+        "work: 5 results\n  -10.0 % with {} cost 90\n",
+        culprit.trim()
+    );
+    assert_eq!(outcome.stdout, want, "{outcome:?}");
+    let page = std::fs::read_to_string(page).unwrap();
+    assert!(page.contains("cost 90") && !page.contains("src=") && !page.contains("href="));
+}
