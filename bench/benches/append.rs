@@ -59,7 +59,7 @@ fn log_id(number: u32) -> LogId {
     LogId {
         partition: TopicPartition {
             topic: TopicId([1; 16]),
-            partition: partition.expect("few partitions"),
+            partition: partition.expect("the partition index is in range"),
         },
         incarnation: Incarnation(u64::from(number) + 1),
     }
@@ -68,7 +68,7 @@ fn log_id(number: u32) -> LogId {
 async fn open(path: &Path, partitions: u32) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
     let dir = DataDir::open(path, NodeId(1))
         .await
-        .expect("a fresh directory");
+        .expect("a new directory opens");
     let logs = (0..partitions).map(|number| OpenLog {
         id: log_id(number),
         config: LogConfig::default(),
@@ -79,16 +79,18 @@ async fn open(path: &Path, partitions: u32) -> (DataDir, ShardStore, Vec<Rc<Log>
     let options = StoreOptions::default();
     let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, BlockingWork::new())
         .await
-        .expect("a store in a fresh directory");
-    let handles = ids.iter().map(|id| store.log(*id).expect("it was opened"));
+        .expect("a new store opens");
+    let handles = ids
+        .iter()
+        .map(|id| store.log(*id).expect("the log is open"));
     let handles = handles.collect();
     (dir, store, handles)
 }
 
 /// Appends one batch at a time and waits for each acknowledgement, until `left` reaches zero.
-async fn client(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
-    let batch = Batch::parse(&bytes).expect("it was built");
-    let checked = record::check_stored(batch).expect("it was built");
+async fn append_loop(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
+    let batch = Batch::parse(&bytes).expect("the batch is valid");
+    let checked = record::check_stored(batch).expect("the batch is valid");
     let context = AppendContext {
         now: NOW,
         leader_epoch: LeaderEpoch::ZERO,
@@ -100,12 +102,12 @@ async fn client(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
             return;
         }
         left.set(number - 1);
-        let index = usize::try_from(number).expect("64 bits") % logs.len();
+        let index = usize::try_from(number).expect("usize has 64 bits") % logs.len();
         let log = &logs[index];
         let appended = loop {
             match log.append(&checked, context) {
-                Err(AppendError::Busy) => log.room().await.expect("the store is online"),
-                other => break other.expect("the batch is as it should be"),
+                Err(AppendError::Busy) => log.until_writable().await.expect("the store is online"),
+                other => break other.expect("the batch is accepted"),
             }
         };
         let acknowledged = log.acknowledged_to(appended.end).await;
@@ -115,8 +117,8 @@ async fn client(logs: Rc<Vec<Rc<Log>>>, bytes: Bytes, left: Rc<Cell<u64>>) {
 
 /// Runs `count` appends on a fresh store and returns the time they took.
 fn appends(path: PathBuf, size: usize, partitions: u32, count: u64) -> Duration {
-    let took = Arc::new(Mutex::new(Duration::ZERO));
-    let result = Arc::clone(&took);
+    let elapsed = Arc::new(Mutex::new(Duration::ZERO));
+    let result = Arc::clone(&elapsed);
     let main = move |_mesh: Mesh<(), ()>| {
         let (path, result) = (path.clone(), Arc::clone(&result));
         async move {
@@ -125,26 +127,26 @@ fn appends(path: PathBuf, size: usize, partitions: u32, count: u64) -> Duration 
             let bytes = batch(size);
             // Append to every partition once, so that file creation is not measured.
             let warm = Rc::new(Cell::new(u64::from(partitions)));
-            client(Rc::clone(&logs), bytes.clone(), warm).await;
+            append_loop(Rc::clone(&logs), bytes.clone(), warm).await;
             let left = Rc::new(Cell::new(count));
             let group = TaskGroup::new();
             let began = runtime::now();
             for _ in 0..OUTSTANDING {
-                let client = client(Rc::clone(&logs), bytes.clone(), Rc::clone(&left));
-                group.spawn(Queue::Latency, client);
+                let append_loop = append_loop(Rc::clone(&logs), bytes.clone(), Rc::clone(&left));
+                group.spawn(Queue::Latency, append_loop);
             }
             group.join_all().await;
-            let took = runtime::now().since(began);
-            *result.lock().expect("nobody panicked") = took;
+            let elapsed = runtime::now().since(began);
+            *result.lock().expect("the mutex is not poisoned") = elapsed;
             if std::env::var_os("RIVERRUN_BENCH_METRICS").is_some() {
                 let metrics = store.metrics();
-                eprintln!("{count} appends in {took:?}: {metrics:?}");
+                eprintln!("{count} appends in {elapsed:?}: {metrics:?}");
             }
             store.close().await.expect("the store is online");
         }
     };
-    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to its end");
-    *took.lock().expect("nobody panicked")
+    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to completion");
+    *elapsed.lock().expect("the mutex is not poisoned")
 }
 
 fn durable_appends(criterion: &mut Criterion) {
@@ -157,11 +159,11 @@ fn durable_appends(criterion: &mut Criterion) {
         let id = BenchmarkId::new(format!("{size}"), partitions);
         group.bench_function(id, |bencher| {
             bencher.iter_custom(|count| {
-                let took = appends(path.clone(), size, partitions, count * ITERATION);
+                let elapsed = appends(path.clone(), size, partitions, count * ITERATION);
                 if let Err(error) = std::fs::remove_dir_all(&path) {
-                    eprintln!("the directory stays: {error}");
+                    eprintln!("cannot remove the directory: {error}");
                 }
-                took
+                elapsed
             });
         });
     }
@@ -181,7 +183,10 @@ async fn read_last(logs: Vec<Rc<Log>>) {
             until: end,
             first_batch: FirstBatch::Whole,
         };
-        let read = log.read(last, limits).await.expect("the last batch");
+        let read = log
+            .read(last, limits)
+            .await
+            .expect("the last batch is readable");
         assert_eq!(read.end, Some(end));
     }
 }
@@ -205,7 +210,7 @@ fn restart(criterion: &mut Criterion) {
     });
     group.finish();
     if let Err(error) = std::fs::remove_dir_all(&path) {
-        eprintln!("the directory stays: {error}");
+        eprintln!("cannot remove the directory: {error}");
     }
 }
 
@@ -216,7 +221,9 @@ const PARTITIONS: u32 = 1_000;
 const RESTART_APPENDS: u64 = 100_000;
 
 async fn reopen(path: &Path) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
-    let dir = DataDir::open(path, NodeId(1)).await.expect("the directory");
+    let dir = DataDir::open(path, NodeId(1))
+        .await
+        .expect("the directory opens");
     let ids = (0..PARTITIONS).map(log_id);
     let known = KnownLogs::new(ids.clone(), Vec::new());
     let journals = dir.journals().await.expect("the directory can be listed");
@@ -237,7 +244,7 @@ async fn reopen(path: &Path) -> (DataDir, ShardStore, Vec<Rc<Log>>) {
     )
     .await;
     let store = store.expect("the store opens");
-    let handles = ids.map(|id| store.log(id.incarnation).expect("it was opened"));
+    let handles = ids.map(|id| store.log(id.incarnation).expect("the log is open"));
     let handles = handles.collect();
     (dir, store, handles)
 }
@@ -251,18 +258,18 @@ fn kill_after(path: PathBuf, count: u64) {
             let left = Rc::new(Cell::new(count));
             let group = TaskGroup::new();
             for _ in 0..OUTSTANDING {
-                let client = client(Rc::clone(&logs), bytes.clone(), Rc::clone(&left));
-                group.spawn(Queue::Latency, client);
+                let append_loop = append_loop(Rc::clone(&logs), bytes.clone(), Rc::clone(&left));
+                group.spawn(Queue::Latency, append_loop);
             }
             group.join_all().await;
         }
     };
-    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to its end");
+    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to completion");
 }
 
 fn start(path: PathBuf) -> Duration {
-    let took = Arc::new(Mutex::new(Duration::ZERO));
-    let result = Arc::clone(&took);
+    let elapsed = Arc::new(Mutex::new(Duration::ZERO));
+    let result = Arc::clone(&elapsed);
     let main = move |_mesh: Mesh<(), ()>| {
         let (path, result) = (path.clone(), Arc::clone(&result));
         async move {
@@ -274,15 +281,15 @@ fn start(path: PathBuf) -> Duration {
                 group.spawn(Queue::Latency, read_last(logs.to_vec()));
             }
             group.join_all().await;
-            let took = runtime::now().since(began);
+            let elapsed = runtime::now().since(began);
             if std::env::var_os("RIVERRUN_BENCH_METRICS").is_some() {
-                eprintln!("open after {open:?}, all read after {took:?}");
+                eprintln!("open after {open:?}, all read after {elapsed:?}");
             }
-            *result.lock().expect("nobody panicked") = took;
+            *result.lock().expect("the mutex is not poisoned") = elapsed;
         }
     };
-    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to its end");
-    *took.lock().expect("nobody panicked")
+    runtime::launch(&LaunchOptions::default(), main).expect("the shard runs to completion");
+    *elapsed.lock().expect("the mutex is not poisoned")
 }
 
 criterion_group!(benches, durable_appends, restart);

@@ -268,8 +268,8 @@ const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
         it.compaction.pass_time_max.as_secs_f64()
     }),
     (&families::COMPACTION_CHECK_AGE, |it| {
-        let looked_at = it.compaction.looked_at.unwrap_or(Monotonic::ZERO);
-        runtime::now().since(looked_at).as_secs_f64()
+        let scanned_at = it.compaction.scanned_at.unwrap_or(Monotonic::ZERO);
+        runtime::now().since(scanned_at).as_secs_f64()
     }),
 ];
 

@@ -32,7 +32,7 @@ pub(super) async fn replay(
             Ok(replies) => merge(replies).await?,
             Err(error) => Err(error),
         };
-        if let Some(replayed) = data.note_replayed(&path, replayed, known).await? {
+        if let Some(replayed) = data.persist_ends(&path, replayed, known).await? {
             found.insert(path, Arc::new(replayed));
         }
     }

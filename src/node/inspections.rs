@@ -37,7 +37,7 @@ pub(super) async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
 /// Inspects a log out of turn whenever it cannot be read, for ever.
 pub(super) async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
     while store.offline().is_none() {
-        let noted = store.fault_noted();
+        let noted = store.faults_changed();
         for log in logs(&shard, &store) {
             if log.is_unreadable() {
                 let _noted = log.inspect_files().await;

@@ -337,7 +337,7 @@ impl Joined {
         };
         let registered = self.broker.register(message.clone());
         reminding(&self.controller, "the broker's registration", registered).await?;
-        start.data.note_registered(start.run_id);
+        start.data.set_registration_id(start.run_id);
         let recording = restored::record_sole_leaders(Rc::clone(shard), start.data);
         shard.tasks.spawn(Queue::Background, recording);
         let again = RegisterBroker {

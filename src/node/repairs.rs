@@ -80,7 +80,7 @@ pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
     let mut left = BTreeMap::new();
     while store.offline().is_none() {
-        let noted = store.fault_noted();
+        let noted = store.faults_changed();
         let mut earlier = std::mem::take(&mut left);
         for partition in shard.partitions() {
             let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
@@ -218,7 +218,7 @@ pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
         runtime::sleep(LOOK_INTERVAL).await;
         // Often something is deleted at once.
         let is_full = store.is_full();
-        let is_stuck = (is_full && was_full) || store.writing_for() > WRITE_TIME_MAX;
+        let is_stuck = (is_full && was_full) || store.pending_write_age() > WRITE_TIME_MAX;
         was_full = is_full;
         if !is_stuck {
             continue;

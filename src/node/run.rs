@@ -27,7 +27,7 @@ use controller::Image;
 use controller::image::{Endpoint, Run};
 use controller::request::Registration;
 use runtime::{Either, Mesh, Queue, Signal, Task, TaskGroup, Watch, race};
-use server::{Acceptor, Arrival, ConnectionBounds};
+use server::{Acceptor, ConnectionBounds, IncomingConnection};
 use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
@@ -250,7 +250,7 @@ async fn accept(
     connections: Rc<TaskGroup>,
 ) {
     loop {
-        let (accepted, ticket) = match acceptor.accept(listener).await {
+        let (accepted, permit) = match acceptor.accept(listener).await {
             Ok(admitted) => admitted,
             Err(error) => {
                 tracing::error!(%error, "the listener failed: no new connections are accepted");
@@ -258,14 +258,14 @@ async fn accept(
             }
         };
         let (node, acceptor) = (Rc::clone(&node), Rc::clone(&acceptor));
-        let arrival = Arrival::new(accepted);
+        let incoming = IncomingConnection::new(accepted);
         connections.spawn(Queue::Latency, async move {
-            if ticket.shard() == node.shard.id() {
-                node.serve_connection(arrival).await;
+            if permit.shard() == node.shard.id() {
+                node.serve_connection(incoming).await;
             } else {
-                node.hand_over(ticket.shard(), arrival).await;
+                node.hand_over(permit.shard(), incoming).await;
             }
-            acceptor.closed(ticket);
+            acceptor.closed(permit);
         });
     }
 }
@@ -341,7 +341,7 @@ async fn open_logs(
     let image = driver.opening_image();
     let present = image.broker(shard.node()).map(|it| it.epoch);
     let mut known = known_logs(&image, shard.node());
-    let newest_log = data.look_for_logs(&mut known).await?;
+    let newest_log = data.scan_logs(&mut known).await?;
     let known = Arc::new(known);
     let directories = directories::replay(shard, &mut data, &known).await?;
     let newest_log = newest_log.max(directories.newest_log());
@@ -369,7 +369,7 @@ async fn open_logs(
             opened?;
         }
     }
-    data.tidy(shard.router.shards(), &known).await?;
+    data.clean_up(shard.router.shards(), &known).await?;
 
     driver.start(&shard.tasks);
     register(
@@ -380,7 +380,7 @@ async fn open_logs(
         (conditions, newest_log),
     )
     .await?;
-    data.power_failure_reported().await?;
+    data.clear_power_failure().await?;
     let started = shard.controller.set(driver);
     assert!(started.is_ok(), "a node starts once");
     // Not earlier: metadata without this broker would send its clients nowhere.

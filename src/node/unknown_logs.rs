@@ -8,7 +8,7 @@ pub(crate) fn notice(data_dir: &Path) -> Option<String> {
     // Where it cannot be read there is nothing that could be told of it.
     let count = std::fs::read_dir(&directory).ok()?.count();
     let place = directory.display();
-    let how = storage::HOW_TO_READ;
+    let how = storage::UNKNOWN_LOGS_HINT;
     (count > 0).then(|| {
         format!("{count} logs of partitions missing from the metadata are in {place}: {how}")
     })

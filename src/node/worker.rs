@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Queue;
-use server::{Arrival, Served, Server, ServerOptions};
+use server::{IncomingConnection, Served, Server, ServerOptions};
 use storage::{Compactor, Offline, StoreMetrics};
 use types::{ByteCount, ShardId};
 
@@ -51,16 +51,20 @@ impl Worker {
     }
 
     /// Serves one connection to its end, here or where it moves to.
-    pub async fn serve_connection(&self, arrival: Box<Arrival>) {
+    pub async fn serve_connection(&self, incoming: Box<IncomingConnection>) {
         // An error has been logged.
-        if let Ok(Served::Moves { to, arrival }) = self.server.serve(arrival).await {
-            Box::pin(self.hand_over(to, arrival)).await;
+        if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
+            Box::pin(self.hand_over(to, incoming)).await;
         }
     }
 
     /// Gives a connection to another shard, and waits for its end.
-    pub async fn hand_over(&self, to: ShardId, arrival: Box<Arrival>) {
-        let reply = self.shard.mesh.call(to, ShardRequest::Adopt(arrival)).await;
+    pub async fn hand_over(&self, to: ShardId, incoming: Box<IncomingConnection>) {
+        let reply = self
+            .shard
+            .mesh
+            .call(to, ShardRequest::Adopt(incoming))
+            .await;
         // A shard that is gone has closed its connections.
         let _over = reply.await;
     }
@@ -129,7 +133,7 @@ impl Worker {
             let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
             self.shard.tasks.spawn(Queue::Background, async move {
                 loop {
-                    let noted = store.fault_noted();
+                    let noted = store.faults_changed();
                     let offline = store.offline();
                     if offline.is_none_or(|why| why == Offline::Failed) {
                         node.shard.announce_out_of_service().await;

@@ -10,10 +10,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use controller::image;
 use record::{Invalid, RecompressError, Rules, TimestampWindow};
-use runtime::{Chunk, Either, LongWork, Watch, race};
+use runtime::{BlockingWork, Chunk, Either, Watch, race};
 use storage::{
-    ActiveProducer, AppendContext, AppendError, Appended, EpochEnd, FirstBatch, FirstSequence,
-    FoundBatches, Log, Offline, ReadError, ReadLimits, Repeated, TimestampOffset, Watermark,
+    ActiveProducer, AppendContext, AppendError, Appended, Duplicate, EpochEnd, FirstBatch,
+    FirstSequence, FoundBatches, Log, Offline, ReadError, ReadLimits, TimestampOffset, Watermark,
 };
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
@@ -27,7 +27,7 @@ const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 /// One partition that this shard owns.
 pub struct Partition {
     log: Rc<Log>,
-    long_work: LongWork,
+    blocking_work: BlockingWork,
     role: Watch<Role>,
     /// The epoch that this node led last, and the high watermark when it ended.
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
@@ -68,7 +68,7 @@ pub struct AppendedBatch {
     /// The first offset of the log.
     pub log_start: Offset,
     /// Whether an earlier attempt had put it there.
-    pub repeated: Repeated,
+    pub duplicate: Duplicate,
     /// The epoch in which this node led when it took the batch: in any other, other records may stand there.
     pub taken_in: LeaderEpoch,
 }
@@ -259,11 +259,11 @@ pub enum PartitionError {
 
 impl Partition {
     /// Makes a partition of an open log, without a part in it.
-    pub fn new(log: Rc<Log>, config: Rc<TopicConfig>, long_work: LongWork) -> Self {
+    pub fn new(log: Rc<Log>, config: Rc<TopicConfig>, blocking_work: BlockingWork) -> Self {
         log.set_config(config.log());
         Self {
             log,
-            long_work,
+            blocking_work,
             role: Watch::new(Role::Follower),
             last_led: Cell::new(None),
             is_alone: Cell::new(true),
@@ -297,9 +297,9 @@ impl Partition {
         let is_alone = partition.replicas.len() == 1;
         self.is_alone.set(is_alone);
         self.log.set_watermark(if is_alone {
-            Watermark::Own
+            Watermark::Local
         } else {
-            Watermark::Told
+            Watermark::Replicated
         });
         if is_alone {
             self.set_enough_in_sync(true);
@@ -313,7 +313,7 @@ impl Partition {
     /// Makes it one of several replicas. What its part is, its driver says.
     pub fn replicate(&self, when_moved: impl Fn() + 'static) {
         self.is_alone.set(false);
-        self.log.set_watermark(Watermark::Told);
+        self.log.set_watermark(Watermark::Replicated);
         *self.when_moved.borrow_mut() = Some(Box::new(when_moved));
     }
 
@@ -421,7 +421,7 @@ impl Partition {
             rules,
             compression: config.compression(),
         };
-        let batch = intake.take(records, &self.long_work).await?;
+        let batch = intake.take(records, &self.blocking_work).await?;
         let batch = batch.checked();
         loop {
             let Role::Leader(leader_epoch) = self.role.get() else {
@@ -439,7 +439,7 @@ impl Partition {
                     return Ok(self.placed(appended, leader_epoch));
                 }
                 Err(AppendError::Busy) => {
-                    let room = self.log.room().await;
+                    let room = self.log.until_writable().await;
                     room.map_err(|why| self.refused(why.into()))?;
                 }
                 // The log has to know of a leader before it has a batch of it.
@@ -498,7 +498,7 @@ impl Partition {
             end: appended.end,
             log_append_time: appended.log_append_time,
             log_start: self.log.positions().start,
-            repeated: appended.repeated,
+            duplicate: appended.duplicate,
             taken_in,
         }
     }

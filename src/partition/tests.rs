@@ -7,7 +7,7 @@ use bytes::Bytes;
 use controller::Image;
 use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, Topic};
 use record::{BatchBuilder, Compression, NewRecord};
-use runtime::LongWork;
+use runtime::BlockingWork;
 use runtime::testing::on_uring;
 use storage::{DataDir, FirstSequence, LogId, OpenLog, Replayed, ShardStore, StoreOptions};
 use types::{
@@ -52,7 +52,7 @@ fn batch() -> Bytes {
 /// Opens the log of a partition that nobody has written to.
 async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
     let directory = DataDir::open(&path, NodeId(1)).await.unwrap();
-    directory.note_replayed(&Replayed::default()).await.unwrap();
+    directory.persist_ends(&Replayed::default()).await.unwrap();
     let id = LogId {
         partition: TopicPartition {
             topic: TopicId([1; 16]),
@@ -75,10 +75,10 @@ async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
     }];
     let options = StoreOptions::default();
     let layout = directory.layout();
-    let store = ShardStore::open(layout, ShardId(0), options, logs, LongWork::new()).await;
+    let store = ShardStore::open(layout, ShardId(0), options, logs, BlockingWork::new()).await;
     let store = store.unwrap();
     let log = store.log(id.incarnation).unwrap();
-    let partition = Partition::new(log, Rc::new(config), LongWork::new());
+    let partition = Partition::new(log, Rc::new(config), BlockingWork::new());
     (directory, store, partition)
 }
 

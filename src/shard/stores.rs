@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use runtime::LongWork;
+use runtime::BlockingWork;
 use storage::{
     Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed, ShardStore,
     StoreMetrics, StoreOptions,
@@ -112,7 +112,7 @@ impl Stores {
         options: StoreOptions,
         directories: &Directories,
         logs: Vec<(LogId, LogConfig)>,
-        long_work: &LongWork,
+        blocking_work: &BlockingWork,
     ) -> Result<Self, Error> {
         let Sorted {
             by_directory,
@@ -123,7 +123,7 @@ impl Stores {
         for (directory, logs) in directories.list.iter().zip(by_directory) {
             let opened = match &directory.found {
                 Ok((layout, _)) => {
-                    let (logs, work) = (logs.clone(), long_work.clone());
+                    let (logs, work) = (logs.clone(), blocking_work.clone());
                     let opened = ShardStore::open(layout, shard, options, logs, work).await;
                     if stores.is_empty() {
                         Ok(opened?)
@@ -134,13 +134,13 @@ impl Stores {
                 Err(reason) => Err(reason.clone()),
             };
             stores.push(opened.unwrap_or_else(|reason| {
-                ShardStore::out_of_service(&directory.path, shard, options, logs, reason)
+                ShardStore::new_offline(&directory.path, shard, options, logs, reason)
             }));
         }
         if !lost.is_empty() {
             let reason = Vec::from_iter(causes).join("; ");
             let path = Path::new(LOST);
-            let store = ShardStore::out_of_service(path, shard, options, lost, reason);
+            let store = ShardStore::new_offline(path, shard, options, lost, reason);
             stores.push(store);
         }
         Ok(Self { shard, stores })
@@ -162,7 +162,7 @@ impl Stores {
         let index = fewest(self.shard, self.stores.len(), counts).unwrap_or(0);
         let log = self.stores[index].create_log(id, config);
         if self.stores.len() > 1 && log.check_online().is_ok() {
-            log.make_known();
+            log.register_in_journal();
         }
         log
     }

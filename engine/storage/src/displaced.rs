@@ -30,7 +30,7 @@ pub(crate) struct Displaced(VecDeque<(Offset, Written)>);
 impl Displaced {
     /// Saves the batches that a batch ending at `next` is about to displace, and drops those that
     /// no truncation above the high watermark can need.
-    pub(crate) fn note(
+    pub(crate) fn record(
         &mut self,
         producers: &Producers,
         producer: &Producer,

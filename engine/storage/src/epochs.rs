@@ -35,7 +35,7 @@ impl Epochs {
     ///
     /// Epochs that start at or after `start` were empty and are dropped. Does nothing unless
     /// `epoch` is newer than the latest one.
-    pub(crate) fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
+    pub(crate) fn record(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.starts.last().is_some_and(|&(last, _)| last >= epoch) {
             return;
         }
@@ -49,8 +49,8 @@ impl Epochs {
     /// is dropped.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, first: Offset, end: Offset) {
         if self.latest().0 != epoch {
-            self.forget_empty(end);
-            self.note(epoch, first);
+            self.drop_empty(end);
+            self.record(epoch, first);
         }
     }
 
@@ -60,12 +60,12 @@ impl Epochs {
         all.extend(missed);
         all.sort_unstable_by_key(|&(epoch, start)| (start, epoch));
         for (epoch, start) in all {
-            self.note(epoch, start);
+            self.record(epoch, start);
         }
     }
 
     /// Drops the latest epoch if it is empty in a log that ends at `end`.
-    pub(crate) fn forget_empty(&mut self, end: Offset) {
+    pub(crate) fn drop_empty(&mut self, end: Offset) {
         self.starts.retain(|&(_, start)| start < end);
     }
 
@@ -130,20 +130,20 @@ mod tests {
     #[test]
     fn an_epoch_ends_where_the_next_starts() {
         let mut epochs = Epochs::default();
-        epochs.note(epoch(1), offset(0));
-        epochs.note(epoch(3), offset(10));
-        epochs.note(epoch(2), offset(12));
-        let end = |asked| epochs.end_of(epoch(asked), offset(15));
-        let answer = |e, o| {
+        epochs.record(epoch(1), offset(0));
+        epochs.record(epoch(3), offset(10));
+        epochs.record(epoch(2), offset(12));
+        let end = |requested| epochs.end_of(epoch(requested), offset(15));
+        let found = |e, o| {
             Some(EpochEnd {
                 epoch: epoch(e),
                 end: offset(o),
             })
         };
-        assert_eq!(end(0), answer(0, 0));
-        assert_eq!(end(1), answer(1, 10));
-        assert_eq!(end(2), answer(1, 10));
-        assert_eq!(end(3), answer(3, 15));
+        assert_eq!(end(0), found(0, 0));
+        assert_eq!(end(1), found(1, 10));
+        assert_eq!(end(2), found(1, 10));
+        assert_eq!(end(3), found(3, 15));
         assert_eq!(end(9), None);
     }
 
@@ -155,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_without_a_record_stays_until_the_log_goes_on_in_another() {
+    fn an_empty_epoch_is_kept_until_another_epoch_is_appended() {
         let mut epochs = Epochs::of(epoch(0), offset(0));
         epochs.append(epoch(1), offset(5), offset(5));
-        epochs.note(epoch(4), offset(9));
+        epochs.record(epoch(4), offset(9));
         assert_eq!(starts(&epochs), [(0, 0), (1, 5), (4, 9)]);
         assert_eq!(epochs.of_last_record(offset(9)), Some(epoch(1)));
         // The epoch's first record may come after a gap.
@@ -177,18 +177,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_keeps_the_epochs_that_the_log_has_come_to() {
+    fn truncation_keeps_the_epochs_that_start_at_or_before_the_new_end() {
         let mut epochs = Epochs::of(epoch(2), offset(3));
         epochs.append(epoch(5), offset(8), offset(8));
-        let cut = |end| {
-            let mut cut = epochs.clone();
-            cut.truncate(offset(end));
-            starts(&cut)
+        let truncated = |end| {
+            let mut truncated = epochs.clone();
+            truncated.truncate(offset(end));
+            starts(&truncated)
         };
-        assert_eq!(cut(9), [(2, 3), (5, 8)]);
-        assert_eq!(cut(8), [(2, 3), (5, 8)]);
-        assert_eq!(cut(7), [(2, 3)]);
+        assert_eq!(truncated(9), [(2, 3), (5, 8)]);
+        assert_eq!(truncated(8), [(2, 3), (5, 8)]);
+        assert_eq!(truncated(7), [(2, 3)]);
         // Earlier epochs are unknown.
-        assert_eq!(cut(2), [(0, 2)]);
+        assert_eq!(truncated(2), [(0, 2)]);
     }
 }

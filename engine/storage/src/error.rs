@@ -7,7 +7,7 @@ use record::Damaged;
 use thiserror::Error;
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId};
 
-use crate::catalog::Identity;
+use crate::log_id::Identity;
 
 /// A store, journal or directory could not be opened, recovered or closed.
 #[derive(Debug, Error)]
@@ -59,7 +59,7 @@ pub enum Error {
     NoMetadata { path: PathBuf },
     /// The directory with the metadata log is not configured first.
     #[error("data directory {path} contains the metadata log: it must be the first in data.dir")]
-    MetadataBeside { path: PathBuf },
+    MetadataNotFirst { path: PathBuf },
     /// An empty directory is not initialized while another one is missing, because it may be an
     /// unmounted disk.
     #[error(
@@ -75,7 +75,7 @@ pub enum Error {
     #[error(
         "data directory {path} was removed from this node earlier: delete its content to use it again"
     )]
-    DirectoryGivenUp { path: PathBuf },
+    DirectoryRemoved { path: PathBuf },
     /// A file has a wrong checksum, magic number or length.
     #[error("{path} is damaged at byte {position}")]
     Damaged { path: PathBuf, position: u64 },
@@ -95,14 +95,6 @@ pub enum Error {
     /// A read that the operation depends on failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A record of the metadata log is larger than one may be.
-    #[error("metadata record of {size} bytes is larger than {size_max}")]
-    MetadataRecordTooLarge {
-        /// Its size in bytes.
-        size: usize,
-        /// The bound.
-        size_max: u64,
-    },
 }
 
 impl Error {
@@ -218,7 +210,7 @@ pub enum CopyError {
         end: Offset,
     },
     /// A batch has no leader epoch, or an older one than the previous batch.
-    #[error("batch at offset {first} has leader epoch {epoch:?} behind {latest:?}")]
+    #[error("batch at offset {first} has leader epoch {epoch:?} after {latest:?}")]
     LeaderEpoch {
         /// The batch's base offset.
         first: Offset,

@@ -32,8 +32,8 @@ pub enum FaultKind {
 /// A fault, and the condition under which it is cleared.
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
-    pub(crate) told: LogFault,
-    pub(crate) holds: Holds,
+    pub(crate) report: LogFault,
+    pub(crate) lifetime: FaultLifetime,
 }
 
 /// A range of records that is missing from the start of a segment.
@@ -41,14 +41,14 @@ pub(crate) struct Fault {
 pub(crate) struct Missing {
     /// The end offset of the range.
     pub(crate) next: Offset,
-    pub(crate) told: LogFault,
+    pub(crate) report: LogFault,
 }
 
 /// The condition under which a fault is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holds {
+pub(crate) enum FaultLifetime {
     /// The fault lasts until the process exits.
-    ForEver,
+    Permanent,
     /// The fault lasts as long as this segment exists.
     WithSegment(Offset),
     /// The fault lasts until a read succeeds.

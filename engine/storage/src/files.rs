@@ -19,7 +19,7 @@ use crate::mutants::{self, Mutant};
 pub(crate) const SPARE_FILES: u64 = 16;
 
 /// The interval at which to check again for a file that can be closed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An open segment file.
 #[derive(Debug)]
@@ -28,12 +28,12 @@ pub(crate) struct SegmentFile {
     /// The file's size in bytes, including preallocated space.
     pub(crate) allocated: Cell<u64>,
     /// Released when the file is closed.
-    place: RefCell<Place>,
+    permit: RefCell<FilePermit>,
 }
 
 /// A permit to keep one file open, from the regular or the spare pool.
 #[derive(Debug)]
-struct Place {
+struct FilePermit {
     is_spare: bool,
     _permit: Permit,
 }
@@ -75,9 +75,9 @@ impl OpenFiles {
     /// Returns a reader for sending the file to a client. Returns `None` if the file has a spare
     /// permit and no regular one is available.
     pub(crate) fn lend(&self, file: &SegmentFile) -> Option<FileReader> {
-        let mut place = file.place.borrow_mut();
-        if place.is_spare {
-            *place = self.find_regular()?;
+        let mut permit = file.permit.borrow_mut();
+        if permit.is_spare {
+            *permit = self.try_regular_permit()?;
         }
         Some(file.file.reader())
     }
@@ -87,9 +87,9 @@ impl OpenFiles {
     }
 
     /// Closes idle files whenever the process runs out of descriptors. Never returns.
-    pub(crate) async fn give_way(&self) -> std::convert::Infallible {
+    pub(crate) async fn close_idle_on_exhaustion(&self) -> std::convert::Infallible {
         loop {
-            runtime::descriptors_ran_out().await;
+            runtime::descriptor_shortage().await;
             for _ in 0..self.count().div_ceil(4) {
                 if !self.close_oldest() {
                     break;
@@ -110,7 +110,7 @@ impl OpenFiles {
             return Ok(file);
         }
         let path = layout.log(id).join(segment_name(segment));
-        self.take_in(key, &path, OpenMode::Existing).await
+        self.open_and_insert(key, &path, OpenMode::Existing).await
     }
 
     /// Opens a segment, creating it and its directory if necessary. The directory entry is durable
@@ -128,7 +128,7 @@ impl OpenFiles {
         let directory = layout.log(id);
         runtime::create_dir_all(&directory).await?;
         let path = directory.join(segment_name(segment));
-        let file = self.take_in(key, &path, OpenMode::Create).await?;
+        let file = self.open_and_insert(key, &path, OpenMode::Create).await?;
         if !mutants::is_on(Mutant::DirectoryNotSynced) {
             runtime::sync_dir(&directory).await?;
         }
@@ -137,13 +137,13 @@ impl OpenFiles {
 
     /// Opens a file that does not belong to a segment yet.
     pub(crate) async fn open_new(&self, path: &Path) -> io::Result<Rc<SegmentFile>> {
-        let place = self.find_place().await;
+        let permit = self.acquire_permit().await;
         let file = open(path, OpenMode::Existing).await?;
         let allocated = Cell::new(file.size().await?);
         Ok(Rc::new(SegmentFile {
             file,
             allocated,
-            place: RefCell::new(place),
+            permit: RefCell::new(permit),
         }))
     }
 
@@ -152,7 +152,7 @@ impl OpenFiles {
     /// The caller must hold on to the new file until it has been renamed, so that it is not evicted
     /// and the old file reopened by name.
     pub(crate) fn put(&self, incarnation: Incarnation, segment: Offset, file: &Rc<SegmentFile>) {
-        self.forget(incarnation, Some(segment));
+        self.evict(incarnation, Some(segment));
         self.insert((incarnation, segment), Rc::clone(file));
     }
 
@@ -170,15 +170,15 @@ impl OpenFiles {
     }
 
     /// Evicts the file of one segment, or all files of a log.
-    pub(crate) fn forget(&self, incarnation: Incarnation, segment: Option<Offset>) {
+    pub(crate) fn evict(&self, incarnation: Incarnation, segment: Option<Offset>) {
         self.changes.set(self.changes.get() + 1);
         let state = &mut *self.state.borrow_mut();
         state.files.retain(|key, (_, stamp)| {
-            let goes = key.0 == incarnation && segment.is_none_or(|segment| key.1 == segment);
-            if goes {
+            let matches = key.0 == incarnation && segment.is_none_or(|segment| key.1 == segment);
+            if matches {
                 state.used.remove(stamp);
             }
-            !goes
+            !matches
         });
     }
 
@@ -192,8 +192,13 @@ impl OpenFiles {
         Some(Rc::clone(file))
     }
 
-    async fn take_in(&self, key: Key, path: &Path, mode: OpenMode) -> io::Result<Rc<SegmentFile>> {
-        let place = self.find_place().await;
+    async fn open_and_insert(
+        &self,
+        key: Key,
+        path: &Path,
+        mode: OpenMode,
+    ) -> io::Result<Rc<SegmentFile>> {
+        let permit = self.acquire_permit().await;
         loop {
             let changes = self.changes.get();
             let file = open(path, mode).await?;
@@ -207,7 +212,7 @@ impl OpenFiles {
                 let file = Rc::new(SegmentFile {
                     file,
                     allocated,
-                    place: RefCell::new(place),
+                    permit: RefCell::new(permit),
                 });
                 self.insert(key, Rc::clone(&file));
                 return Ok(file);
@@ -223,26 +228,26 @@ impl OpenFiles {
     }
 
     /// Waits for a permit to open another file.
-    async fn find_place(&self) -> Place {
+    async fn acquire_permit(&self) -> FilePermit {
         loop {
-            if let Some(place) = self.find_regular() {
-                return place;
+            if let Some(permit) = self.try_regular_permit() {
+                return permit;
             }
             if self.close_oldest() {
                 continue;
             }
             if let Some(permit) = self.spare.try_acquire(1) {
-                return Place {
+                return FilePermit {
                     is_spare: true,
                     _permit: permit,
                 };
             }
-            runtime::sleep(LOOK_INTERVAL).await;
+            runtime::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn find_regular(&self) -> Option<Place> {
-        Some(Place {
+    fn try_regular_permit(&self) -> Option<FilePermit> {
+        Some(FilePermit {
             is_spare: false,
             _permit: self.regular.try_acquire(1)?,
         })
@@ -255,7 +260,10 @@ impl OpenFiles {
             let Some((_, key)) = state.used.pop_first() else {
                 return false;
             };
-            let (file, stamp) = state.files.get_mut(&key).expect("both know the same files");
+            let (file, stamp) = state
+                .files
+                .get_mut(&key)
+                .expect("both maps have the same keys");
             if Rc::strong_count(file) == 1 && !file.file.has_readers() {
                 state.files.remove(&key);
                 return true;
@@ -290,8 +298,8 @@ mod tests {
         }
     }
 
-    runtime::both_arms!(
-        files_on_their_way_to_clients_stay_open_and_leave_room_for_work,
+    runtime::both_backends!(
+        files_lent_to_clients_stay_open_and_do_not_block_other_opens,
         |dir| async move {
             let layout = Layout::new(dir, 0);
             let files = OpenFiles::new(3);
@@ -300,22 +308,25 @@ mod tests {
                 let file = files.create(&layout, &log(number), Offset::ZERO).await;
                 lent.extend(files.lend(&file.unwrap()));
             }
-            assert_eq!(lent.len(), 3, "no more than the bound");
+            assert_eq!(lent.len(), 3, "only regular files are lent");
             assert_eq!(
                 files.count(),
                 4,
-                "the others are closed when the next comes"
+                "an idle spare file is closed by the next open"
             );
             let known = files.open(&layout, &log(1), Offset::ZERO).await.unwrap();
-            assert!(known.file.has_readers(), "it was open all the time");
+            assert!(known.file.has_readers(), "a lent file stays open");
             drop((known, lent));
             let file = files.create(&layout, &log(6), Offset::ZERO).await;
-            assert!(files.lend(&file.unwrap()).is_some(), "there is room again");
+            assert!(
+                files.lend(&file.unwrap()).is_some(),
+                "a regular permit is free again"
+            );
         }
     );
 
-    runtime::both_arms!(
-        work_waits_when_all_files_are_in_use_and_goes_on_after,
+    runtime::both_backends!(
+        an_open_waits_until_a_file_is_no_longer_in_use,
         |dir| async move {
             let layout = Layout::new(dir, 0);
             let files = OpenFiles::new(1);

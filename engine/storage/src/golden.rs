@@ -14,9 +14,9 @@ pub(crate) fn golden(name: &str, written: &[u8]) -> Vec<u8> {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, written).unwrap();
     }
-    let then = std::fs::read(&path).unwrap();
-    assert!(then == written, "{name} is written differently today");
-    then
+    let golden_bytes = std::fs::read(&path).unwrap();
+    assert!(golden_bytes == written, "the encoding differs from {name}");
+    golden_bytes
 }
 
 /// Returns a golden file in a format that is no longer written.

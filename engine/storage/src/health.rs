@@ -5,12 +5,13 @@
 //! faults affect only the data concerned, and are tracked for as long as they last.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::RangeBounds;
 
 use types::Offset;
 
 use crate::error::{Offline, ReadError};
-use crate::fault::{Fault, FaultKind, Holds, LogFault, Missing};
+use crate::fault::{Fault, FaultKind, FaultLifetime, LogFault, Missing};
 use crate::layout::segment_name;
 use crate::log_core::LogCore;
 use crate::shared::Shared;
@@ -26,7 +27,13 @@ pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), 
     if let Ok(Some(denied)) = runtime::find_denied(&directory).await {
         let cause = &denied.source;
         let text = format!("{denied}: {cause}");
-        set(shared, core, FaultKind::Denied, text, Holds::ForEver);
+        set(
+            shared,
+            core,
+            FaultKind::Denied,
+            text,
+            FaultLifetime::Permanent,
+        );
         core.take_offline(Offline::Failed);
         return core.check_online();
     }
@@ -36,7 +43,7 @@ pub(crate) async fn check_access(shared: &Shared, core: &LogCore) -> Result<(), 
 
 /// Records a read error as the log's fault, unless it is an ordinary error such as an offset out of
 /// range.
-pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
+pub(crate) fn record_read_error(shared: &Shared, core: &LogCore, error: &ReadError) {
     if core.check_online().is_err() {
         return;
     }
@@ -48,8 +55,8 @@ pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
         ReadError::Corrupt { segment, position } => {
             let file = directory.join(segment_name(*segment));
             let text = format!("{} is damaged at byte {position}", file.display());
-            let holds = Holds::WithSegment(*segment);
-            set(shared, core, FaultKind::Damaged, text, holds);
+            let lifetime = FaultLifetime::WithSegment(*segment);
+            set(shared, core, FaultKind::Damaged, text, lifetime);
         }
         ReadError::Io(error) => {
             let text = match error.get_ref() {
@@ -57,37 +64,43 @@ pub(crate) fn note_read(shared: &Shared, core: &LogCore, error: &ReadError) {
                 Some(_) => format!("cannot read {error}"),
                 None => format!("cannot read {}: {error}", directory.display()),
             };
-            set(shared, core, FaultKind::Unreadable, text, Holds::UntilRead);
+            set(
+                shared,
+                core,
+                FaultKind::Unreadable,
+                text,
+                FaultLifetime::UntilRead,
+            );
         }
     }
 }
 
 /// Clears a read fault after a successful read.
-pub(crate) fn note_success(core: &LogCore) {
+pub(crate) fn clear_read_fault(core: &LogCore) {
     let fault = &mut *core.fault.borrow_mut();
-    fault.take_if(|fault| fault.holds == Holds::UntilRead);
+    fault.take_if(|fault| fault.lifetime == FaultLifetime::UntilRead);
 }
 
 /// Clears all but permanent faults after a reset, which leaves no file that could be damaged.
-pub(crate) fn note_emptied(core: &LogCore) {
+pub(crate) fn clear_after_reset(core: &LogCore) {
     let fault = &mut *core.fault.borrow_mut();
-    fault.take_if(|fault| fault.holds != Holds::ForEver);
+    fault.take_if(|fault| fault.lifetime != FaultLifetime::Permanent);
 }
 
 /// Records that a segment is a placeholder for the records up to `next`.
-pub(crate) fn note_missing(shared: &Shared, core: &LogCore, segment: Offset, next: Offset) {
+pub(crate) fn record_missing(shared: &Shared, core: &LogCore, segment: Offset, next: Offset) {
     let file = shared.layout.log(&core.id).join(segment_name(segment));
     let (file, last) = (file.display(), next.get() - 1);
-    let told = LogFault {
+    let report = LogFault {
         kind: FaultKind::Missing,
         text: format!("{file} is missing: offsets {segment} to {last} cannot be read").into(),
     };
     {
         let state = &mut *core.state.borrow_mut();
-        state.missing.insert(segment, Missing { next, told });
-        state.active.is_damaged |= state.active.place.segment == segment;
+        state.missing.insert(segment, Missing { next, report });
+        state.active.is_damaged |= state.active.at.segment == segment;
     }
-    note_success(core);
+    clear_read_fault(core);
     shared.faults.update(|count| *count += 1);
 }
 
@@ -100,18 +113,18 @@ pub(crate) fn count_missing(shared: &Shared, core: &LogCore, first: Offset, next
 }
 
 /// Returns the log's current fault, if it has one.
-pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
+pub(crate) fn current_fault(core: &LogCore) -> Option<LogFault> {
     let state = core.state.borrow();
     let fault = core.fault.borrow().clone();
-    let fault = fault.filter(|fault| match fault.holds {
-        Holds::WithSegment(segment) => segment >= state.first_segment,
-        Holds::ForEver | Holds::UntilRead => true,
+    let fault = fault.filter(|fault| match fault.lifetime {
+        FaultLifetime::WithSegment(segment) => segment >= state.first_segment,
+        FaultLifetime::Permanent | FaultLifetime::UntilRead => true,
     });
     let missing = state.missing_from(state.start).next();
     match (fault, missing) {
-        (Some(fault), Some(_)) if fault.holds == Holds::ForEver => Some(fault.told),
-        (_, Some((_, missing))) => Some(missing.told.clone()),
-        (fault, None) => fault.map(|fault| fault.told),
+        (Some(fault), Some(_)) if fault.lifetime == FaultLifetime::Permanent => Some(fault.report),
+        (_, Some((_, missing))) => Some(missing.report.clone()),
+        (fault, None) => fault.map(|fault| fault.report),
     }
 }
 
@@ -119,8 +132,10 @@ pub(crate) fn told(core: &LogCore) -> Option<LogFault> {
 /// damage, then missing segments, then segments with holes.
 pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
     let state = core.state.borrow();
-    let last = match core.fault.borrow().as_ref().map(|fault| fault.holds) {
-        Some(Holds::WithSegment(segment)) if segment >= state.first_segment => Some(segment),
+    let last = match core.fault.borrow().as_ref().map(|fault| fault.lifetime) {
+        Some(FaultLifetime::WithSegment(segment)) if segment >= state.first_segment => {
+            Some(segment)
+        }
         _ => None,
     };
     let missing = state.missing_from(state.start).map(|(base, _)| base);
@@ -132,36 +147,95 @@ pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
 
 /// Clears the fault of segments that were repaired or truncated. The next read detects any
 /// remaining damage.
-pub(crate) fn note_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
-    let is_gone =
-        |fault: &mut Fault| matches!(fault.holds, Holds::WithSegment(it) if segments.contains(&it));
+pub(crate) fn clear_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
+    let is_gone = |fault: &mut Fault| matches!(fault.lifetime, FaultLifetime::WithSegment(it) if segments.contains(&it));
     core.fault.borrow_mut().take_if(is_gone);
-    note_holes(shared, core);
+    report_holes(shared, core);
 }
 
 /// Makes a log's first hole its fault, so that the hole is repaired without waiting for a read to
 /// hit it.
-pub(crate) fn note_holes(shared: &Shared, core: &LogCore) {
+pub(crate) fn report_holes(shared: &Shared, core: &LogCore) {
     let hole = core.state.borrow().open_holes().next().copied();
     if let Some(hole) = hole {
-        note_read(shared, core, &hole.error());
+        record_read_error(shared, core, &hole.error());
     }
 }
 
 /// Records the reason why a log went offline permanently.
-pub(crate) fn note_failure(shared: &Shared, core: &LogCore, text: String) {
-    set(shared, core, FaultKind::Failed, text, Holds::ForEver);
+pub(crate) fn record_failure(shared: &Shared, core: &LogCore, text: String) {
+    set(
+        shared,
+        core,
+        FaultKind::Failed,
+        text,
+        FaultLifetime::Permanent,
+    );
 }
 
-fn set(shared: &Shared, core: &LogCore, kind: FaultKind, text: String, holds: Holds) {
+fn set(shared: &Shared, core: &LogCore, kind: FaultKind, text: String, lifetime: FaultLifetime) {
     let fault = LogFault {
         kind,
         text: text.into(),
     };
-    let known = core.fault.borrow().as_ref().map(|known| known.told.clone());
+    let known = core
+        .fault
+        .borrow()
+        .as_ref()
+        .map(|known| known.report.clone());
     if known.as_ref() == Some(&fault) {
         return;
     }
-    *core.fault.borrow_mut() = Some(Fault { told: fault, holds });
+    *core.fault.borrow_mut() = Some(Fault {
+        report: fault,
+        lifetime,
+    });
     shared.faults.update(|count| *count += 1);
+}
+
+/// Returns whether an error concerns only a path. Reads, writes and syncs of an open file never
+/// return these.
+fn is_path_error(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidFilename, IsADirectory, NotFound, PermissionDenied};
+    matches!(
+        error.kind(),
+        NotFound | PermissionDenied | IsADirectory | InvalidFilename
+    )
+}
+
+/// Returns whether the error can be ignored for a file that can be rebuilt from its segment.
+pub(crate) fn is_dispensable(error: &io::Error) -> bool {
+    runtime::is_disk_full(error) || is_path_error(error)
+}
+
+impl Shared {
+    /// Handles an error on one of a log's files by taking the log or the whole store offline.
+    ///
+    /// | error | cause | effect |
+    /// |---|---|---|
+    /// | out of descriptors or memory on open | not the disk | none: the runtime waits and retries |
+    /// | no space | the disk is full | appends are rejected until space is freed (`space`) |
+    /// | a segment or log directory is missing | deleted externally | its records count as damaged (`segment::missing`) |
+    /// | a path cannot be opened | changed externally | the log goes offline, unless it is only an index or snapshot |
+    /// | not a directory | the data directory was replaced | the store goes offline |
+    /// | any other, especially of a write or sync | the state of the disk is unknown | the store goes offline |
+    ///
+    /// If only the log goes offline, its acknowledged records are still in the journal, and those
+    /// journal files are kept for the next start (`journal::checkpoint`).
+    pub(crate) fn fail_log(&self, core: &LogCore, what: &str, error: &io::Error) -> Offline {
+        if !is_path_error(error) {
+            return self.fail(what, error);
+        }
+        if let Err(known) = core.check_online() {
+            return known;
+        }
+        let reason = format!("{what}: {error}");
+        tracing::debug!(log = %core.id, reason, "the log is offline until the next restart");
+        record_failure(self, core, reason);
+        core.take_offline(Offline::Failed);
+        // The journal still has the tail's acknowledged batches.
+        let released = core.state.borrow_mut().tail.truncate(Offset::ZERO);
+        self.release_tail(released);
+        Offline::Failed
+    }
 }

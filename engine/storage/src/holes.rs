@@ -34,7 +34,7 @@ impl Hole {
     }
 
     /// Returns whether a repair is still worth waiting for.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_repair_expected(&self) -> bool {
         runtime::now() < self.found_at.after(REPAIR_TIME_MAX)
     }
 }
@@ -49,7 +49,7 @@ impl Holes {
     }
 
     /// Adds a hole, merging it with the last one if they are adjacent.
-    pub(crate) fn note(&mut self, hole: Hole) {
+    pub(crate) fn record(&mut self, hole: Hole) {
         match self.0.last_mut() {
             Some(last) if (last.segment, last.next) == (hole.segment, hole.first) => {
                 last.next = hole.next;

@@ -16,9 +16,9 @@ use crate::mutants::{self, Mutant};
 
 /// The action to take for a log that is found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Disposition {
     /// The metadata lists the log.
-    Kept,
+    Keep,
     /// The log was deleted.
     Removed,
     /// The metadata has no record of the log.
@@ -49,8 +49,8 @@ impl KnownLogs {
     }
 
     /// Records the full ID of an unknown log, since the journal has only its incarnation.
-    pub(crate) fn note(&mut self, id: LogId) {
-        if self.fate(&id) == Fate::SetAside {
+    pub(crate) fn record(&mut self, id: LogId) {
+        if self.disposition(&id) == Disposition::SetAside {
             self.unknown.insert(id.incarnation, id);
         }
     }
@@ -59,19 +59,19 @@ impl KnownLogs {
     pub(crate) fn find(&self, incarnation: Incarnation) -> Option<LogId> {
         let named = self.logs.get(&incarnation);
         let named = named.or_else(|| self.unknown.get(&incarnation)).copied();
-        named.or_else(|| self.is_unused(incarnation).then(|| nameless(incarnation)))
+        named.or_else(|| self.is_unused(incarnation).then(|| anonymous(incarnation)))
     }
 
     /// Decides what to do with a log's directory.
     ///
     /// If the incarnation belongs to a different partition, it cannot have been allocated to this
     /// log, so the log is unknown.
-    pub(crate) fn fate(&self, id: &LogId) -> Fate {
+    pub(crate) fn disposition(&self, id: &LogId) -> Disposition {
         match self.logs.get(&id.incarnation) {
-            Some(known) if known == id => Fate::Kept,
-            _ if mutants::is_on(Mutant::UnknownLogRemoved) => Fate::Removed,
-            None if !self.is_unused(id.incarnation) => Fate::Removed,
-            Some(_) | None => Fate::SetAside,
+            Some(known) if known == id => Disposition::Keep,
+            _ if mutants::is_on(Mutant::UnknownLogRemoved) => Disposition::Removed,
+            None if !self.is_unused(id.incarnation) => Disposition::Removed,
+            Some(_) | None => Disposition::SetAside,
         }
     }
 
@@ -82,7 +82,7 @@ impl KnownLogs {
 
 /// Returns a dummy ID for an unknown log that was never written out, and so has no directory name
 /// to identify its partition.
-fn nameless(incarnation: Incarnation) -> LogId {
+fn anonymous(incarnation: Incarnation) -> LogId {
     LogId {
         partition: TopicPartition {
             topic: TopicId([0; 16]),
@@ -97,38 +97,38 @@ mod tests {
     use super::*;
 
     fn id(topic: u8, incarnation: u64) -> LogId {
-        let mut id = nameless(Incarnation(incarnation));
+        let mut id = anonymous(Incarnation(incarnation));
         id.partition.topic = TopicId([topic; 16]);
         id
     }
 
     #[test]
-    fn a_log_is_deleted_only_if_its_incarnation_was_given_out_and_has_no_partition() {
+    fn a_log_is_deleted_only_if_its_incarnation_was_allocated_and_has_no_partition() {
         let unused =
             [3..5, 9..u64::MAX].map(|range| Incarnation(range.start)..Incarnation(range.end));
         let mut known = KnownLogs::new([id(1, 1), id(1, 8)], unused.to_vec());
-        let fates = [
-            (id(1, 1), Fate::Kept),
-            (id(2, 1), Fate::SetAside),
-            (id(1, 2), Fate::Removed),
-            (id(1, 4), Fate::SetAside),
-            (id(1, 7), Fate::Removed),
-            (id(1, 8), Fate::Kept),
-            (id(1, 9), Fate::SetAside),
+        let dispositions = [
+            (id(1, 1), Disposition::Keep),
+            (id(2, 1), Disposition::SetAside),
+            (id(1, 2), Disposition::Removed),
+            (id(1, 4), Disposition::SetAside),
+            (id(1, 7), Disposition::Removed),
+            (id(1, 8), Disposition::Keep),
+            (id(1, 9), Disposition::SetAside),
         ];
-        for (log, fate) in fates {
-            assert_eq!(known.fate(&log), fate, "{log}");
-            known.note(log);
+        for (log, disposition) in dispositions {
+            assert_eq!(known.disposition(&log), disposition, "{log}");
+            known.record(log);
         }
         let found = [1, 2, 4, 8, 9, 10].map(|incarnation| known.find(Incarnation(incarnation)));
-        let nameless = nameless(Incarnation(10));
+        let anonymous = anonymous(Incarnation(10));
         let want = [
             Some(id(1, 1)),
             None,
             Some(id(1, 4)),
             Some(id(1, 8)),
             Some(id(1, 9)),
-            Some(nameless),
+            Some(anonymous),
         ];
         assert_eq!(found, want);
     }

@@ -43,13 +43,12 @@
 mod catalog;
 mod compaction;
 mod config;
-mod cut;
 mod displaced;
 mod epochs;
 mod error;
-mod failure;
 mod fault;
 mod files;
+mod fs_util;
 #[cfg(test)]
 mod golden;
 mod health;
@@ -66,24 +65,21 @@ mod log_id;
 mod metadata_log;
 mod metrics;
 pub mod mutants;
-mod names;
 mod positions;
 mod producer_counts;
 mod producers;
 mod ranges;
 mod read_buffers;
-mod recent;
+mod reclaim;
 mod recovery;
 mod segment;
 mod shared;
 mod snapshot;
 mod space;
-mod start_room;
 mod store;
 mod tail;
-mod work_list;
 
-pub use catalog::{DataDir, DataDirs, HOW_TO_READ, Identity};
+pub use catalog::{DataDir, DataDirs, UNKNOWN_LOGS_HINT};
 pub use compaction::{CompactionLimits, Compactor, FoundBatches, RepairError};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
 pub use epochs::EpochEnd;
@@ -93,11 +89,11 @@ pub use known_logs::KnownLogs;
 pub use layout::{Layout, UNKNOWN_LOGS};
 pub use log::{CompactionPause, Log, ReadLimits, ReadResult, TimestampOffset};
 pub use log_end::LogEnd;
-pub use log_id::LogId;
+pub use log_id::{Identity, LogId};
 pub use metadata_log::{MetadataLog, join_records, split_records};
 pub use metrics::{CompactionMetrics, StoreMetrics};
 pub use positions::{
-    AppendContext, Appended, FirstSequence, Positions, Progress, Repeated, Watermark,
+    AppendContext, Appended, Duplicate, FirstSequence, Positions, Progress, Watermark,
 };
 pub use producers::ActiveProducer;
 pub use recovery::{Replayed, Shutdown, replay_journals};

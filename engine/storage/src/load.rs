@@ -10,16 +10,16 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::epochs::Epochs;
 use crate::error::ReadError;
-use crate::health::{check_access, note_holes, note_missing};
+use crate::health::{check_access, record_missing, report_holes};
 use crate::holes::Hole;
 use crate::index::{Entry, IndexKey, IndexTail};
 use crate::layout::index_name;
-use crate::log_core::{LogCore, Past, Place};
+use crate::log_core::{LoadState, LogCore, SegmentPosition};
 use crate::log_end::LogEnd;
 use crate::producers::{LOG_PRODUCERS_MAX, ProducerBatch, Producers};
 use crate::ranges::Ranges;
 use crate::segment::{
-    Found, Marker, ScanError, Scanner, Succession, list_closed, open_written, restore_closed,
+    Continuity, Found, Marker, ScanError, Scanner, list_closed, open_written, restore_closed,
 };
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
@@ -34,7 +34,7 @@ const _: () =
     assert!((LOG_PRODUCERS_MAX * (64 + PRODUCER_BATCHES_MAX * 48)) as u64 <= SNAPSHOT_SIZE_MAX.0);
 
 /// The state read from disk, before it is installed in the log.
-struct Findings {
+struct LoadResult {
     closed: Vec<(Offset, u64)>,
     epochs: Epochs,
     producers: Producers,
@@ -56,41 +56,41 @@ struct Findings {
 /// cannot be read, and so do all operations that need the loaded state.
 pub(crate) async fn load(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), ReadError> {
     core.check_online()?;
-    if core.state.borrow().past == Past::Loaded {
+    if core.state.borrow().load_state == LoadState::Loaded {
         return Ok(());
     }
     check_access(shared, core).await?;
     let permit = core.loading.acquire(1).await;
-    let (past, end) = {
+    let (load_state, end) = {
         let state = core.state.borrow();
-        (state.past, state.opened)
+        (state.load_state, state.opened)
     };
-    let turn = if past != Past::Loaded && end.has_producers {
+    let permit_for_producers = if load_state != LoadState::Loaded && end.has_producers {
         Some(shared.producer_loads.acquire(1).await)
     } else {
         None
     };
     core.check_online()?;
-    if past != Past::Loaded {
-        let findings = loop {
+    if load_state != LoadState::Loaded {
+        let result = loop {
             // Boxed, because loads are rare and every append that may wait holds this future.
             Box::pin(check_last(shared, core, &end)).await?;
             let _buffers = shared.reads.reserve_for_load(end.position).await;
-            let edition = core.state.borrow().edition;
-            let findings = Box::pin(find(shared, core, &end)).await;
+            let revision = core.state.borrow().revision;
+            let result = Box::pin(read_state(shared, core, &end)).await;
             // Retry if a placeholder has replaced one of the files meanwhile.
-            if core.state.borrow().edition == edition {
-                break findings?;
+            if core.state.borrow().revision == revision {
+                break result?;
             }
         };
-        take_over(shared, core, &end, findings);
+        install(shared, core, &end, result);
         shared.recount_producers(core);
-        note_holes(shared, core);
+        report_holes(shared, core);
         // Write the new index entries, so that the next load does not repeat the scan.
-        shared.enlist_write_out(core);
-        shared.note_room();
+        shared.enqueue_write_out(core);
+        shared.notify_unblocked();
     }
-    drop((turn, permit));
+    drop((permit_for_producers, permit));
     Ok(())
 }
 
@@ -118,12 +118,16 @@ async fn check_last(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<(),
         restore_closed(shared, core, &[end.segment]).await?;
     }
     if let Some(marker) = Marker::read(&open().await?.file).await? {
-        note_missing(shared, core, end.segment, marker.next);
+        record_missing(shared, core, end.segment, marker.next);
     }
     Ok(())
 }
 
-async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings, ReadError> {
+async fn read_state(
+    shared: &Shared,
+    core: &LogCore,
+    end: &LogEnd,
+) -> Result<LoadResult, ReadError> {
     let closed = list_closed(shared, core, end).await?;
     let snapshot = newest_snapshot(shared, core, end).await?;
     let key = IndexKey {
@@ -131,74 +135,76 @@ async fn find(shared: &Shared, core: &LogCore, end: &LogEnd) -> Result<Findings,
         truncations: end.truncations,
     };
     let entries = index_entries(shared, core, key, end).await?;
-    let mut findings = Findings {
+    let mut result = LoadResult {
         closed,
         epochs: Epochs::default(),
         producers: Producers::default(),
         index: entries
             .last()
-            .map_or_else(IndexTail::default, IndexTail::behind),
+            .map_or_else(IndexTail::default, IndexTail::after),
         flushed: Vec::new(),
         valid: Ranges::default(),
         holes: Vec::new(),
         snapshot: None,
         known: Offset::ZERO,
     };
-    let first = Place {
+    let first = SegmentPosition {
         segment: end.first_segment,
         position: 0,
     };
     let mut from = (first, end.first_segment, LeaderEpoch::ZERO);
     if let Some(mut snapshot) = snapshot {
         // The journal, not the snapshot, determines whether there is an empty epoch.
-        snapshot.epochs.forget_empty(snapshot.next);
+        snapshot.epochs.drop_empty(snapshot.next);
         let is_missing = core.state.borrow().missing.contains_key(&snapshot.segment);
-        from = behind(&snapshot, &findings.closed, end, is_missing);
-        findings.known = snapshot.next;
-        findings.epochs = snapshot.epochs;
-        findings.producers = snapshot.producers;
-        findings.snapshot = Some((snapshot.sequence, snapshot.segment));
+        from = resume_point(&snapshot, &result.closed, end, is_missing);
+        result.known = snapshot.next;
+        result.epochs = snapshot.epochs;
+        result.producers = snapshot.producers;
+        result.snapshot = Some((snapshot.sequence, snapshot.segment));
     }
-    scan_closed(shared, core, end, from, &mut findings).await?;
+    scan_closed(shared, core, end, from, &mut result).await?;
     for entry in &entries {
-        findings.epochs.note(entry.epoch, entry.offset);
+        result.epochs.record(entry.epoch, entry.offset);
     }
-    scan_last(shared, core, end, from, &entries, &mut findings).await?;
-    findings.flushed = entries;
-    Ok(findings)
+    scan_last(shared, core, end, from, &entries, &mut result).await?;
+    result.flushed = entries;
+    Ok(result)
 }
 
 /// Returns the position at which to resume scanning after a snapshot, with the offset and epoch to
 /// expect there.
-fn behind(
+fn resume_point(
     snapshot: &Snapshot,
     closed: &[(Offset, u64)],
     end: &LogEnd,
     is_missing: bool,
-) -> (Place, Offset, LeaderEpoch) {
+) -> (SegmentPosition, Offset, LeaderEpoch) {
     if snapshot.segment == end.segment && is_missing {
-        let place = Place {
+        let at = SegmentPosition {
             segment: end.segment,
             position: 0,
         };
-        return (place, end.segment, LeaderEpoch::ZERO);
+        return (at, end.segment, LeaderEpoch::ZERO);
     }
     if snapshot.segment != end.segment {
         // The segment may have been replaced since, so only the snapshot's offset is still valid.
-        let holding = closed.partition_point(|&(segment, _)| segment <= snapshot.next);
-        let holding = holding.checked_sub(1).and_then(|index| closed.get(index));
-        let segment = holding.map_or(end.first_segment, |&(segment, _)| segment);
-        let place = Place {
+        let containing = closed.partition_point(|&(segment, _)| segment <= snapshot.next);
+        let containing = containing
+            .checked_sub(1)
+            .and_then(|index| closed.get(index));
+        let segment = containing.map_or(end.first_segment, |&(segment, _)| segment);
+        let at = SegmentPosition {
             segment,
             position: 0,
         };
-        return (place, segment, LeaderEpoch::ZERO);
+        return (at, segment, LeaderEpoch::ZERO);
     }
-    let place = Place {
+    let at = SegmentPosition {
         segment: snapshot.segment,
         position: snapshot.position,
     };
-    (place, snapshot.next, snapshot.epochs.latest().0)
+    (at, snapshot.next, snapshot.epochs.latest().0)
 }
 
 /// Reads both snapshot files, and returns the newer one among those that are valid for this log.
@@ -212,20 +218,20 @@ async fn newest_snapshot(
         // The index has the epochs, and there is no producer state.
         return Ok(newest);
     }
-    for turn in 0..2 {
-        let path = shared.layout.log(&core.id).join(snapshot::file_name(turn));
+    for slot in 0..2 {
+        let path = shared.layout.log(&core.id).join(snapshot::file_name(slot));
         let bytes = match runtime::read_file(&path, SNAPSHOT_SIZE_MAX).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error.into()),
         };
-        let holds = |snapshot: &Snapshot| {
+        let is_valid = |snapshot: &Snapshot| {
             snapshot.truncations == end.truncations
                 && snapshot.segment >= end.first_segment
                 && (snapshot.segment, snapshot.position) <= (end.segment, end.position)
                 && snapshot.next <= end.next
         };
-        let Some(found) = Snapshot::from_bytes(&bytes).filter(holds) else {
+        let Some(found) = Snapshot::from_bytes(&bytes).filter(is_valid) else {
             continue;
         };
         if newest
@@ -267,14 +273,14 @@ async fn scan_closed(
     shared: &Shared,
     core: &LogCore,
     end: &LogEnd,
-    (from, next, epoch): (Place, Offset, LeaderEpoch),
-    findings: &mut Findings,
+    (from, next, epoch): (SegmentPosition, Offset, LeaderEpoch),
+    result: &mut LoadResult,
 ) -> Result<(), ReadError> {
     let (mut next, mut epoch) = (next, epoch);
-    let closed = findings.closed.clone();
-    let behind = closed.iter().skip(1).map(|&(segment, _)| segment);
-    let behind: Vec<Offset> = behind.chain([end.segment]).collect();
-    for ((segment, length), behind) in closed.into_iter().zip(behind) {
+    let closed = result.closed.clone();
+    let end_offset = closed.iter().skip(1).map(|&(segment, _)| segment);
+    let end_offset: Vec<Offset> = end_offset.chain([end.segment]).collect();
+    for ((segment, length), end_offset) in closed.into_iter().zip(end_offset) {
         if segment < from.segment {
             continue;
         }
@@ -288,16 +294,16 @@ async fn scan_closed(
         }
         let file = shared.files.open(&shared.layout, &core.id, segment).await?;
         let scanner = Scanner::new(&file.file, start, length, next, epoch);
-        let succession = Succession::below(behind, end.has_gaps);
+        let continuity = Continuity::below(end_offset, end.has_gaps);
         let mut scanner = scanner
-            .with_succession(succession)
+            .with_continuity(continuity)
             .with_epoch_max(end.epoch);
         let known = async |position| {
-            let entries = closed_index(shared, core, segment, (behind, length)).await;
-            first_behind(&entries, position).unwrap_or((behind, length))
+            let entries = closed_index(shared, core, segment, (end_offset, length)).await;
+            first_after(&entries, position).unwrap_or((end_offset, length))
         };
-        while let Some(found) = findings.next_valid(&mut scanner, segment, &known).await? {
-            findings.note(&found, end.has_producers);
+        while let Some(found) = result.next_valid(&mut scanner, segment, &known).await? {
+            result.record(&found, end.has_producers);
             epoch = found.epoch;
         }
         next = scanner.next_offset();
@@ -310,9 +316,9 @@ async fn scan_last(
     shared: &Shared,
     core: &LogCore,
     end: &LogEnd,
-    (from, next, epoch): (Place, Offset, LeaderEpoch),
+    (from, next, epoch): (SegmentPosition, Offset, LeaderEpoch),
     entries: &[Entry],
-    findings: &mut Findings,
+    result: &mut LoadResult,
 ) -> Result<(), ReadError> {
     if end.position == 0 {
         return Ok(());
@@ -337,26 +343,22 @@ async fn scan_last(
         .files
         .open(&shared.layout, &core.id, end.segment)
         .await?;
-    let succession = Succession::below(end.next, end.has_gaps);
+    let continuity = Continuity::below(end.next, end.has_gaps);
     let scanner = Scanner::new(&file.file, start.0, end.position, start.1, start.2);
     let mut scanner = scanner
-        .with_succession(succession)
+        .with_continuity(continuity)
         .with_epoch_max(end.epoch);
-    let known =
-        async |position| first_behind(entries, position).unwrap_or((end.next, end.position));
-    while let Some(found) = findings
-        .next_valid(&mut scanner, end.segment, &known)
-        .await?
-    {
-        findings.valid.add(found.position, scanner.position());
+    let known = async |position| first_after(entries, position).unwrap_or((end.next, end.position));
+    while let Some(found) = result.next_valid(&mut scanner, end.segment, &known).await? {
+        result.valid.add(found.position, scanner.position());
         if found.position >= by_snapshot.0 {
-            findings.note(&found, end.has_producers);
+            result.record(&found, end.has_producers);
         }
         if found.position >= by_index.0 {
-            findings.index.note(&found.indexed(), interval);
+            result.index.record(&found.indexed(), interval);
         }
     }
-    if !succession.reaches(scanner.next_offset(), end.next) {
+    if !continuity.reaches(scanner.next_offset(), end.next) {
         return Err(ReadError::Corrupt {
             segment: end.segment,
             position: scanner.position(),
@@ -383,12 +385,12 @@ async fn closed_index(
     entries.filter(is_whole).unwrap_or_default()
 }
 
-fn first_behind(entries: &[Entry], position: u64) -> Option<(Offset, u64)> {
+fn first_after(entries: &[Entry], position: u64) -> Option<(Offset, u64)> {
     let entry = entries.get(entries.partition_point(|entry| entry.position <= position))?;
     Some((entry.offset, entry.position))
 }
 
-impl Findings {
+impl LoadResult {
     /// Returns the next valid batch, or `None` at the end.
     ///
     /// `known` returns the first known batch boundary after a position, or the end of the segment.
@@ -406,7 +408,7 @@ impl Findings {
                 Err(ScanError::Damaged { position }) => position,
             };
             let (first, known) = (scanner.next_offset(), known(position).await);
-            let passed = scanner.pass_damage(known).await;
+            let passed = scanner.skip_damage(known).await;
             if passed.map_err(|error| error.in_segment(segment))?.is_none() {
                 scanner.skip_to(known);
             }
@@ -420,29 +422,29 @@ impl Findings {
         }
     }
 
-    fn note(&mut self, found: &Found, has_producers: bool) {
+    fn record(&mut self, found: &Found, has_producers: bool) {
         if found.next <= self.known {
             return;
         }
-        self.epochs.note(found.epoch, found.first);
+        self.epochs.record(found.epoch, found.first);
         let Some(producer) = found.producer.filter(|_| has_producers) else {
             return;
         };
         let batch = ProducerBatch::of(&producer, found.first, found.next, found.max_timestamp);
-        self.producers.note(&producer, batch, found.max_timestamp);
+        self.producers.record(&producer, batch, found.max_timestamp);
     }
 }
 
 /// Merges the loaded state with the state that this run has added meanwhile.
-fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) {
+fn install(shared: &Shared, core: &LogCore, end: &LogEnd, result: LoadResult) {
     let state = &mut *core.state.borrow_mut();
-    for (segment, length) in findings.closed {
+    for (segment, length) in result.closed {
         if segment >= state.first_segment {
             state.closed.insert(segment, length);
         }
     }
-    let mut epochs = findings.epochs;
-    for hole in findings.holes {
+    let mut epochs = result.epochs;
+    for hole in result.holes {
         let Hole {
             segment,
             first,
@@ -450,37 +452,37 @@ fn take_over(shared: &Shared, core: &LogCore, end: &LogEnd, findings: Findings) 
             ..
         } = hole;
         tracing::error!(log = %core.id, %segment, %first, %next, "records are damaged: reads of them return an error");
-        state.active.is_damaged |= segment == state.active.place.segment;
-        if next > findings.known {
-            state.holes.note(hole);
+        state.active.is_damaged |= segment == state.active.at.segment;
+        if next > result.known {
+            state.holes.record(hole);
             // The last epoch may start inside the hole.
-            epochs.forget_empty(end.epoch_start);
+            epochs.drop_empty(end.epoch_start);
         }
     }
     for (epoch, start) in state.epochs.iter() {
-        epochs.note(epoch, start);
+        epochs.record(epoch, start);
     }
     state.epochs = epochs;
     if end.has_producers {
         // Idempotent appends were rejected until now, so there is nothing to merge.
-        state.producers = findings.producers;
+        state.producers = result.producers;
     }
     if let Some(index) = state.indexes.get_mut(&end.segment) {
-        index.prepend(ByteCount::from(findings.flushed.len()).0, findings.index);
+        index.prepend(ByteCount::from(result.flushed.len()).0, result.index);
         index.truncations = end.truncations;
         // The operation that triggered the load usually reads the segment next.
         let incarnation = core.id.incarnation;
         shared
             .indexes
-            .insert_if_small(incarnation, end.segment, findings.flushed);
+            .insert_if_small(incarnation, end.segment, result.flushed);
     }
     let verified = state.verified.entry(end.segment).or_default();
-    verified.add_all(&findings.valid);
-    if let Some((sequence, segment)) = findings.snapshot {
+    verified.add_all(&result.valid);
+    if let Some((sequence, segment)) = result.snapshot {
         state.snapshots.sequence = sequence;
         state.snapshots.segment = segment;
     }
-    state.past = Past::Loaded;
+    state.load_state = LoadState::Loaded;
 }
 
 #[cfg(test)]
@@ -509,19 +511,19 @@ mod tests {
             ..LogEnd::empty(incarnation)
         };
         let core = Rc::new(LogCore::new(id, LogConfig::default(), end));
-        assert_eq!(core.state.borrow().past, Past::Unread);
+        assert_eq!(core.state.borrow().load_state, LoadState::Unloaded);
         core
     }
 
-    runtime::both_arms!(
-        logs_with_producers_are_loaded_a_few_at_a_time_and_hold_back_no_others,
+    runtime::both_backends!(
+        the_limit_on_loads_with_producers_does_not_delay_other_logs,
         |dir| async move {
             let layout = Layout::new(dir, 0);
             let shared = Rc::new(Shared::new(
                 layout,
                 ShardId(0),
                 StoreOptions::default(),
-                runtime::LongWork::new(),
+                runtime::BlockingWork::new(),
             ));
             let others = shared
                 .producer_loads
@@ -535,11 +537,11 @@ mod tests {
                 })
             };
             load(&shared, &plain).await.unwrap();
-            assert_eq!(plain.state.borrow().past, Past::Loaded);
-            assert_eq!(crowded.state.borrow().past, Past::Unread);
+            assert_eq!(plain.state.borrow().load_state, LoadState::Loaded);
+            assert_eq!(crowded.state.borrow().load_state, LoadState::Unloaded);
             drop(others);
             loading.await.unwrap();
-            assert_eq!(crowded.state.borrow().past, Past::Loaded);
+            assert_eq!(crowded.state.borrow().load_state, LoadState::Loaded);
             let free = shared.producer_loads.available();
             assert_eq!(free, shared.producer_loads.capacity());
         }

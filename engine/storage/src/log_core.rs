@@ -24,9 +24,8 @@ use crate::mutants::{self, Mutant};
 use crate::positions::{Positions, Progress};
 use crate::producers::Producers;
 use crate::ranges::Ranges;
-use crate::recent::Content;
 use crate::snapshot::Snapshot;
-use crate::tail::{Tail, TailBatch, TailSize};
+use crate::tail::{Content, Tail, TailBatch, TailSize};
 
 /// One log, shared by all tasks of its shard.
 #[derive(Debug)]
@@ -46,14 +45,14 @@ pub(crate) struct LogCore {
     pub(crate) indexing: Semaphore,
     /// A read-write lock on the set of segments. Deletion and truncation take one permit and
     /// compaction takes all, so that each finds the files consistent with the journal.
-    pub(crate) reshaping: Semaphore,
+    pub(crate) segments_lock: Semaphore,
     pub(crate) state: RefCell<LogState>,
     pub(crate) fault: RefCell<Option<Fault>>,
 }
 
 /// A byte position in one of a log's segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct SegmentPosition {
     /// The segment's base offset.
     pub(crate) segment: Offset,
     /// The number of bytes from the start of the segment.
@@ -63,10 +62,10 @@ pub(crate) struct Place {
 /// The active segment, and the position of the next append in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Active {
-    pub(crate) place: Place,
+    pub(crate) at: SegmentPosition,
     /// `None` if the segment is empty, or if it is from an earlier run and its first batch has not
     /// been read yet.
-    pub(crate) began: Option<Began>,
+    pub(crate) roll_base: Option<RollBase>,
     /// Whether the next batch must start a new segment. A batch after damage might not be found
     /// again, and only closed segments can be repaired.
     pub(crate) is_damaged: bool,
@@ -74,7 +73,7 @@ pub(crate) struct Active {
 
 /// The time from which a segment's age is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Began {
+pub(crate) enum RollBase {
     /// The largest timestamp of the segment's first batch.
     Timestamp(TimestampMs),
     /// The wall clock time at which this run first saw that batch, if its records have no
@@ -82,7 +81,7 @@ pub(crate) enum Began {
     Clock(TimestampMs),
 }
 
-impl Began {
+impl RollBase {
     /// Returns the base for a segment whose first batch has the largest timestamp `newest`.
     pub(crate) fn with(newest: TimestampMs, now: TimestampMs) -> Self {
         if newest > TimestampMs::NONE {
@@ -113,7 +112,7 @@ pub(crate) struct Direct {
     /// A completed write, which starts at `written_at`.
     pub(crate) written: Option<DirectRun>,
     /// Whether a batch was rejected for lack of memory.
-    pub(crate) wants_room: bool,
+    pub(crate) needs_memory: bool,
 }
 
 /// A control entry that is waiting for its round.
@@ -126,22 +125,22 @@ pub(crate) struct Control {
 
 /// Whether a log's state has been loaded from its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Past {
+pub(crate) enum LoadState {
     /// Only the appends of this run are known. The rest is loaded on demand.
-    Unread,
+    Unloaded,
     /// Not loaded yet, and a copy is waiting for the load.
-    Wanted,
+    Requested,
     Loaded,
 }
 
-impl Past {
+impl LoadState {
     /// Returns the state of a log that was just opened. A log that was never written has nothing to
     /// load.
     fn of(end: &LogEnd) -> Self {
         if end.is_untouched() {
             Self::Loaded
         } else {
-            Self::Unread
+            Self::Unloaded
         }
     }
 }
@@ -151,12 +150,12 @@ impl Past {
 pub(crate) enum Appends {
     Open,
     /// The log is being truncated or reset.
-    Held,
+    Blocked,
 }
 
 /// The shard's queues that the log is in. It is in each at most once.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Listed {
+pub(crate) struct Queued {
     pub(crate) pending: bool,
     pub(crate) write_out: bool,
     pub(crate) oldest: bool,
@@ -167,7 +166,7 @@ pub(crate) struct Listed {
 pub(crate) struct WaitingSnapshot {
     pub(crate) snapshot: Snapshot,
     /// The snapshot's share of the store's budget for producers in pending snapshots.
-    pub(crate) room: Permit,
+    pub(crate) permit: Permit,
 }
 
 /// The state of a log's snapshots.
@@ -212,7 +211,7 @@ impl Snapshots {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
-    pub(crate) place: Place,
+    pub(crate) at: SegmentPosition,
 }
 
 /// The maximum number of cursors per log.
@@ -220,7 +219,7 @@ const CURSORS_MAX: usize = 16;
 
 /// The number of permits that locks a log's segments exclusively. It exceeds any possible number of
 /// concurrent deletions and truncations.
-pub(crate) const RESHAPING_MAX: u64 = 1 << 32;
+pub(crate) const EXCLUSIVE_PERMITS: u64 = 1 << 32;
 
 /// The mutable in-memory state of one log.
 #[derive(Debug)]
@@ -236,15 +235,15 @@ pub(crate) struct LogState {
     pub(crate) first_segment: Offset,
     pub(crate) synced: Offset,
     pub(crate) written: Offset,
-    pub(crate) placed: Offset,
+    pub(crate) staged: Offset,
     pub(crate) durable: Offset,
     pub(crate) acknowledged: Offset,
     pub(crate) end: Offset,
     /// The high watermark of a replicated log. With `None`, the high watermark is `acknowledged`.
-    pub(crate) told_watermark: Option<Offset>,
+    pub(crate) replicated_watermark: Option<Offset>,
 
     /// The file position of `written`.
-    pub(crate) written_at: Place,
+    pub(crate) written_at: SegmentPosition,
     /// The used part of the block that contains `written_at`, or `None` if it has to be read from
     /// disk.
     pub(crate) partial: Option<Vec<u8>>,
@@ -254,7 +253,7 @@ pub(crate) struct LogState {
 
     /// The log's end as of the last frame that was staged, that is, put into a journal chunk. This
     /// is its row in the next head.
-    pub(crate) placed_end: LogEnd,
+    pub(crate) staged_end: LogEnd,
     pub(crate) controls: VecDeque<Control>,
     /// The ordinal of each journal file with frames of this log, and the end offset of its last
     /// frame there.
@@ -267,22 +266,22 @@ pub(crate) struct LogState {
     pub(crate) durable_epoch: LeaderEpoch,
     pub(crate) truncations: u32,
     /// The lowest offset that the log has been truncated to in this run.
-    pub(crate) lowest_cut: Option<Offset>,
+    pub(crate) lowest_truncation: Option<Offset>,
     pub(crate) has_producers: bool,
 
     /// The log's end when it was opened.
     pub(crate) opened: LogEnd,
-    pub(crate) past: Past,
+    pub(crate) load_state: LoadState,
     /// The damaged ranges found while loading.
     pub(crate) holes: Holes,
     /// The segments whose files are placeholders.
     pub(crate) missing: BTreeMap<Offset, Missing>,
     /// Damaged segments whose loss an operator has accepted ([`crate::Log::accept_loss`]).
-    pub(crate) given_up: BTreeSet<Offset>,
+    pub(crate) loss_accepted: BTreeSet<Offset>,
     /// Closed segments and their lengths in bytes.
     pub(crate) closed: BTreeMap<Offset, u64>,
     /// Incremented whenever a segment's file is replaced in this run.
-    pub(crate) edition: u64,
+    pub(crate) revision: u64,
     /// The number of segments repaired in this run.
     pub(crate) repairs: u64,
     /// See [`crate::Log::keep_tombstones_from`].
@@ -302,11 +301,11 @@ pub(crate) struct LogState {
     /// Whether this run has checked that it may use the log's files.
     pub(crate) is_accessible: bool,
     /// Whether a truncation or compaction is in the journal but not yet applied to the files.
-    pub(crate) change_due: bool,
+    pub(crate) has_unapplied_change: bool,
     /// The value of `tombstones_removed` for the segments that reads still use, while a compaction
     /// is journaled but not yet applied.
     pub(crate) tombstones_before_commit: Option<Offset>,
-    pub(crate) listed: Listed,
+    pub(crate) queued: Queued,
 }
 
 impl LogCore {
@@ -320,7 +319,7 @@ impl LogCore {
             syncing: Semaphore::new(1),
             loading: Semaphore::new(1),
             indexing: Semaphore::new(1),
-            reshaping: Semaphore::new(RESHAPING_MAX),
+            segments_lock: Semaphore::new(EXCLUSIVE_PERMITS),
             state: RefCell::new(state),
             fault: RefCell::new(None),
         }
@@ -346,11 +345,11 @@ impl LogCore {
     /// Returns the next batch to stage, and the end offset of the previous one.
     ///
     /// Panics if all batches are staged.
-    pub(crate) fn next_to_place(&self) -> (TailBatch, Offset) {
+    pub(crate) fn next_to_stage(&self) -> (TailBatch, Offset) {
         let state = self.state.borrow();
-        let next = state.tail.from(state.placed).next();
-        let next = next.expect("something is to be placed").clone();
-        (next, state.placed)
+        let next = state.tail.from(state.staged).next();
+        let next = next.expect("a batch is waiting to be staged").clone();
+        (next, state.staged)
     }
 
     /// Takes the log offline permanently and wakes its waiters.
@@ -417,17 +416,17 @@ impl LogCore {
 impl LogState {
     /// Creates the state of a log with the end that was recovered from the journal.
     pub(crate) fn new(config: LogConfig, end: LogEnd) -> Self {
-        let place = Place {
+        let at = SegmentPosition {
             segment: end.segment,
             position: end.position,
         };
-        let past = Past::of(&end);
+        let load_state = LoadState::of(&end);
         let state = Self {
             config,
             tail: Tail::default(),
             active: Active {
-                place,
-                began: None,
+                at,
+                roll_base: None,
                 is_damaged: false,
             },
             start: end.start,
@@ -435,30 +434,30 @@ impl LogState {
             first_segment: end.first_segment,
             synced: end.next,
             written: end.next,
-            placed: end.next,
+            staged: end.next,
             durable: end.next,
             acknowledged: end.next,
             end: end.next,
-            told_watermark: end.told_watermark,
-            written_at: place,
+            replicated_watermark: end.replicated_watermark,
+            written_at: at,
             partial: None,
             direct: Direct::default(),
             unsynced: BTreeSet::new(),
-            placed_end: end,
+            staged_end: end,
             controls: VecDeque::new(),
             journal_files: VecDeque::new(),
             epochs: Epochs::of(end.epoch, end.epoch_start),
             durable_epoch: end.epoch,
             truncations: end.truncations,
-            lowest_cut: None,
+            lowest_truncation: None,
             has_producers: end.has_producers,
             opened: end,
-            past,
+            load_state,
             holes: Holes::default(),
             missing: BTreeMap::new(),
-            given_up: BTreeSet::new(),
+            loss_accepted: BTreeSet::new(),
             closed: BTreeMap::new(),
-            edition: 0,
+            revision: 0,
             repairs: 0,
             tombstones_kept_from: None,
             stale_index: None,
@@ -469,10 +468,10 @@ impl LogState {
             cursors: VecDeque::new(),
             snapshots: Snapshots::none(end.segment),
             appends: Appends::Open,
-            is_accessible: past == Past::Loaded,
-            change_due: false,
+            is_accessible: load_state == LoadState::Loaded,
+            has_unapplied_change: false,
             tombstones_before_commit: None,
-            listed: Listed::default(),
+            queued: Queued::default(),
         };
         state.check();
         state
@@ -483,8 +482,8 @@ impl LogState {
         assert!(self.synced <= self.written); // invariant 1
         assert!(self.written <= self.durable); // invariant 1
         assert!(self.durable <= self.acknowledged); // invariant 2
-        assert!(self.acknowledged <= self.placed);
-        assert!(self.placed <= self.end); // invariant 1
+        assert!(self.acknowledged <= self.staged);
+        assert!(self.staged <= self.end); // invariant 1
         assert!(self.durable_start <= self.start);
         assert!(self.start <= self.durable); // invariant 2
         assert!(self.start <= self.high_watermark()); // invariant 3
@@ -492,7 +491,7 @@ impl LogState {
     }
 
     pub(crate) fn high_watermark(&self) -> Offset {
-        self.told_watermark.unwrap_or(self.acknowledged)
+        self.replicated_watermark.unwrap_or(self.acknowledged)
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -506,27 +505,28 @@ impl LogState {
 
     /// Returns whether the log is empty and has been since it started at `first`.
     pub(crate) fn is_blank_at(&self, first: Offset) -> bool {
-        let is_blank = self.active.place.position == 0 && self.first_segment == self.end;
+        let is_blank = self.active.at.position == 0 && self.first_segment == self.end;
         is_blank && self.start == first && self.end == first
     }
 
     /// Returns whether no record below `offset` has been truncated since the truncation count was
     /// `truncations`.
-    pub(crate) fn is_uncut_below(&self, offset: Offset, truncations: u32) -> bool {
-        let was_here = truncations >= self.opened.truncations;
-        let is_below = self.lowest_cut.is_none_or(|cut| offset <= cut);
-        truncations == self.truncations || (was_here && is_below)
+    pub(crate) fn is_untruncated_below(&self, offset: Offset, truncations: u32) -> bool {
+        let is_from_this_run = truncations >= self.opened.truncations;
+        let is_below = self.lowest_truncation.is_none_or(|lowest| offset <= lowest);
+        truncations == self.truncations || (is_from_this_run && is_below)
     }
 
     /// Returns whether the log must be loaded before it can accept a batch that depends on the
     /// loaded state.
-    pub(crate) fn needs_past(&self) -> bool {
-        self.past == Past::Wanted || (self.past == Past::Unread && self.has_producers)
+    pub(crate) fn needs_load(&self) -> bool {
+        self.load_state == LoadState::Requested
+            || (self.load_state == LoadState::Unloaded && self.has_producers)
     }
 
     /// Iterates over the holes that another replica could fill, oldest first.
     pub(crate) fn open_holes(&self) -> impl Iterator<Item = &Hole> {
-        let is_open = |hole: &&Hole| self.told_watermark.is_some() && hole.next > self.start;
+        let is_open = |hole: &&Hole| self.replicated_watermark.is_some() && hole.next > self.start;
         self.holes.iter().filter(is_open)
     }
 
@@ -546,40 +546,40 @@ impl LogState {
 
     /// Returns whether the producer state is incomplete and a repair is still expected.
     pub(crate) fn lacks_producers(&self) -> bool {
-        self.opened.has_producers && self.open_holes().any(Hole::is_awaited)
+        self.opened.has_producers && self.open_holes().any(Hole::is_repair_expected)
     }
 
     /// Iterates over the batches from `staged` on that can share one frame, because they have the
     /// same segment and epoch.
-    pub(crate) fn unplaced_run(&self) -> impl Iterator<Item = &TailBatch> {
+    pub(crate) fn unstaged_run(&self) -> impl Iterator<Item = &TailBatch> {
         // Stop where a pending control entry has to be inserted.
         let needed = self.controls.iter().map(|control| control.entry.needs());
-        let ahead = needed.filter(|&needed| needed > self.placed);
+        let ahead = needed.filter(|&needed| needed > self.staged);
         let until = ahead.min().unwrap_or(self.end);
         let mut first = None;
-        self.tail.from(self.placed).take_while(move |batch| {
-            let home = (batch.segment, batch.epoch);
+        self.tail.from(self.staged).take_while(move |batch| {
+            let key = (batch.segment, batch.epoch);
             first
-                .replace(home)
-                .is_none_or(|first| first == home && batch.next <= until)
+                .replace(key)
+                .is_none_or(|first| first == key && batch.next <= until)
         })
     }
 
     pub(crate) fn content(&self) -> Content {
         Content {
-            incarnation: self.placed_end.incarnation,
+            incarnation: self.staged_end.incarnation,
             truncations: self.truncations,
-            edition: self.edition,
+            revision: self.revision,
         }
     }
 
     /// Returns the log's row in a head's table.
     pub(crate) fn row(&self) -> LogEnd {
-        let end = self.placed_end;
+        let end = self.staged_end;
         // The journal may have a truncation or reset that is not yet applied in memory.
-        let told = self.watermark_below(end.next);
+        let watermark = self.watermark_below(end.next);
         LogEnd {
-            told_watermark: told.map(|told| told.max(end.start)),
+            replicated_watermark: watermark.map(|watermark| watermark.max(end.start)),
             ..end
         }
     }
@@ -587,19 +587,19 @@ impl LogState {
     /// Returns the high watermark to journal along with the log up to `end`. It is capped, because
     /// recovery would treat a log that ends below its high watermark as damaged.
     pub(crate) fn watermark_below(&self, end: Offset) -> Option<Offset> {
-        let told = self.told_watermark;
-        told.map(|told| {
+        let watermark = self.replicated_watermark;
+        watermark.map(|watermark| {
             if mutants::is_on(Mutant::WatermarkAheadOfSync) {
-                told
+                watermark
             } else {
-                told.min(end)
+                watermark.min(end)
             }
         })
     }
 
     /// Returns whether the active segment's age must be read from disk before the next append.
-    pub(crate) fn needs_beginning(&self) -> bool {
-        self.active.began.is_none() && self.active.place.position > 0
+    pub(crate) fn needs_roll_base(&self) -> bool {
+        self.active.roll_base.is_none() && self.active.at.position > 0
     }
 
     /// Returns the offsets that are visible to callers.
@@ -627,23 +627,23 @@ impl LogState {
     }
 
     /// Marks `length` bytes from `at` on as valid.
-    pub(crate) fn note_verified(&mut self, place: Place, length: u64) {
-        let ranges = self.verified.entry(place.segment).or_default();
-        ranges.add(place.position, place.position + length);
+    pub(crate) fn mark_verified(&mut self, at: SegmentPosition, length: u64) {
+        let ranges = self.verified.entry(at.segment).or_default();
+        ranges.add(at.position, at.position + length);
     }
 
     /// Returns the position of `offset`, if a recent read ended there.
-    pub(crate) fn cursor(&self, offset: Offset) -> Option<Place> {
+    pub(crate) fn cursor(&self, offset: Offset) -> Option<SegmentPosition> {
         let known = self.cursors.iter().find(|cursor| cursor.offset == offset);
-        known.map(|cursor| cursor.place)
+        known.map(|cursor| cursor.at)
     }
 
     /// Records the position at which a read ended.
-    pub(crate) fn note_cursor(&mut self, offset: Offset, place: Place) {
+    pub(crate) fn save_cursor(&mut self, offset: Offset, at: SegmentPosition) {
         self.cursors.retain(|cursor| cursor.offset != offset);
         if self.cursors.len() == CURSORS_MAX {
             self.cursors.pop_front();
         }
-        self.cursors.push_back(Cursor { offset, place });
+        self.cursors.push_back(Cursor { offset, at });
     }
 }

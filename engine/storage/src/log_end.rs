@@ -39,7 +39,7 @@ pub struct LogEnd {
     /// to it.
     pub(crate) tombstones_removed: Offset,
     /// The last journaled high watermark, or `None` if the log is the only replica.
-    pub(crate) told_watermark: Option<Offset>,
+    pub(crate) replicated_watermark: Option<Offset>,
 }
 
 impl LogEnd {
@@ -58,7 +58,7 @@ impl LogEnd {
             has_producers: false,
             has_gaps: false,
             tombstones_removed: Offset::ZERO,
-            told_watermark: None,
+            replicated_watermark: None,
         }
     }
 
@@ -73,7 +73,7 @@ impl LogEnd {
 
     /// Returns the last journaled high watermark, which may lag behind the real one.
     pub fn high_watermark(&self) -> Offset {
-        self.told_watermark.unwrap_or(self.next)
+        self.replicated_watermark.unwrap_or(self.next)
     }
 
     /// Returns whether the log has never been written to, in which case it has no directory.
@@ -87,7 +87,7 @@ impl LogEnd {
     }
 
     /// Truncates the last segment in `directory` to its exact length, as if it had been rolled.
-    pub(crate) async fn close_files(&self, directory: &Path) -> io::Result<()> {
+    pub(crate) async fn seal_last_segment(&self, directory: &Path) -> io::Result<()> {
         let path = directory.join(segment_name(self.segment));
         if self.position > 0 && runtime::exists(&path).await? {
             let file = File::open(&path, OpenMode::Existing).await?;
@@ -120,7 +120,9 @@ impl LogEnd {
                 }
                 // The truncation may remove the batch that contains the log start offset.
                 self.start = self.start.min(next);
-                self.told_watermark = self.told_watermark.map(|told| told.min(next));
+                self.replicated_watermark = self
+                    .replicated_watermark
+                    .map(|watermark| watermark.min(next));
                 self.tombstones_removed = self.tombstones_removed.min(next);
                 self.truncations = truncations;
             }
@@ -132,14 +134,16 @@ impl LogEnd {
                     next: first,
                     epoch_start: first,
                     truncations,
-                    told_watermark: self.told_watermark.map(|_| first),
+                    replicated_watermark: self.replicated_watermark.map(|_| first),
                     ..Self::empty(self.incarnation)
                 }
             }
             Entry::Start { segment, first } => {
                 self.start = first;
                 self.first_segment = segment;
-                self.told_watermark = self.told_watermark.map(|told| told.max(first));
+                self.replicated_watermark = self
+                    .replicated_watermark
+                    .map(|watermark| watermark.max(first));
                 if segment > self.segment {
                     // Every segment was deleted, and the next batch starts a new one.
                     self.segment = segment;
@@ -178,6 +182,6 @@ impl LogEnd {
         }
         self.has_producers |= extent.has_producers;
         self.has_gaps |= extent.has_gaps;
-        self.told_watermark = extent.told_watermark;
+        self.replicated_watermark = extent.replicated_watermark;
     }
 }

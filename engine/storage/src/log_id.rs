@@ -46,12 +46,32 @@ impl fmt::Display for LogId {
     }
 }
 
+/// A random 16-byte ID of a cluster or data directory, displayed like a topic ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity(pub [u8; 16]);
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        TopicId(self.0).fmt(f)
+    }
+}
+
+impl Identity {
+    pub(crate) fn random() -> Self {
+        loop {
+            if let Some(id) = TopicId::from_random(runtime::random_bytes()) {
+                return Self(id.0);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn directory_names_are_read_back_and_others_are_nobodys() {
+    fn only_canonical_directory_names_are_parsed() {
         let id = LogId {
             partition: TopicPartition {
                 topic: TopicId([0xab; 16]),

@@ -75,7 +75,7 @@ pub struct CompactionMetrics {
     /// Logs with segments that cannot be compacted because they are damaged.
     pub uncleanable_logs: u64,
     /// The time of the last scan for logs to compact, if there has been one.
-    pub looked_at: Option<Monotonic>,
+    pub scanned_at: Option<Monotonic>,
 }
 
 /// The live counters of a store.

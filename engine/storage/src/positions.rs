@@ -33,9 +33,9 @@ pub struct Positions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watermark {
     /// The log is the only replica, so the high watermark follows the acknowledged offset.
-    Own,
+    Local,
     /// Only [`crate::Log::advance_high_watermark`] advances the high watermark.
-    Told,
+    Replicated,
 }
 
 /// The state of a log that tasks can wait on.
@@ -80,12 +80,12 @@ pub struct Appended {
     pub end: Offset,
     /// The assigned timestamp, if the log uses log append time.
     pub log_append_time: Option<TimestampMs>,
-    pub repeated: Repeated,
+    pub duplicate: Duplicate,
 }
 
 /// Whether a batch was an idempotent producer's retry of one that the log already has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeated {
+pub enum Duplicate {
     /// The batch was appended by this call.
     No,
     /// The batch was appended by an earlier attempt.

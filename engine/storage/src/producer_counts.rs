@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_with_the_most_is_found_and_equals_take_turns() {
+    fn the_largest_log_is_found_and_ties_take_turns() {
         let mut counts = ProducerCounts::default();
         assert_eq!((counts.total(), counts.largest()), (0, None));
         for (log, count) in [(1, 2), (2, 3), (3, 1)] {

@@ -69,11 +69,11 @@ pub struct ActiveProducer {
 
 /// The result of checking a batch's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Judgement {
+pub(crate) enum SequenceCheck {
     /// The batch is next in sequence.
     New,
     /// The log already has this batch.
-    Repeat(ProducerBatch),
+    Duplicate(ProducerBatch),
 }
 
 /// The producers of one log.
@@ -88,7 +88,7 @@ pub(crate) enum Judgement {
 pub(crate) struct Producers {
     states: BTreeMap<ProducerId, ProducerState>,
     /// The eviction order, least recently active first.
-    silent: BTreeSet<(Offset, ProducerId)>,
+    by_last_offset: BTreeSet<(Offset, ProducerId)>,
 }
 
 impl Producers {
@@ -100,11 +100,11 @@ impl Producers {
         producer: &Producer,
         count: u32,
         first: FirstSequence,
-    ) -> Result<Judgement, AppendError> {
+    ) -> Result<SequenceCheck, AppendError> {
         let Some(state) = self.states.get(&producer.id) else {
             return match first {
-                FirstSequence::Any => Ok(Judgement::New),
-                FirstSequence::Zero => expect(producer, Sequence::ZERO),
+                FirstSequence::Any => Ok(SequenceCheck::New),
+                FirstSequence::Zero => expect_sequence(producer, Sequence::ZERO),
             };
         };
         if producer.epoch < state.epoch {
@@ -123,34 +123,34 @@ impl Producers {
                     && batch.last_sequence == last_sequence
             };
             if let Some(&batch) = state.batches.iter().find(same) {
-                return Ok(Judgement::Repeat(batch));
+                return Ok(SequenceCheck::Duplicate(batch));
             }
             match state.batches.back() {
                 Some(last) => last.last_sequence.after(1),
-                None => return Ok(Judgement::New),
+                None => return Ok(SequenceCheck::New),
             }
         };
-        expect(producer, want)
+        expect_sequence(producer, want)
     }
 
     /// Records a batch that was appended or found by recovery. This takes logarithmic time, even if
     /// it evicts a producer.
-    pub(crate) fn note(&mut self, producer: &Producer, batch: ProducerBatch, seen: TimestampMs) {
+    pub(crate) fn record(&mut self, producer: &Producer, batch: ProducerBatch, seen: TimestampMs) {
         if let Some(state) = self.states.get_mut(&producer.id) {
-            self.silent.remove(&(state.end(), producer.id));
-            state.note(producer.epoch, batch, seen);
-            self.silent.insert((state.end(), producer.id));
+            self.by_last_offset.remove(&(state.end(), producer.id));
+            state.record(producer.epoch, batch, seen);
+            self.by_last_offset.insert((state.end(), producer.id));
             return;
         }
         while self.count() >= LOG_PRODUCERS_MAX {
-            self.forget_longest_silent();
+            self.evict_oldest();
         }
         let mut state = ProducerState {
             epoch: producer.epoch,
             seen,
             batches: VecDeque::with_capacity(PRODUCER_BATCHES_MAX),
         };
-        state.note(producer.epoch, batch, seen);
+        state.record(producer.epoch, batch, seen);
         self.restore(producer.id, state);
     }
 
@@ -171,21 +171,21 @@ impl Producers {
             self.restore(id, state);
         }
         while self.count() > LOG_PRODUCERS_MAX {
-            self.forget_longest_silent();
+            self.evict_oldest();
         }
     }
 
     /// Sets a producer's state, for example from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState) {
         self.remove(id);
-        self.silent.insert((state.end(), id));
+        self.by_last_offset.insert((state.end(), id));
         self.states.insert(id, state);
-        assert_eq!(self.silent.len(), self.states.len()); // invariant 1
+        assert_eq!(self.by_last_offset.len(), self.states.len()); // invariant 1
     }
 
     /// Evicts the least recently active producer.
-    pub(crate) fn forget_longest_silent(&mut self) {
-        if let Some((_, id)) = self.silent.pop_first() {
+    pub(crate) fn evict_oldest(&mut self) {
+        if let Some((_, id)) = self.by_last_offset.pop_first() {
             self.states.remove(&id);
         }
     }
@@ -193,8 +193,8 @@ impl Producers {
     /// Evicts producers that were last seen before `oldest`, in eviction order, and stops at the
     /// first one that has not expired.
     pub(crate) fn expire(&mut self, oldest: TimestampMs) {
-        while self.longest_silent_seen().is_some_and(|seen| seen < oldest) {
-            self.forget_longest_silent();
+        while self.oldest_last_seen().is_some_and(|seen| seen < oldest) {
+            self.evict_oldest();
         }
     }
 
@@ -203,11 +203,11 @@ impl Producers {
     /// A producer with no remaining batch is removed. The caller must restore the batches that the
     /// dropped ones had displaced.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        while let Some(&(last, id)) = self.silent.last()
+        while let Some(&(last, id)) = self.by_last_offset.last()
             && last > end
         {
             let state = self.remove(id);
-            let mut state = state.expect("invariant 1: who stands in one stands in the other");
+            let mut state = state.expect("invariant 1: both collections have the same producers");
             state.batches.retain(|batch| batch.next <= end);
             if !state.batches.is_empty() {
                 self.restore(id, state);
@@ -221,7 +221,7 @@ impl Producers {
 
     /// Iterates over the producers that have a batch extending beyond `end`.
     pub(crate) fn beyond(&self, end: Offset) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
-        let latest = self.silent.iter().rev();
+        let latest = self.by_last_offset.iter().rev();
         let beyond = latest.take_while(move |&&(last, _)| last > end);
         beyond.filter_map(|&(_, id)| Some((id, self.states.get(&id)?)))
     }
@@ -237,7 +237,7 @@ impl Producers {
 
     /// Returns the offset of each producer's last record.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = Offset> {
-        let ends = self.silent.iter().map(|(end, _)| end.get());
+        let ends = self.by_last_offset.iter().map(|(end, _)| end.get());
         ends.filter_map(|end| Offset::new(end - 1))
     }
 
@@ -255,21 +255,21 @@ impl Producers {
         self.iter().filter_map(active).collect()
     }
 
-    fn longest_silent_seen(&self) -> Option<TimestampMs> {
-        let (_, id) = self.silent.first()?;
+    fn oldest_last_seen(&self) -> Option<TimestampMs> {
+        let (_, id) = self.by_last_offset.first()?;
         self.states.get(id).map(|state| state.seen)
     }
 
     fn remove(&mut self, id: ProducerId) -> Option<ProducerState> {
         let state = self.states.remove(&id)?;
-        self.silent.remove(&(state.end(), id));
+        self.by_last_offset.remove(&(state.end(), id));
         Some(state)
     }
 }
 
-fn expect(producer: &Producer, want: Sequence) -> Result<Judgement, AppendError> {
+fn expect_sequence(producer: &Producer, want: Sequence) -> Result<SequenceCheck, AppendError> {
     if producer.base_sequence == want {
-        return Ok(Judgement::New);
+        return Ok(SequenceCheck::New);
     }
     Err(AppendError::OutOfOrderSequence {
         producer: producer.id,
@@ -279,7 +279,7 @@ fn expect(producer: &Producer, want: Sequence) -> Result<Judgement, AppendError>
 }
 
 impl ProducerState {
-    fn note(&mut self, epoch: ProducerEpoch, batch: ProducerBatch, seen: TimestampMs) {
+    fn record(&mut self, epoch: ProducerEpoch, batch: ProducerBatch, seen: TimestampMs) {
         if epoch > self.epoch {
             self.epoch = epoch;
             self.batches.clear();
@@ -314,9 +314,9 @@ mod tests {
         producer: Producer,
         count: u32,
         at: i64,
-    ) -> Result<Judgement, AppendError> {
-        let judgement = producers.check(&producer, count, FirstSequence::Any)?;
-        if judgement == Judgement::New {
+    ) -> Result<SequenceCheck, AppendError> {
+        let checked = producers.check(&producer, count, FirstSequence::Any)?;
+        if checked == SequenceCheck::New {
             let first = Offset::new(at).unwrap();
             let batch = ProducerBatch {
                 first_sequence: producer.base_sequence,
@@ -325,19 +325,19 @@ mod tests {
                 next: first.advance(count),
                 timestamp: TimestampMs(at),
             };
-            producers.note(&producer, batch, TimestampMs(at));
+            producers.record(&producer, batch, TimestampMs(at));
         }
-        Ok(judgement)
+        Ok(checked)
     }
 
     #[test]
-    fn a_repeat_of_the_last_five_is_known_and_a_sixth_is_out_of_order() {
+    fn the_last_five_batches_are_duplicates_and_an_older_one_is_out_of_order() {
         let mut known = Producers::default();
-        for place in 0..6 {
-            let new = append(&mut known, producer(0, place * 2), 2, i64::from(place) * 2);
-            assert_eq!(new, Ok(Judgement::New));
+        for index in 0..6 {
+            let new = append(&mut known, producer(0, index * 2), 2, i64::from(index) * 2);
+            assert_eq!(new, Ok(SequenceCheck::New));
         }
-        let Ok(Judgement::Repeat(batch)) = append(&mut known, producer(0, 2), 2, 99) else {
+        let Ok(SequenceCheck::Duplicate(batch)) = append(&mut known, producer(0, 2), 2, 99) else {
             panic!("the second batch is one of the last five");
         };
         assert_eq!(batch.first, Offset::new(2).unwrap());
@@ -353,7 +353,7 @@ mod tests {
         let mut known = Producers::default();
         assert_eq!(
             append(&mut known, producer(0, i32::MAX), 1, 0),
-            Ok(Judgement::New)
+            Ok(SequenceCheck::New)
         );
         let gap = append(&mut known, producer(0, 1), 1, 1);
         assert!(matches!(
@@ -364,19 +364,28 @@ mod tests {
                 ..
             })
         ));
-        assert_eq!(append(&mut known, producer(0, 0), 1, 1), Ok(Judgement::New));
+        assert_eq!(
+            append(&mut known, producer(0, 0), 1, 1),
+            Ok(SequenceCheck::New)
+        );
     }
 
     #[test]
     fn a_new_epoch_starts_at_zero_and_fences_the_old() {
         let mut known = Producers::default();
-        assert_eq!(append(&mut known, producer(1, 5), 1, 0), Ok(Judgement::New));
+        assert_eq!(
+            append(&mut known, producer(1, 5), 1, 0),
+            Ok(SequenceCheck::New)
+        );
         let early = append(&mut known, producer(2, 5), 1, 1);
         assert!(matches!(
             early,
             Err(AppendError::OutOfOrderSequence { want: 0, .. })
         ));
-        assert_eq!(append(&mut known, producer(2, 0), 1, 1), Ok(Judgement::New));
+        assert_eq!(
+            append(&mut known, producer(2, 0), 1, 1),
+            Ok(SequenceCheck::New)
+        );
         let fenced = append(&mut known, producer(1, 6), 1, 2);
         assert!(matches!(
             fenced,
@@ -385,26 +394,29 @@ mod tests {
     }
 
     #[test]
-    fn truncation_and_expiry_forget() {
+    fn truncation_and_expiry_remove_state() {
         let mut known = Producers::default();
         append(&mut known, producer(0, 0), 1, 0).unwrap();
         append(&mut known, producer(0, 1), 1, 1).unwrap();
         known.truncate(Offset::new(1).unwrap());
-        assert_eq!(append(&mut known, producer(0, 1), 1, 1), Ok(Judgement::New));
+        assert_eq!(
+            append(&mut known, producer(0, 1), 1, 1),
+            Ok(SequenceCheck::New)
+        );
         known.expire(TimestampMs(2));
         assert_eq!(known.active(), vec![]);
     }
 
     /// Records one single-record batch for each ID in `ids`, starting at offset 0.
-    fn noted(ids: &[i64], seen: impl Fn(i64) -> i64) -> Producers {
+    fn recorded(ids: &[i64], seen: impl Fn(i64) -> i64) -> Producers {
         let mut known = Producers::default();
         for (&id, at) in ids.iter().zip(0..) {
-            note(&mut known, id, at, seen(at));
+            append_one(&mut known, id, at, seen(at));
         }
         known
     }
 
-    fn note(known: &mut Producers, id: i64, at: i64, seen: i64) {
+    fn append_one(known: &mut Producers, id: i64, at: i64, seen: i64) {
         let producer = Producer {
             id: ProducerId(id),
             ..producer(0, 0)
@@ -417,7 +429,7 @@ mod tests {
             next: first.advance(1),
             timestamp: TimestampMs(at),
         };
-        known.note(&producer, batch, TimestampMs(seen));
+        known.record(&producer, batch, TimestampMs(seen));
     }
 
     fn ids(known: &Producers) -> Vec<i64> {
@@ -425,30 +437,30 @@ mod tests {
     }
 
     #[test]
-    fn a_full_log_forgets_who_fell_silent_first() {
+    fn a_full_log_evicts_the_least_recently_active_producer() {
         let count = i64::try_from(LOG_PRODUCERS_MAX).unwrap();
         // Fill the log, let producers 0 and 2 write again, and then add two more.
         let written: Vec<i64> = (0..count).chain([0, 2, count, count + 1]).collect();
-        let known = noted(&written, |at| at);
+        let known = recorded(&written, |at| at);
         assert_eq!(known.count(), LOG_PRODUCERS_MAX);
         let forgotten = (0..count + 2).filter(|&id| !known.states.contains_key(&ProducerId(id)));
         assert_eq!(forgotten.collect::<Vec<_>>(), [1, 3]);
     }
 
     #[test]
-    fn who_reads_a_full_log_again_forgets_whom_the_running_log_forgot() {
+    fn reloading_a_full_log_evicts_the_same_producers() {
         let count = i64::try_from(LOG_PRODUCERS_MAX).unwrap();
         let written: Vec<i64> = (0..count + 5).collect();
-        let live = noted(&written, |at| 1_000 + at);
+        let live = recorded(&written, |at| 1_000 + at);
         // Record timestamps are unrelated to the order of arrival.
-        let read = noted(&written, |at| 5_000_000 - at);
+        let read = recorded(&written, |at| 5_000_000 - at);
         assert_eq!(ids(&live), ids(&read));
         assert_eq!(ids(&read).first(), Some(&5));
     }
 
     #[test]
-    fn expiry_forgets_as_soon_as_it_is_time_and_no_one_before_the_longer_silent() {
-        let mut known = noted(&[1, 2, 3, 4, 1], |at| {
+    fn producers_expire_on_time_and_in_eviction_order() {
+        let mut known = recorded(&[1, 2, 3, 4, 1], |at| {
             [0, 10, 40, 20, 30][usize::try_from(at).unwrap()]
         });
         known.expire(TimestampMs(10));
@@ -464,7 +476,7 @@ mod tests {
 
     /// After any sequence of operations, the eviction order matches the producers' last offsets.
     #[test]
-    fn the_order_of_silence_is_that_of_the_last_batches() {
+    fn the_eviction_order_follows_the_last_offsets() {
         let mut known = Producers::default();
         let mut drawn = 42_u64;
         let mut draw = |below: i64| {
@@ -481,7 +493,7 @@ mod tests {
                     known.truncate(Offset::new(end).unwrap());
                 }
                 1 => known.expire(TimestampMs(end - 60)),
-                2 => known.forget_longest_silent(),
+                2 => known.evict_oldest(),
                 3 => {
                     let mut restored = Producers::default();
                     for (id, state) in known.iter() {
@@ -490,14 +502,19 @@ mod tests {
                     assert_eq!(restored, known);
                 }
                 _ => {
-                    note(&mut known, draw(30), end, end);
+                    append_one(&mut known, draw(30), end, end);
                     end += 1;
                 }
             }
             let walked = known.iter().map(|(id, state)| (state.end(), id));
-            assert_eq!(walked.collect::<BTreeSet<_>>(), known.silent);
+            assert_eq!(walked.collect::<BTreeSet<_>>(), known.by_last_offset);
             let end = Offset::new(end).unwrap();
-            assert!(known.silent.last().is_none_or(|&(last, _)| last <= end));
+            assert!(
+                known
+                    .by_last_offset
+                    .last()
+                    .is_none_or(|&(last, _)| last <= end)
+            );
         }
     }
 }

@@ -41,15 +41,15 @@ impl Ranges {
 
     /// Returns the end of the range that contains `start`, or `start` if there is none.
     pub(crate) fn end_from(&self, start: u64) -> u64 {
-        let holding = self
+        let containing = self
             .ranges
             .iter()
             .find(|&&(from, to)| from <= start && start < to);
-        holding.map_or(start, |&(_, to)| to)
+        containing.map_or(start, |&(_, to)| to)
     }
 
     /// Removes everything from `end` on.
-    pub(crate) fn cut(&mut self, end: u64) {
+    pub(crate) fn truncate(&mut self, end: u64) {
         self.ranges.retain_mut(|(from, to)| {
             *to = (*to).min(end);
             *from < *to
@@ -69,15 +69,15 @@ mod tests {
         assert_eq!((ranges.end_from(10), ranges.end_from(20)), (20, 20));
         ranges.add(20, 30);
         assert_eq!(ranges.end_from(15), 40);
-        ranges.cut(35);
+        ranges.truncate(35);
         assert_eq!((ranges.end_from(34), ranges.end_from(35)), (35, 35));
     }
 
     #[test]
-    fn a_full_set_forgets_the_shortest() {
+    fn a_full_set_drops_its_shortest_range() {
         let mut ranges = Ranges::default();
-        for place in 0..=64 {
-            ranges.add(place * 10, place * 10 + if place == 7 { 1 } else { 5 });
+        for index in 0..=64 {
+            ranges.add(index * 10, index * 10 + if index == 7 { 1 } else { 5 });
         }
         assert_eq!(ranges.end_from(70), 70);
         assert_eq!(ranges.end_from(80), 85);

@@ -6,23 +6,21 @@ use std::fmt;
 use std::io;
 use std::rc::Rc;
 
-use runtime::{AlignedBuffer, File, LongWork, Receiver, Semaphore, Synced, Watch, oneshot};
+use runtime::{AlignedBuffer, BlockingWork, File, Receiver, Semaphore, Synced, Watch, oneshot};
 use types::{ByteCount, Incarnation, Monotonic, ShardId};
 
 use crate::config::StoreOptions;
 use crate::error::Offline;
 use crate::files::OpenFiles;
 use crate::index::IndexCache;
-use crate::journal::{Arrivals, Entry, WORTH_A_ROUND};
+use crate::journal::{Backlog, Entry, LINGER_BYTES_MAX};
 use crate::layout::Layout;
 use crate::log_core::{Control, LogCore};
 use crate::metrics::Counters;
 use crate::producer_counts::ProducerCounts;
 use crate::read_buffers::ReadBuffers;
-use crate::recent::{Content, Recent};
 use crate::space::Space;
-use crate::tail::{TailBatch, TailSize};
-use crate::work_list::WorkList;
+use crate::tail::{Content, Recent, TailBatch, TailSize};
 
 /// A log is written out once its tail reaches this size, because a large write costs little more
 /// than a small one.
@@ -43,22 +41,22 @@ pub(crate) struct Shared {
     pub(crate) space: Space,
     /// The start time of the journal write in flight.
     pub(crate) writing_since: Cell<Option<Monotonic>>,
-    pub(crate) long_work: LongWork,
+    pub(crate) blocking_work: BlockingWork,
     pub(crate) reads: ReadBuffers,
     pub(crate) recent: RefCell<Recent>,
     producer_counts: RefCell<ProducerCounts>,
     /// Limits concurrent loads of logs with idempotent producers.
     pub(crate) producer_loads: Semaphore,
     /// One permit for each producer in a pending snapshot.
-    pub(crate) snapshot_room: Semaphore,
+    pub(crate) snapshot_budget: Semaphore,
     /// Logs with data for the next round.
-    pub(crate) pending: WorkList<Rc<LogCore>>,
+    pub(crate) pending: WorkQueue<Rc<LogCore>>,
     /// The amount of data waiting for the next round.
-    pub(crate) arrivals: Arrivals,
+    pub(crate) backlog: Backlog,
     /// Logs to write out to their segments.
-    pub(crate) write_outs: WorkList<Rc<LogCore>>,
+    pub(crate) write_outs: WorkQueue<Rc<LogCore>>,
     /// Logs whose next batch needs a direct write.
-    pub(crate) direct_writes: WorkList<Rc<LogCore>>,
+    pub(crate) direct_writes: WorkQueue<Rc<LogCore>>,
     /// The number of direct writes that are queued or in progress.
     direct_count: Cell<usize>,
     /// The last time that any direct write made progress.
@@ -68,14 +66,14 @@ pub(crate) struct Shared {
     logs: RefCell<BTreeMap<Incarnation, Rc<LogCore>>>,
     tail_size: Cell<TailSize>,
     /// Changes whenever an append that failed as busy may succeed.
-    pub(crate) room: Watch<u64>,
+    pub(crate) unblocked: Watch<u64>,
     /// Changes whenever a log has a new fault, and when the store goes offline.
     pub(crate) faults: Watch<u64>,
     /// The number of files that compaction has created in this run.
     files_made: Cell<u32>,
     offline: RefCell<Option<(Offline, String)>>,
     /// Whether `offline` is set.
-    has_ended: Watch<bool>,
+    is_offline: Watch<bool>,
     is_closing: Cell<bool>,
 }
 
@@ -89,7 +87,7 @@ impl fmt::Debug for Shared {
 
 impl Shared {
     /// Creates the state of a store that is offline from the start.
-    pub(crate) fn out_of_service(
+    pub(crate) fn new_offline(
         layout: Layout,
         shard: ShardId,
         options: StoreOptions,
@@ -97,9 +95,9 @@ impl Shared {
     ) -> Self {
         Self {
             offline: RefCell::new(Some((Offline::Failed, reason))),
-            has_ended: Watch::new(true),
+            is_offline: Watch::new(true),
             // Offline logs never run blocking work.
-            ..Self::new(layout, shard, options, LongWork::new())
+            ..Self::new(layout, shard, options, BlockingWork::new())
         }
     }
 
@@ -107,7 +105,7 @@ impl Shared {
         layout: Layout,
         shard: ShardId,
         options: StoreOptions,
-        long_work: LongWork,
+        blocking_work: BlockingWork,
     ) -> Self {
         Self {
             counters: Counters::default(),
@@ -115,26 +113,26 @@ impl Shared {
             indexes: IndexCache::new(options.index_cache_size_max),
             space: Space::new(layout.reserve(shard), options.reserve_size),
             writing_since: Cell::new(None),
-            long_work,
+            blocking_work,
             reads: ReadBuffers::new(options.read_buffers_max),
             recent: RefCell::default(),
             producer_counts: RefCell::default(),
             producer_loads: Semaphore::new(PRODUCER_LOADS_MAX),
-            snapshot_room: Semaphore::new(ByteCount::from(options.producers_max).0),
-            pending: WorkList::new(),
-            arrivals: Arrivals::new(),
-            write_outs: WorkList::new(),
-            direct_writes: WorkList::new(),
+            snapshot_budget: Semaphore::new(ByteCount::from(options.producers_max).0),
+            pending: WorkQueue::new(),
+            backlog: Backlog::new(),
+            write_outs: WorkQueue::new(),
+            direct_writes: WorkQueue::new(),
             direct_count: Cell::new(0),
             direct_moved_at: Cell::new(Monotonic::ZERO),
             oldest: RefCell::default(),
             logs: RefCell::default(),
             tail_size: Cell::default(),
-            room: Watch::new(0),
+            unblocked: Watch::new(0),
             faults: Watch::new(0),
             files_made: Cell::new(0),
             offline: RefCell::new(None),
-            has_ended: Watch::new(false),
+            is_offline: Watch::new(false),
             is_closing: Cell::new(false),
             layout,
             shard,
@@ -177,10 +175,10 @@ impl Shared {
     }
 
     /// Waits until the store is offline, and returns the reason.
-    pub(crate) async fn ended(&self) -> Offline {
-        self.has_ended.wait_until(|&ended| ended).await;
+    pub(crate) async fn until_offline(&self) -> Offline {
+        self.is_offline.wait_until(|&is_offline| is_offline).await;
         let why = self.check_online().err();
-        why.expect("out of service for ever")
+        why.expect("a store never comes back online")
     }
 
     /// Returns a human-readable reason why the store is offline.
@@ -194,14 +192,17 @@ impl Shared {
     ///
     /// Fails if the log is offline. Any other error takes the log or the store offline, and so does
     /// a disk that is still full when the store closes.
-    pub(crate) async fn find_room<T>(
+    pub(crate) async fn retry_while_full<T>(
         &self,
         core: &LogCore,
         what: &str,
         work: impl AsyncFn() -> io::Result<T>,
     ) -> Result<T, Offline> {
-        let done = self.space.find_room(|| self.gives_up(core), work).await;
-        self.judge(core, what, done)
+        let done = self
+            .space
+            .retry_while_full(|| self.should_abort(core), work)
+            .await;
+        self.map_io_error(core, what, done)
     }
 
     /// Writes to one of a log's segments, retrying like [`Shared::retry_while_full`].
@@ -212,19 +213,24 @@ impl Shared {
         buffer: AlignedBuffer,
         position: u64,
     ) -> Result<(), Offline> {
-        let gives_up = || self.gives_up(core);
+        let should_abort = || self.should_abort(core);
         let written = self
             .space
-            .write(gives_up, file, buffer, position, Synced::No);
-        self.judge(core, "segment write", written.await)
+            .write(should_abort, file, buffer, position, Synced::No);
+        self.map_io_error(core, "segment write", written.await)
     }
 
     /// Returns whether to stop waiting for disk space for a log.
-    fn gives_up(&self, core: &LogCore) -> bool {
+    fn should_abort(&self, core: &LogCore) -> bool {
         self.is_closing() || core.check_online().is_err()
     }
 
-    fn judge<T>(&self, core: &LogCore, what: &str, done: io::Result<T>) -> Result<T, Offline> {
+    fn map_io_error<T>(
+        &self,
+        core: &LogCore,
+        what: &str,
+        done: io::Result<T>,
+    ) -> Result<T, Offline> {
         done.map_err(|error| match core.check_online() {
             Err(why) => why,
             Ok(()) => self.fail_log(core, what, &error),
@@ -233,11 +239,11 @@ impl Shared {
 
     /// Takes the whole store offline after a failed write or sync, which is never retried.
     pub(crate) fn fail(&self, what: &str, error: &io::Error) -> Offline {
-        self.end(Offline::Failed, format!("{what}: {error}"))
+        self.take_offline(Offline::Failed, format!("{what}: {error}"))
     }
 
     /// Takes the whole store offline permanently.
-    pub(crate) fn end(&self, why: Offline, reason: String) -> Offline {
+    pub(crate) fn take_offline(&self, why: Offline, reason: String) -> Offline {
         if let Err(known) = self.check_online() {
             return known;
         }
@@ -246,16 +252,16 @@ impl Shared {
             tracing::debug!(shard = %self.shard, %directory, reason, "the data directory is offline");
         }
         *self.offline.borrow_mut() = Some((why, reason));
-        self.has_ended.set(true);
+        self.is_offline.set(true);
         for log in self.logs() {
             log.take_offline(why);
         }
         self.faults.update(|count| *count += 1);
         self.pending.wake();
-        self.arrivals.wake();
+        self.backlog.wake();
         self.write_outs.wake();
         self.direct_writes.wake();
-        self.note_room();
+        self.notify_unblocked();
         why
     }
 
@@ -263,9 +269,9 @@ impl Shared {
     pub(crate) fn begin_close(&self) {
         self.is_closing.set(true);
         self.pending.wake();
-        self.arrivals.wake();
+        self.backlog.wake();
         self.write_outs.wake();
-        self.note_room();
+        self.notify_unblocked();
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -273,37 +279,37 @@ impl Shared {
     }
 
     /// Queues a log for the next round, with `size` more bytes.
-    pub(crate) fn enlist_pending(&self, core: &Rc<LogCore>, size: u64) {
-        self.arrivals.note(size);
-        let listed = std::mem::replace(&mut core.state.borrow_mut().listed.pending, true);
-        if !listed {
+    pub(crate) fn enqueue_pending(&self, core: &Rc<LogCore>, size: u64) {
+        self.backlog.record(size);
+        let queued = std::mem::replace(&mut core.state.borrow_mut().queued.pending, true);
+        if !queued {
             self.pending.push(Rc::clone(core));
         }
     }
 
     /// Queues a log to be written out to its segments.
-    pub(crate) fn enlist_write_out(&self, core: &Rc<LogCore>) {
-        let listed = std::mem::replace(&mut core.state.borrow_mut().listed.write_out, true);
-        if !listed {
+    pub(crate) fn enqueue_write_out(&self, core: &Rc<LogCore>) {
+        let queued = std::mem::replace(&mut core.state.borrow_mut().queued.write_out, true);
+        if !queued {
             self.write_outs.push(Rc::clone(core));
         }
     }
 
     /// Puts a control entry into the next round. The receiver completes when the entry is synced.
-    pub(crate) fn enlist_entry(&self, core: &Rc<LogCore>, entry: Entry) -> Receiver<()> {
+    pub(crate) fn enqueue_entry(&self, core: &Rc<LogCore>, entry: Entry) -> Receiver<()> {
         let (done, synced) = oneshot();
         let control = Control { entry, done };
         core.state.borrow_mut().controls.push_back(control);
-        self.enlist_pending(core, 0);
+        self.enqueue_pending(core, 0);
         synced
     }
 
     /// Queues a log's next batch for a direct write.
-    pub(crate) fn enlist_direct(&self, core: &Rc<LogCore>) {
-        let listed = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
-        if !listed {
+    pub(crate) fn enqueue_direct(&self, core: &Rc<LogCore>) {
+        let queued = std::mem::replace(&mut core.state.borrow_mut().direct.is_writing, true);
+        if !queued {
             if self.direct_count.replace(self.direct_count.get() + 1) == 0 {
-                self.note_direct_progress();
+                self.record_direct_progress();
             }
             self.direct_writes.push(Rc::clone(core));
         }
@@ -313,11 +319,11 @@ impl Shared {
     pub(crate) fn end_direct(&self, core: &Rc<LogCore>) {
         core.state.borrow_mut().direct.is_writing = false;
         self.direct_count.set(self.direct_count.get() - 1);
-        self.note_direct_progress();
-        self.enlist_pending(core, WORTH_A_ROUND);
+        self.record_direct_progress();
+        self.enqueue_pending(core, LINGER_BYTES_MAX);
     }
 
-    pub(crate) fn note_direct_progress(&self) {
+    pub(crate) fn record_direct_progress(&self) {
         self.direct_moved_at.set(runtime::now());
     }
 
@@ -335,17 +341,17 @@ impl Shared {
     }
 
     /// Returns whether the store is closing and has nothing left to journal.
-    pub(crate) fn has_run_dry(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.is_closing() && self.pending.is_empty() && self.direct_count.get() == 0
     }
 
     /// Returns whether the tails have memory for another batch that goes through the journal.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_tail_memory(&self) -> bool {
         self.tail_size.get().journalled_memory() < self.options.tail_size_max.0
     }
 
     /// Returns whether the tails have memory for another directly written batch.
-    pub(crate) fn has_direct_room(&self) -> bool {
+    pub(crate) fn has_direct_memory(&self) -> bool {
         self.tail_size.get().direct < self.options.tail_size_max.0
     }
 
@@ -361,9 +367,9 @@ impl Shared {
 
     /// Accounts for a batch added to a log's tail, and adds the log to `oldest` unless it is
     /// already `queued`.
-    pub(crate) fn charge_tail(&self, core: &Rc<LogCore>, size: TailSize, listed: bool) {
+    pub(crate) fn charge_tail(&self, core: &Rc<LogCore>, size: TailSize, queued: bool) {
         self.tail_size.set(self.tail_size.get().plus(size));
-        if !listed {
+        if !queued {
             self.oldest.borrow_mut().push_back(Rc::clone(core));
         }
     }
@@ -373,7 +379,7 @@ impl Shared {
         let left = self.tail_size.get().minus(size);
         self.tail_size
             .set(left.expect("no more is released than was charged"));
-        self.note_room();
+        self.notify_unblocked();
     }
 
     /// Returns a number for a compacted file that is unique across all runs.
@@ -402,26 +408,26 @@ impl Shared {
         counts.set(core.id.incarnation, count);
         while counts.total() > self.options.producers_max {
             let largest = counts.largest().and_then(|log| logs.get(&log));
-            let largest = largest.expect("a log that is counted is there");
+            let largest = largest.expect("every counted log exists");
             let producers = &mut largest.state.borrow_mut().producers;
-            producers.forget_longest_silent();
+            producers.evict_oldest();
             counts.set(largest.id.incarnation, producers.count());
         }
     }
 
     /// Wakes the tasks that are waiting to retry an append.
-    pub(crate) fn note_room(&self) {
-        self.room.update(|changes| *changes += 1);
+    pub(crate) fn notify_unblocked(&self) {
+        self.unblocked.update(|changes| *changes += 1);
     }
 
     /// Queues a log for write-out if its tail is large enough or has a completed direct write.
-    pub(crate) fn enlist_by_size(&self, core: &Rc<LogCore>) {
+    pub(crate) fn enqueue_by_size(&self, core: &Rc<LogCore>) {
         let is_due = {
             let state = core.state.borrow();
             state.tail.size() >= WRITE_OUT_SIZE || state.direct.written.is_some()
         };
         if is_due {
-            self.enlist_write_out(core);
+            self.enqueue_write_out(core);
         }
     }
 
@@ -437,9 +443,9 @@ impl Shared {
         {
             return;
         }
-        let listed = self.oldest.borrow().len();
-        let mut enlisted = 0;
-        for _ in 0..listed {
+        let count = self.oldest.borrow().len();
+        let mut queued_bytes = 0;
+        for _ in 0..count {
             let Some(oldest) = self.oldest.borrow_mut().pop_front() else {
                 return;
             };
@@ -448,27 +454,81 @@ impl Shared {
                 (state.tail.memory(), state.durable > state.written)
             };
             if is_durable {
-                oldest.state.borrow_mut().listed.oldest = false;
-                enlisted += size;
-                self.enlist_write_out(&oldest);
+                oldest.state.borrow_mut().queued.oldest = false;
+                queued_bytes += size;
+                self.enqueue_write_out(&oldest);
             } else if size > 0 {
                 // The tail is not durable yet, but may be after the next round.
                 self.oldest.borrow_mut().push_back(oldest);
             } else {
-                oldest.state.borrow_mut().listed.oldest = false;
+                oldest.state.borrow_mut().queued.oldest = false;
             }
-            if enlisted >= spent_max / 4 {
+            if queued_bytes >= spent_max / 4 {
                 return;
             }
         }
     }
 
     /// Puts a log that still has a tail back into `oldest`.
-    pub(crate) fn relist_oldest(&self, core: &Rc<LogCore>) {
+    pub(crate) fn requeue_oldest(&self, core: &Rc<LogCore>) {
         let mut state = core.state.borrow_mut();
-        if state.tail.size() > 0 && !state.listed.oldest {
-            state.listed.oldest = true;
+        if state.tail.size() > 0 && !state.queued.oldest {
+            state.queued.oldest = true;
             self.oldest.borrow_mut().push_back(Rc::clone(core));
+        }
+    }
+}
+
+/// A FIFO queue of logs that a task can wait on. It is bounded because callers add each log at most
+/// once.
+#[derive(Debug)]
+pub(crate) struct WorkQueue<T> {
+    items: RefCell<VecDeque<T>>,
+    has_work: Watch<bool>,
+}
+
+impl<T> WorkQueue<T> {
+    pub(crate) fn new() -> Self {
+        Self {
+            items: RefCell::default(),
+            has_work: Watch::new(false),
+        }
+    }
+
+    pub(crate) fn push(&self, item: T) {
+        self.items.borrow_mut().push_back(item);
+        self.wake();
+    }
+
+    pub(crate) fn push_front(&self, item: T) {
+        self.items.borrow_mut().push_front(item);
+        self.wake();
+    }
+
+    pub(crate) fn take(&self) -> Option<T> {
+        let item = self.items.borrow_mut().pop_front();
+        if item.is_none() && self.has_work.get() {
+            self.has_work.set(false);
+        }
+        item
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.borrow().is_empty()
+    }
+
+    /// Waits until the queue has an item or [`WorkQueue::wake`] is called.
+    pub(crate) async fn wait(&self) {
+        if self.is_empty() {
+            self.has_work.set(false);
+            self.has_work.wait_until(|has_work| *has_work).await;
+        }
+    }
+
+    /// Wakes the waiters, so that they recheck their conditions.
+    pub(crate) fn wake(&self) {
+        if !self.has_work.get() {
+            self.has_work.set(true);
         }
     }
 }

@@ -155,8 +155,8 @@ impl Snapshot {
 
     fn from_body(sequence: u64, body: &Body) -> Option<Self> {
         let mut epochs = Epochs::default();
-        for noted in &body.epochs {
-            epochs.note(LeaderEpoch::new(noted.epoch)?, Offset::new(noted.start)?);
+        for entry in &body.epochs {
+            epochs.record(LeaderEpoch::new(entry.epoch)?, Offset::new(entry.start)?);
         }
         let mut producers = Producers::default();
         for producer in &body.producers {
@@ -206,7 +206,7 @@ mod tests {
 
     fn snapshot() -> Snapshot {
         let mut epochs = Epochs::default();
-        epochs.note(LeaderEpoch::ZERO, Offset::ZERO);
+        epochs.record(LeaderEpoch::ZERO, Offset::ZERO);
         let mut producers = Producers::default();
         let producer = Producer {
             id: ProducerId(5),
@@ -220,7 +220,7 @@ mod tests {
             next: Offset::new(10).unwrap(),
             timestamp: TimestampMs(1_000),
         };
-        producers.note(&producer, batch, TimestampMs(2_000));
+        producers.record(&producer, batch, TimestampMs(2_000));
         Snapshot {
             sequence: 3,
             truncations: 1,
@@ -243,12 +243,12 @@ mod tests {
 
     #[test]
     fn the_golden_snapshot_is_read() {
-        let then = crate::golden::golden("snapshot_v1.bin", &snapshot().to_bytes());
-        assert_eq!(Snapshot::from_bytes(&then), Some(snapshot()));
+        let golden_bytes = crate::golden::golden("snapshot_v1.bin", &snapshot().to_bytes());
+        assert_eq!(Snapshot::from_bytes(&golden_bytes), Some(snapshot()));
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_refused() {
+    fn every_flipped_bit_and_truncation_is_rejected() {
         let mut bytes = snapshot().to_bytes();
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);

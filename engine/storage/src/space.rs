@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Reserve {
     path: PathBuf,
     size: u64,
-    is_kept: Cell<bool>,
+    is_held: Cell<bool>,
 }
 
 impl Reserve {
@@ -35,13 +35,13 @@ impl Reserve {
         Self {
             path,
             size: block_ceil(size.0),
-            is_kept: Cell::new(false),
+            is_held: Cell::new(false),
         }
     }
 
     /// Allocates the space, unless it is already held.
-    pub(crate) async fn take(&self) -> io::Result<()> {
-        if self.size > 0 && !self.is_kept.get() {
+    pub(crate) async fn acquire(&self) -> io::Result<()> {
+        if self.size > 0 && !self.is_held.get() {
             let file = File::open(&self.path, OpenMode::Create).await?;
             match file.allocate(0, self.size).await {
                 // The file is left from an earlier run, and XFS needs free space even for a range
@@ -53,30 +53,30 @@ impl Reserve {
                 allocated => allocated?,
             }
             file.close().await?;
-            self.is_kept.set(true);
+            self.is_held.set(true);
         }
         Ok(())
     }
 
     /// Allocates the space if possible. Returns `false` if the disk is full.
-    pub(crate) async fn keep(&self) -> io::Result<bool> {
-        match self.take().await {
+    pub(crate) async fn try_acquire(&self) -> io::Result<bool> {
+        match self.acquire().await {
             Err(error) if is_disk_full(&error) => Ok(false),
-            taken => taken.map(|()| true),
+            acquired => acquired.map(|()| true),
         }
     }
 
     /// Releases the space, and returns whether any was released.
-    pub(crate) async fn give_back(&self) -> io::Result<bool> {
-        if !self.is_kept.get() {
+    pub(crate) async fn release(&self) -> io::Result<bool> {
+        if !self.is_held.get() {
             return Ok(false);
         }
-        match empty(&self.path).await {
+        match release_file(&self.path).await {
             // Some file systems need free space in order to free space. A later call tries again.
             Err(error) if is_disk_full(&error) => Ok(false),
-            emptied => {
-                emptied?;
-                self.is_kept.set(false);
+            released => {
+                released?;
+                self.is_held.set(false);
                 Ok(true)
             }
         }
@@ -84,7 +84,7 @@ impl Reserve {
 }
 
 /// Truncates a reserve file, which may belong to any shard or run.
-pub(crate) async fn empty(reserve: &Path) -> io::Result<()> {
+pub(crate) async fn release_file(reserve: &Path) -> io::Result<()> {
     let file = match File::open(reserve, OpenMode::Existing).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
@@ -134,14 +134,14 @@ impl Space {
 
     /// Allocates the reserve at startup. If it does not fit, the disk counts as full and no error
     /// is returned.
-    pub(crate) async fn keep_reserve(&self) -> io::Result<()> {
-        if !self.reserve.keep().await? {
-            self.refuse_appends();
+    pub(crate) async fn acquire_reserve(&self) -> io::Result<()> {
+        if !self.reserve.try_acquire().await? {
+            self.mark_full();
         }
         Ok(())
     }
 
-    fn refuse_appends(&self) {
+    fn mark_full(&self) {
         if !self.is_full.get() {
             tracing::warn!("the disk is full: refusing writes until space is free");
             self.is_full.set(true);
@@ -151,17 +151,17 @@ impl Space {
     /// Marks the disk as full and releases the reserve. Returns whether there was a reserve to
     /// release.
     pub(crate) async fn report_full(&self) -> io::Result<bool> {
-        self.refuse_appends();
-        self.reserve.give_back().await
+        self.mark_full();
+        self.reserve.release().await
     }
 
     /// Runs `work`, and retries while the disk is full, releasing the reserve first.
     ///
     /// Returns any other error immediately, and the disk-full error once `should_abort` returns
     /// true.
-    pub(crate) async fn find_room<T>(
+    pub(crate) async fn retry_while_full<T>(
         &self,
-        gives_up: impl Fn() -> bool,
+        should_abort: impl Fn() -> bool,
         work: impl AsyncFn() -> io::Result<T>,
     ) -> io::Result<T> {
         let mut waiting = None;
@@ -170,14 +170,14 @@ impl Space {
                 Err(error) if is_disk_full(&error) => error,
                 other => return other,
             };
-            let is_given_back = self.report_full().await?;
+            let is_released = self.report_full().await?;
             // The first retry is immediate even without a reserve, because the work may allocate
             // less once the disk is marked as full.
-            if is_given_back || waiting.is_none() {
+            if is_released || waiting.is_none() {
                 waiting.get_or_insert_with(|| Waiting::new(&self.waiting));
                 continue;
             }
-            if gives_up() {
+            if should_abort() {
                 return Err(error);
             }
             runtime::sleep(RETRY_INTERVAL).await;
@@ -189,7 +189,7 @@ impl Space {
     /// Even an overwrite can need space on a copy-on-write file system.
     pub(crate) async fn write(
         &self,
-        gives_up: impl Fn() -> bool,
+        should_abort: impl Fn() -> bool,
         file: &File,
         buffer: AlignedBuffer,
         position: u64,
@@ -197,14 +197,14 @@ impl Space {
     ) -> io::Result<()> {
         let waiting = Cell::new(Some(buffer));
         let write = async || {
-            let buffer = waiting.take().expect("what was not written was given back");
+            let buffer = waiting.take().expect("a failed write returns its buffer");
             let written = file.try_write_at(buffer, position, synced).await;
             written.map_err(|(buffer, error)| {
                 waiting.set(Some(buffer));
                 error
             })
         };
-        self.find_room(gives_up, write).await
+        self.retry_while_full(should_abort, write).await
     }
 
     /// Runs optional work. If the disk is full and the reserve can be released, retries once.
@@ -219,7 +219,7 @@ impl Space {
     }
 
     /// Waits until appends are accepted again.
-    pub(crate) async fn has_room(&self) {
+    pub(crate) async fn until_not_full(&self) {
         self.is_full.wait_until(|is_full| !is_full).await;
     }
 
@@ -234,7 +234,7 @@ impl Space {
         loop {
             self.until_full().await;
             runtime::sleep(RETRY_INTERVAL).await;
-            if self.waiting.get() == 0 && self.reserve.keep().await? {
+            if self.waiting.get() == 0 && self.reserve.try_acquire().await? {
                 tracing::info!("the disk has free space again: accepting writes");
                 self.is_full.set(false);
             }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{LongWork, Queue, Task};
+use runtime::{BlockingWork, Queue, Task};
 use types::{BLOCK_SIZE, ByteCount, Incarnation, ShardId};
 
 use crate::config::{LogConfig, StoreOptions};
@@ -20,14 +20,14 @@ use crate::journal::{
 use crate::layout::{Layout, journal_name};
 use crate::load::load;
 use crate::log::Log;
-use crate::log_core::{LogCore, RESHAPING_MAX};
+use crate::log_core::{EXCLUSIVE_PERMITS, LogCore};
 use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
+use crate::reclaim::with_reserves;
 use crate::recovery;
 use crate::segment;
 use crate::shared::Shared;
-use crate::start_room::with_reserves;
 
 /// The number of logs that are written out concurrently, in addition to those of a checkpoint.
 const WRITE_OUT_TASKS: usize = 4;
@@ -72,13 +72,13 @@ impl ShardStore {
     ///
     /// No log is read. The first head of the new journal records the end of each log, and until it
     /// is written the `ends` file does ([`crate::DataDir::persist_ends`]). Large batches are
-    /// decompressed through `long_work`, which all stores of a shard share.
+    /// decompressed through `blocking_work`, which all stores of a shard share.
     pub async fn open(
         layout: &Layout,
         id: ShardId,
         options: StoreOptions,
         logs: Vec<OpenLog>,
-        long_work: LongWork,
+        blocking_work: BlockingWork,
     ) -> Result<Self, Error> {
         let directory = layout.journal(id);
         let create = async || {
@@ -90,12 +90,12 @@ impl ShardStore {
         runtime::sync_dir(&directory)
             .await
             .map_err(Error::io("sync", &directory))?;
-        let shared = Rc::new(Shared::new(layout.clone(), id, options, long_work));
+        let shared = Rc::new(Shared::new(layout.clone(), id, options, blocking_work));
         let handles = add_logs(&shared, logs);
         let open_ring = async || open_ring(&shared).await;
         let journal = Rc::new(with_reserves(layout.path(), open_ring).await?);
         // The ring takes priority over the reserve.
-        let kept = shared.space.keep_reserve().await;
+        let kept = shared.space.acquire_reserve().await;
         kept.map_err(Error::io("reservation", layout.reserve(id)))?;
         let store = Self::new(shared, Some(Rc::clone(&journal)), handles);
         store.start_tasks(&journal);
@@ -104,7 +104,7 @@ impl ShardStore {
 
     /// Creates the store for an unusable data directory, with all its logs offline. Nothing is read
     /// or written at `path`.
-    pub fn out_of_service(
+    pub fn new_offline(
         path: &Path,
         id: ShardId,
         options: StoreOptions,
@@ -112,7 +112,7 @@ impl ShardStore {
         reason: String,
     ) -> Self {
         let layout = Layout::new(path.to_path_buf(), 0);
-        let shared = Rc::new(Shared::out_of_service(layout, id, options, reason));
+        let shared = Rc::new(Shared::new_offline(layout, id, options, reason));
         let handles = add_logs(&shared, logs);
         Self::new(shared, None, handles)
     }
@@ -172,15 +172,15 @@ impl ShardStore {
         };
         core.take_offline(Offline::Removed);
         // Wait for operations in progress, so that none of them recreates a file.
-        let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         let loading = core.loading.acquire(1).await;
         let io = core.io.acquire(1).await;
         let syncing = core.syncing.acquire(1).await;
-        let released = core.state.borrow_mut().tail.cut_from(types::Offset::ZERO);
+        let released = core.state.borrow_mut().tail.truncate(types::Offset::ZERO);
         shared.release_tail(released);
-        shared.files.forget(incarnation, None);
+        shared.files.evict(incarnation, None);
         shared.indexes.remove_all(incarnation);
-        drop((io, reshaping, syncing, loading));
+        drop((io, segments_lock, syncing, loading));
         if self.0.journal.is_none() {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl ShardStore {
                 continue;
             }
             let written = core.state.borrow().written_at.segment;
-            if core.state.borrow().past == crate::log_core::Past::Loaded {
+            if core.state.borrow().load_state == crate::log_core::LoadState::Loaded {
                 segment::flush_index(shared, core, written).await?;
             }
             segment::close_snapshot(shared, core).await?;
@@ -244,7 +244,7 @@ impl ShardStore {
         if let Err(error) = begun {
             return Err(shared.fail("journal head", &error).into());
         }
-        shared.end(Offline::Closed, "closed".to_owned());
+        shared.take_offline(Offline::Closed, "closed".to_owned());
         logs.borrow_mut().clear();
         Ok(())
     }
@@ -264,13 +264,13 @@ impl ShardStore {
 
     /// Returns how long acknowledgements have been waiting for the current disk write, or zero if
     /// there is none.
-    pub fn writing_for(&self) -> Duration {
+    pub fn pending_write_age(&self) -> Duration {
         let since = self.0.shared.waiting_since();
         since.map_or(Duration::ZERO, |since| runtime::now().since(since))
     }
 
     /// Waits until a log has a new fault ([`Log::fault`]) or the store goes offline.
-    pub fn fault_noted(&self) -> impl Future<Output = u64> {
+    pub fn faults_changed(&self) -> impl Future<Output = u64> {
         self.0.shared.faults.changed()
     }
 
@@ -305,7 +305,7 @@ impl ShardStore {
         let checkpoints = run_checkpoints(Rc::clone(shared), Rc::clone(journal));
         tasks.push(runtime::spawn(Queue::Background, async move {
             let Err(why) = checkpoints.await;
-            tracing::debug!(%why, "checkpoints end");
+            tracing::debug!(%why, "checkpoints stopped");
         }));
         for _ in 0..WRITE_OUT_TASKS {
             let shared = Rc::clone(shared);
@@ -320,7 +320,7 @@ impl ShardStore {
         }));
         let limited = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {
-            let _never = limited.files.give_way().await;
+            let _never = limited.files.close_idle_on_exhaustion().await;
         }));
         let watched = Rc::clone(shared);
         tasks.push(runtime::spawn(Queue::Background, async move {
@@ -357,17 +357,17 @@ async fn run_write_outs(shared: Rc<Shared>) {
         };
         let until = {
             let mut state = core.state.borrow_mut();
-            state.listed.write_out = false;
+            state.queued.write_out = false;
             state.durable
         };
         if let Err(why) = segment::write_out(&shared, &core, until).await {
             // The log was removed, or the store is offline and the next iteration returns.
             tracing::debug!(log = %core.id, %why, "not written out");
-        } else if segment::is_waiting_for_past(&core)
+        } else if segment::needs_load_to_flush(&core)
             && let Err(error) = load(&shared, &core).await
         {
             // The index stays in memory.
-            health::note_read(&shared, &core, &error);
+            health::record_read_error(&shared, &core, &error);
         }
         shared.relieve_pressure();
         runtime::yield_if_due().await;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use types::{LeaderEpoch, Offset, TimestampMs};
+use types::{Incarnation, LeaderEpoch, Offset, TimestampMs};
 
 use crate::index::Indexed;
 
@@ -84,11 +84,11 @@ impl TailSize {
 impl TailBatch {
     /// Returns the size in bytes.
     pub(crate) fn size(&self) -> u64 {
-        u64::try_from(self.bytes.len()).expect("a batch fits memory")
+        u64::try_from(self.bytes.len()).expect("a batch's size fits in 64 bits")
     }
 
     /// Returns the batch's contribution to the tail size.
-    pub(crate) fn room(&self) -> TailSize {
+    pub(crate) fn footprint(&self) -> TailSize {
         let (journalled, direct) = if self.is_direct {
             (0, self.size())
         } else {
@@ -140,7 +140,7 @@ impl Tail {
         if let Some(last) = self.batches.back() {
             assert!(last.next <= batch.first);
         }
-        self.size = self.size.plus(batch.room());
+        self.size = self.size.plus(batch.footprint());
         self.batches.push_back(batch);
     }
 
@@ -169,29 +169,77 @@ impl Tail {
     pub(crate) fn release_below(&mut self, offset: Offset) -> TailSize {
         let mut released = TailSize::default();
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.next <= offset) {
-            released = released.plus(batch.room());
+            released = released.plus(batch.footprint());
         }
         self.release(released)
     }
 
     /// Drops the batches that extend beyond `offset`, and returns their size.
-    pub(crate) fn cut_from(&mut self, offset: Offset) -> TailSize {
+    pub(crate) fn truncate(&mut self, offset: Offset) -> TailSize {
         let mut released = TailSize::default();
         while let Some(batch) = self.batches.pop_back_if(|batch| batch.next > offset) {
-            released = released.plus(batch.room());
+            released = released.plus(batch.footprint());
         }
         self.release(released)
     }
 
     fn release(&mut self, released: TailSize) -> TailSize {
         let left = self.size.minus(released);
-        self.size = left.expect("the size is that of the batches");
+        self.size = left.expect("the size includes every batch");
         // Otherwise every log that was once busy would keep the capacity of its longest tail.
         if self.batches.len() <= self.batches.capacity() / 4 {
             self.batches.shrink_to(2 * self.batches.len());
         }
         released
     }
+}
+
+/// Identifies the content of a log. It changes with each truncation and compaction, so stale
+/// entries in [`Recent`] never have to be removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Content {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) truncations: u32,
+    pub(crate) revision: u64,
+}
+
+/// The most recent directly written batches of a store's logs, oldest first, cached for readers at
+/// the end of a log.
+///
+/// Such batches leave the tail as soon as they are acknowledged, which is before most consumers and
+/// some followers have fetched them.
+#[derive(Debug, Default)]
+pub(crate) struct Recent {
+    runs: VecDeque<(Content, Vec<TailBatch>)>,
+    size: u64,
+}
+
+impl Recent {
+    /// Adds a run, and evicts the oldest ones until at most `size_max` bytes remain.
+    pub(crate) fn push(&mut self, content: Content, run: Vec<TailBatch>, size_max: u64) {
+        self.size += memory_of(&run);
+        self.runs.push_back((content, run));
+        while let Some((_, oldest)) = self.runs.pop_front_if(|_| self.size > size_max) {
+            self.size -= memory_of(&oldest);
+        }
+    }
+
+    pub(crate) fn memory(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns the rest of the run that contains `offset`, starting with that offset's batch.
+    pub(crate) fn from(&self, content: Content, offset: Offset) -> Option<&[TailBatch]> {
+        let mut runs = self.runs.iter().filter(|(of, _)| *of == content);
+        runs.find_map(|(_, run)| {
+            let (_, rest) = run.split_at(run.partition_point(|batch| batch.next <= offset));
+            (rest.first()?.first <= offset).then_some(rest)
+        })
+    }
+}
+
+fn memory_of(run: &[TailBatch]) -> u64 {
+    run.iter().map(|batch| batch.footprint().memory()).sum()
 }
 
 #[cfg(test)]
@@ -213,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_is_found_into_released_and_cut_by_offset() {
+    fn a_tail_is_searched_released_and_truncated_by_offset() {
         let mut tail = Tail::default();
         for (first, next) in [(0, 3), (3, 4), (4, 9)] {
             tail.push(batch(first, next));
@@ -225,7 +273,7 @@ mod tests {
             direct: 0,
             batches: 1,
         };
-        assert_eq!(tail.cut_from(Offset::new(5).unwrap()), journalled);
+        assert_eq!(tail.truncate(Offset::new(5).unwrap()), journalled);
         assert_eq!(tail.release_below(Offset::new(3).unwrap()), journalled);
         assert_eq!((tail.start(), tail.size()), (Offset::new(3), 10));
         let direct = TailSize {
@@ -233,7 +281,7 @@ mod tests {
             direct: 10,
             batches: 1,
         };
-        assert_eq!(tail.cut_from(Offset::ZERO), direct);
+        assert_eq!(tail.truncate(Offset::ZERO), direct);
     }
 
     #[test]
@@ -244,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_counts_its_list_and_frees_it() {
+    fn a_tail_accounts_for_its_overhead_and_frees_its_capacity() {
         let mut tail = Tail::default();
         for first in 0..1_000 {
             tail.push(batch(first, first + 1));

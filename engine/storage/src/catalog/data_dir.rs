@@ -7,17 +7,16 @@ use std::path::{Path, PathBuf};
 use runtime::{DirLock, LockError};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
-use super::identity::Identity;
 use super::meta::{self, Meta};
 use crate::error::Error;
-use crate::known_logs::{Fate, KnownLogs};
+use crate::known_logs::{Disposition, KnownLogs};
 use crate::layout::Layout;
-use crate::log_id::LogId;
+use crate::log_id::{Identity, LogId};
+use crate::reclaim::{with_reclaim, with_reserves};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
-use crate::start_room::{with_reserves, with_room};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
-pub const HOW_TO_READ: &str = "no record is lost and nothing deletes these files; print the records \
+pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the records \
      with Kafka's kafka-dump-log.sh --print-data-log --files FILE.log";
 
 /// The name of the file that holds the ID of the last run that shut down cleanly.
@@ -40,27 +39,27 @@ impl DataDir {
     /// The clean shutdown marker is durably removed before this returns. Fails if the directory is
     /// locked, damaged, in a newer format, owned by another node, or not a data directory.
     pub async fn open(path: &Path, node: NodeId) -> Result<Self, Error> {
-        Self::open_of(path, node, None).await
+        Self::open_in_cluster(path, node, None).await
     }
 
     /// Like [`DataDir::open`], but fails with [`Error::ForeignCluster`] if the directory does not
     /// belong to `cluster`.
-    pub(super) async fn open_of(
+    pub(super) async fn open_in_cluster(
         path: &Path,
         node: NodeId,
         cluster: Option<Identity>,
     ) -> Result<Self, Error> {
-        let found = look(path).await?;
-        if found == Found::Nothing {
+        let state = probe(path).await?;
+        if state == DirState::Empty {
             runtime::create_dir_all(path)
                 .await
                 .map_err(Error::io("creation", path))?;
-            sync_names_above(path).await?;
+            sync_ancestors(path).await?;
         }
         let lock = lock(path).await?;
-        let meta = match found {
-            Found::Ours => Meta::read(path, node).await?,
-            Found::Nothing => Meta::new(node, cluster),
+        let meta = match state {
+            DirState::Initialized => Meta::read(path, node).await?,
+            DirState::Empty => Meta::new(node, cluster),
         };
         if let Some(cluster) = cluster.filter(|cluster| *cluster != meta.cluster) {
             return Err(Error::ForeignCluster {
@@ -74,13 +73,13 @@ impl DataDir {
             ..meta
         };
         let take_marker = async || take_clean_marker(path, meta.generation - 1).await;
-        let shutdown = with_room(path, take_marker).await?;
+        let shutdown = with_reclaim(path, take_marker).await?;
         let boot = runtime::boot_id().map_or(0, NonZeroU64::get);
         // The previous boot ID is the evidence of a power failure, so it is kept until
         // `clear_power_failure` is called.
-        let may_forget = shutdown == Shutdown::Clean || found == Found::Nothing;
+        let can_replace_boot = shutdown == Shutdown::Clean || state == DirState::Empty;
         let meta = Meta {
-            boot: if may_forget { boot } else { meta.boot },
+            boot: if can_replace_boot { boot } else { meta.boot },
             ..meta
         };
         let layout = Layout::new(path.to_path_buf(), meta.generation);
@@ -90,7 +89,7 @@ impl DataDir {
             let created = runtime::create_dir_all(&logs).await;
             created.map_err(Error::io("creation", &logs))
         };
-        with_room(path, begin_run).await?;
+        with_reclaim(path, begin_run).await?;
         // Check permissions now. Otherwise the error would surface when the first new log is
         // written out, and take the whole directory offline.
         if let Ok(Some(denied)) = runtime::denied(&logs).await {
@@ -136,7 +135,7 @@ impl DataDir {
             ..self.meta
         };
         let path = self.layout.path();
-        with_room(path, async || meta.write(path).await).await?;
+        with_reclaim(path, async || meta.write(path).await).await?;
         self.meta = meta;
         Ok(())
     }
@@ -159,7 +158,7 @@ impl DataDir {
             ..self.meta
         };
         let path = self.layout.path();
-        with_room(path, async || meta.write(path).await).await?;
+        with_reclaim(path, async || meta.write(path).await).await?;
         self.meta = meta;
         Ok(())
     }
@@ -175,9 +174,9 @@ impl DataDir {
     }
 
     /// Records the ID of this run. Must be called only after all its writes are durable.
-    pub(super) async fn note_stopped(&self, run: [u8; 16]) -> Result<(), Error> {
+    pub(super) async fn write_stopped_run(&self, run: [u8; 16]) -> Result<(), Error> {
         let path = self.layout.path().join(STOPPED_RUN);
-        with_room(self.layout.path(), async || write(&path, &run).await).await
+        with_reclaim(self.layout.path(), async || write(&path, &run).await).await
     }
 
     /// Returns whether the last run shut down cleanly.
@@ -193,7 +192,7 @@ impl DataDir {
     }
 
     /// Durably clears the evidence of a power failure, once it has been reported.
-    pub(super) async fn power_failure_reported(&mut self) -> Result<(), Error> {
+    pub(super) async fn clear_power_failure(&mut self) -> Result<(), Error> {
         if !self.has_lost_power() || self.boot == 0 {
             return Ok(());
         }
@@ -202,7 +201,7 @@ impl DataDir {
             ..self.meta
         };
         let path = self.layout.path();
-        with_room(path, async || meta.write(path).await).await?;
+        with_reclaim(path, async || meta.write(path).await).await?;
         self.meta = meta;
         Ok(())
     }
@@ -224,17 +223,17 @@ impl DataDir {
     /// Must be called after all journals are replayed and the results merged, and before any store
     /// opens, because a log may have moved to another shard and the stores start their journals
     /// independently.
-    pub async fn note_replayed(&self, replayed: &Replayed) -> Result<(), Error> {
+    pub async fn persist_ends(&self, replayed: &Replayed) -> Result<(), Error> {
         let write = async || recovery::write_ends(&self.layout, replayed.all().collect()).await;
-        with_room(self.layout.path(), write).await
+        with_reclaim(self.layout.path(), write).await
     }
 
     /// Finds the logs whose directory is missing.
     ///
     /// Even a single one matters: it may be the deletion of a topic that the metadata has lost.
-    pub(super) async fn look_for_lost(&self, replayed: &mut Replayed) -> Result<(), Error> {
+    pub(super) async fn find_lost(&self, replayed: &mut Replayed) -> Result<(), Error> {
         let found = list_logs(&self.layout.logs()).await?;
-        replayed.look_for_lost(&found.iter().map(|id| id.incarnation).collect());
+        replayed.find_lost(&found.iter().map(|id| id.incarnation).collect());
         Ok(())
     }
 
@@ -252,7 +251,7 @@ impl DataDir {
 
     /// Adds logs that are missing from the metadata to `known`. Returns the newest incarnation on
     /// disk, including logs that were set aside earlier.
-    pub async fn look_for_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
+    pub async fn scan_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
         let mut newest = None;
         for directory in [self.layout.logs(), self.layout.unknown()] {
             let exists = runtime::exists(&directory).await;
@@ -260,7 +259,7 @@ impl DataDir {
                 continue;
             }
             for id in list_logs(&directory).await? {
-                known.note(id);
+                known.record(id);
                 newest = newest.max(Some(id.incarnation));
             }
         }
@@ -277,15 +276,15 @@ impl DataDir {
         replayed: &Replayed,
     ) -> Result<(), Error> {
         let mut unknown = list_logs(&self.layout.logs()).await?;
-        unknown.retain(|id| known.fate(id) == Fate::SetAside);
+        unknown.retain(|id| known.disposition(id) == Disposition::SetAside);
         if unknown.is_empty() {
             return Ok(());
         }
         let move_all = async || self.set_aside(&unknown, replayed).await;
-        with_room(self.layout.path(), move_all).await?;
+        with_reclaim(self.layout.path(), move_all).await?;
         let (count, directory) = (unknown.len(), self.layout.unknown());
         let directory = directory.display();
-        tracing::error!(count, %directory, "moved logs of partitions that are missing from the metadata: {HOW_TO_READ}");
+        tracing::error!(count, %directory, "moved logs of partitions that are missing from the metadata: {UNKNOWN_LOGS_HINT}");
         Ok(())
     }
 
@@ -296,17 +295,17 @@ impl DataDir {
         for id in unknown {
             let from = self.layout.log(id);
             // An earlier attempt may already have moved it.
-            let is_there = runtime::exists(&from).await;
-            if !is_there.map_err(Error::io("lookup", &from))? {
+            let exists = runtime::exists(&from).await;
+            if !exists.map_err(Error::io("lookup", &from))? {
                 continue;
             }
             if let Some(end) = replayed.end_of(id.incarnation) {
-                let closed = end.close_files(&from).await;
+                let closed = end.seal_last_segment(&from).await;
                 closed.map_err(Error::io("closing", &from))?;
             }
             let to = free_name(&aside, id).await?;
             let moved = runtime::rename(&from, &to).await;
-            moved.map_err(Error::io("moving", from))?;
+            moved.map_err(Error::io("rename", from))?;
         }
         for directory in [aside, logs] {
             let synced = runtime::sync_dir(&directory).await;
@@ -318,7 +317,7 @@ impl DataDir {
     /// Removes the directories of logs whose deletion was interrupted.
     pub async fn remove_deleted_logs(&self, known: &KnownLogs) -> Result<(), Error> {
         for id in list_logs(&self.layout.logs()).await? {
-            if known.fate(&id) == Fate::Removed {
+            if known.disposition(&id) == Disposition::Removed {
                 tracing::info!(log = %id, "deleting the files of a deleted log");
                 self.remove_dir(&self.layout.log(&id)).await?;
             }
@@ -328,7 +327,9 @@ impl DataDir {
 
     /// Durably removes a directory. Some file systems need free space for this.
     async fn remove_dir(&self, path: &Path) -> Result<(), Error> {
-        let parent = path.parent().expect("it lies in the data directory");
+        let parent = path
+            .parent()
+            .expect("the path is inside the data directory");
         let remove = async || {
             let exists = runtime::exists(path).await;
             if exists.map_err(Error::io("lookup", path))? {
@@ -343,7 +344,7 @@ impl DataDir {
 
     /// Removes the leftovers of earlier runs: the journals of shards that no longer exist, and
     /// deleted logs.
-    pub(super) async fn tidy(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
+    pub(super) async fn clean_up(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
         self.retire_journals(shards).await?;
         self.remove_deleted_logs(known).await
     }
@@ -352,7 +353,7 @@ impl DataDir {
     pub async fn close_clean(self) -> Result<(), Error> {
         let marker = clean_marker(self.meta.generation);
         let path = self.layout.path().join("clean");
-        match with_room(self.layout.path(), async || write(&path, &marker).await).await {
+        match with_reclaim(self.layout.path(), async || write(&path, &marker).await).await {
             // Without the marker, the next start merely replays empty journals.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,
@@ -362,29 +363,29 @@ impl DataDir {
 
 /// The state of a path that is configured as a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    Ours,
+pub(super) enum DirState {
+    Initialized,
     /// The directory is empty or does not exist.
-    Nothing,
+    Empty,
 }
 
 /// Determines the state of `path` without writing anything. Fails with [`Error::NotADataDirectory`]
 /// if it contains unrelated files.
-pub(super) async fn look(path: &Path) -> Result<Found, Error> {
+pub(super) async fn probe(path: &Path) -> Result<DirState, Error> {
     let listed = match runtime::list_dir(path).await {
         Ok(listed) => listed,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirState::Empty),
         Err(error) => return Err(Error::io("listing", path)(error)),
     };
     if listed.iter().any(|entry| entry.name == meta::FILE_NAME) {
-        return Ok(Found::Ours);
+        return Ok(DirState::Initialized);
     }
     // These entries come from an interrupted first start or from a freshly formatted disk.
-    let starting = ["LOCK", "meta.new", "lost+found"];
-    let is_of_a_start =
-        |name: &str| starting.contains(&name) || name.starts_with(runtime::TRIAL_PREFIX);
-    if listed.iter().all(|entry| is_of_a_start(&entry.name)) {
-        Ok(Found::Nothing)
+    let allowed = ["LOCK", "meta.new", "lost+found"];
+    let is_allowed =
+        |name: &str| allowed.contains(&name) || name.starts_with(runtime::PROBE_FILE_PREFIX);
+    if listed.iter().all(|entry| is_allowed(&entry.name)) {
+        Ok(DirState::Empty)
     } else {
         Err(Error::NotADataDirectory { path: path.into() })
     }
@@ -427,17 +428,17 @@ async fn free_name(aside: &Path, id: &LogId) -> Result<PathBuf, Error> {
 /// A first run that was killed may have created them, and later runs cannot detect that they are
 /// new. The walk stops at a directory that this process may not open, since it cannot have created
 /// that one.
-async fn sync_names_above(path: &Path) -> Result<(), Error> {
-    for above in path.ancestors().skip(1) {
+async fn sync_ancestors(path: &Path) -> Result<(), Error> {
+    for ancestor in path.ancestors().skip(1) {
         let here = Path::new(".");
-        let above = if above.as_os_str().is_empty() {
+        let ancestor = if ancestor.as_os_str().is_empty() {
             here
         } else {
-            above
+            ancestor
         };
-        match runtime::sync_dir(above).await {
+        match runtime::sync_dir(ancestor).await {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
-            other => other.map_err(Error::io("sync", above))?,
+            other => other.map_err(Error::io("sync", ancestor))?,
         }
     }
     Ok(())

@@ -12,21 +12,21 @@ use std::path::{Path, PathBuf};
 
 use types::{Incarnation, NodeId};
 
-use super::data_dir::{DataDir, Found, look};
+use super::data_dir::{DataDir, DirState, probe};
 use super::directories;
-use super::identity::Identity;
 use super::meta::Meta;
 use crate::error::Error;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
+use crate::log_id::Identity;
+use crate::reclaim::with_reclaim;
 use crate::recovery::Replayed;
-use crate::start_room::with_room;
 
 /// The data directories of a node, in configuration order.
 #[derive(Debug)]
 pub struct DataDirs {
     first: DataDir,
-    others: Vec<Beside>,
+    others: Vec<Secondary>,
     missing: usize,
     /// The ID under which this run registered with the cluster.
     run: Option<[u8; 16]>,
@@ -34,7 +34,7 @@ pub struct DataDirs {
 
 /// A data directory other than the first.
 #[derive(Debug)]
-struct Beside {
+struct Secondary {
     path: PathBuf,
     opened: Result<DataDir, Error>,
 }
@@ -51,14 +51,14 @@ impl DataDirs {
         node: NodeId,
     ) -> Result<DataDir, Error> {
         // Errors are ignored here and reported when the directory is opened.
-        let has_metadata = holds_metadata(path).await;
+        let has_metadata = has_metadata_log(path).await;
         let mut is_known = has_metadata || DataDir::is_used(path).await;
         for other in others {
-            if holds_metadata(other).await {
+            if has_metadata_log(other).await {
                 let path = other.clone();
-                return Err(Error::MetadataBeside { path });
+                return Err(Error::MetadataNotFirst { path });
             }
-            is_known |= matches!(look(other).await, Ok(Found::Ours));
+            is_known |= matches!(probe(other).await, Ok(DirState::Initialized));
         }
         if is_known && !has_metadata {
             return Err(Error::NoMetadata { path: path.into() });
@@ -73,11 +73,13 @@ impl DataDirs {
     pub async fn open(first: DataDir, others: &[PathBuf]) -> Result<Self, Error> {
         let root = first.layout().path().to_path_buf();
         let listed = directories::read(&root).await?;
-        let mut there: Vec<Option<Result<DataDir, Error>>> = Vec::new();
+        let mut slots: Vec<Option<Result<DataDir, Error>>> = Vec::new();
         for path in others {
-            there.push(match look(path).await {
-                Ok(Found::Ours) => Some(open_known(&first, path, listed.as_deref()).await),
-                Ok(Found::Nothing) => None,
+            slots.push(match probe(path).await {
+                Ok(DirState::Initialized) => {
+                    Some(open_existing(&first, path, listed.as_deref()).await)
+                }
+                Ok(DirState::Empty) => None,
                 Err(error) => Some(Err(error)),
             });
         }
@@ -86,28 +88,28 @@ impl DataDirs {
             let opened = dirs.iter().flatten().flatten();
             opened.map(DataDir::directory_id).collect()
         };
-        let opened_now = opened(&there);
+        let opened_now = opened(&slots);
         let missing = ids.iter().filter(|id| !opened_now.contains(id)).count();
-        for (path, slot) in others.iter().zip(&mut there) {
+        for (path, slot) in others.iter().zip(&mut slots) {
             if slot.is_none() {
-                *slot = Some(make(&first, path, missing).await); // invariant 1
+                *slot = Some(initialize(&first, path, missing).await); // invariant 1
             }
         }
-        for id in opened(&there) {
+        for id in opened(&slots) {
             if !ids.contains(&id) {
                 ids.push(id);
             }
         }
         if ids.len() > listed.map_or(0, |listed| listed.len()) {
             let write = async || directories::write(&root, &ids).await;
-            with_room(&root, write).await?; // invariant 2
+            with_reclaim(&root, write).await?; // invariant 2
         }
         let paths = others.iter().cloned();
-        let beside = paths.zip(there.into_iter().flatten());
+        let secondary = paths.zip(slots.into_iter().flatten());
         Ok(Self {
             first,
-            others: beside
-                .map(|(path, opened)| Beside { path, opened })
+            others: secondary
+                .map(|(path, opened)| Secondary { path, opened })
                 .collect(),
             missing,
             run: None,
@@ -131,10 +133,10 @@ impl DataDirs {
     /// on disk.
     ///
     /// Only errors in the first directory are returned. In the others, replay runs into them later.
-    pub async fn look_for_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
-        let mut newest = self.first.look_for_logs(known).await?;
+    pub async fn scan_logs(&self, known: &mut KnownLogs) -> Result<Option<Incarnation>, Error> {
+        let mut newest = self.first.scan_logs(known).await?;
         for dir in self.others.iter().filter_map(|it| it.opened.as_ref().ok()) {
-            newest = newest.max(dir.look_for_logs(known).await.unwrap_or_default());
+            newest = newest.max(dir.scan_logs(known).await.unwrap_or_default());
         }
         Ok(newest)
     }
@@ -144,26 +146,26 @@ impl DataDirs {
     /// directory is offline, which an error during replay or in this function causes.
     ///
     /// Only errors in the first directory are returned, because the node cannot run without it.
-    pub async fn note_replayed(
+    pub async fn persist_ends(
         &mut self,
         path: &Path,
         replayed: Result<Replayed, Error>,
         known: &KnownLogs,
     ) -> Result<Option<Replayed>, Error> {
-        let Some(beside) = self.others.iter_mut().find(|it| it.path == path) else {
-            return note(&self.first, replayed?, known).await.map(Some);
+        let Some(secondary) = self.others.iter_mut().find(|it| it.path == path) else {
+            return finish_replay(&self.first, replayed?, known).await.map(Some);
         };
-        let Ok(dir) = &beside.opened else {
+        let Ok(dir) = &secondary.opened else {
             return Ok(None);
         };
-        let noted = match replayed {
-            Ok(replayed) => note(dir, replayed, known).await,
+        let finished = match replayed {
+            Ok(replayed) => finish_replay(dir, replayed, known).await,
             Err(error) => Err(error),
         };
-        match noted {
+        match finished {
             Ok(replayed) => Ok(Some(replayed)),
             Err(error) => {
-                beside.opened = Err(error);
+                secondary.opened = Err(error);
                 Ok(None)
             }
         }
@@ -173,14 +175,14 @@ impl DataDirs {
     ///
     /// Only errors in the first directory are returned. After an error in another one, the power
     /// failure is reported again at the next start.
-    pub async fn power_failure_reported(&mut self) -> Result<(), Error> {
-        self.first.power_failure_reported().await?;
+    pub async fn clear_power_failure(&mut self) -> Result<(), Error> {
+        self.first.clear_power_failure().await?;
         for dir in self
             .others
             .iter_mut()
             .filter_map(|it| it.opened.as_mut().ok())
         {
-            let _reported_again = dir.power_failure_reported().await.err();
+            let _reported_again = dir.clear_power_failure().await.err();
         }
         Ok(())
     }
@@ -190,13 +192,13 @@ impl DataDirs {
     ///
     /// Only errors in the first directory are returned. In the others, the leftovers stay until the
     /// next start.
-    pub async fn tidy(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
-        self.first.tidy(shards, known).await?;
-        for beside in &self.others {
-            if let Ok(dir) = &beside.opened
-                && let Err(error) = dir.tidy(shards, known).await
+    pub async fn clean_up(&self, shards: u16, known: &KnownLogs) -> Result<(), Error> {
+        self.first.clean_up(shards, known).await?;
+        for secondary in &self.others {
+            if let Ok(dir) = &secondary.opened
+                && let Err(error) = dir.clean_up(shards, known).await
             {
-                let path = beside.path.display();
+                let path = secondary.path.display();
                 let error: &dyn std::error::Error = &error;
                 tracing::warn!(directory = %path, error, "files of earlier runs could not be deleted");
             }
@@ -211,16 +213,16 @@ impl DataDirs {
     }
 
     /// Sets the registration ID that a clean shutdown records ([`DataDir::stopped_run`]).
-    pub fn note_registered(&mut self, run: [u8; 16]) {
+    pub fn set_registration_id(&mut self, run: [u8; 16]) {
         self.run = Some(run);
     }
 
-    async fn note_stopped(&self, is_clean: &[bool]) {
+    async fn write_stopped_run(&self, is_clean: &[bool]) {
         for ((path, opened), &is_clean) in self.all().zip(is_clean) {
             if is_clean
                 && let Some(run) = self.run
                 && let Ok(dir) = opened
-                && let Err(error) = dir.note_stopped(run).await
+                && let Err(error) = dir.write_stopped_run(run).await
             {
                 let (directory, error): (_, &dyn std::error::Error) = (path.display(), &error);
                 tracing::warn!(%directory, error, "the next start will treat the directory as after a crash");
@@ -233,17 +235,17 @@ impl DataDirs {
     /// Only errors in the first directory are returned. Any other directory that fails is treated
     /// as unclean at the next start.
     pub async fn close_clean(self, is_clean: &[bool]) -> Result<(), Error> {
-        self.note_stopped(is_clean).await;
+        self.write_stopped_run(is_clean).await;
         let mut is_clean = is_clean.iter().copied();
         if is_clean.next() == Some(true) {
             self.first.close_clean().await?;
         }
-        for (beside, is_clean) in self.others.into_iter().zip(is_clean) {
+        for (secondary, is_clean) in self.others.into_iter().zip(is_clean) {
             if is_clean
-                && let Ok(dir) = beside.opened
+                && let Ok(dir) = secondary.opened
                 && let Err(error) = dir.close_clean().await
             {
-                let path = beside.path.display();
+                let path = secondary.path.display();
                 let error: &dyn std::error::Error = &error;
                 tracing::warn!(directory = %path, error, "the directory was not shut down cleanly");
             }
@@ -258,15 +260,19 @@ impl DataDirs {
     }
 }
 
-async fn note(dir: &DataDir, mut replayed: Replayed, known: &KnownLogs) -> Result<Replayed, Error> {
-    dir.look_for_lost(&mut replayed).await?;
-    dir.note_replayed(&replayed).await?;
+async fn finish_replay(
+    dir: &DataDir,
+    mut replayed: Replayed,
+    known: &KnownLogs,
+) -> Result<Replayed, Error> {
+    dir.find_lost(&mut replayed).await?;
+    dir.persist_ends(&replayed).await?;
     dir.set_unknown_aside(known, &replayed).await?;
     Ok(replayed)
 }
 
 /// Opens a directory that is already initialized.
-async fn open_known(
+async fn open_existing(
     first: &DataDir,
     path: &Path,
     listed: Option<&[Identity]>,
@@ -276,23 +282,23 @@ async fn open_known(
     // An interrupted start may have initialized the directory without listing it. In that case it
     // has no logs.
     if !is_listed && DataDir::is_used(path).await {
-        return Err(Error::DirectoryGivenUp { path: path.into() });
+        return Err(Error::DirectoryRemoved { path: path.into() });
     }
-    DataDir::open_of(path, first.node(), Some(first.cluster_id())).await
+    DataDir::open_in_cluster(path, first.node(), Some(first.cluster_id())).await
 }
 
 /// Initializes a new directory, unless it could be the mount point of a missing one.
-async fn make(first: &DataDir, path: &Path, missing: usize) -> Result<DataDir, Error> {
+async fn initialize(first: &DataDir, path: &Path, missing: usize) -> Result<DataDir, Error> {
     if missing > 0 {
         return Err(Error::DirectoryMissing {
             path: path.into(),
             missing,
         });
     }
-    DataDir::open_of(path, first.node(), Some(first.cluster_id())).await
+    DataDir::open_in_cluster(path, first.node(), Some(first.cluster_id())).await
 }
 
-async fn holds_metadata(path: &Path) -> bool {
+async fn has_metadata_log(path: &Path) -> bool {
     let metadata = Layout::new(path.to_path_buf(), 0).metadata();
     runtime::exists(&metadata).await.unwrap_or(false)
 }

@@ -11,8 +11,8 @@ use types::ByteCount;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::identity::Identity;
 use crate::error::Error;
+use crate::log_id::Identity;
 
 const FILE_NAME: &str = "directories";
 
@@ -56,7 +56,9 @@ fn to_bytes(others: &[Identity]) -> Vec<u8> {
     let header = RawHeader {
         magic: MAGIC,
         version: VERSION.into(),
-        count: u32::try_from(others.len()).expect("a node has few").into(),
+        count: u32::try_from(others.len())
+            .expect("a node has few directories")
+            .into(),
     };
     let mut bytes = header.as_bytes().to_vec();
     bytes.extend(others.iter().flat_map(|id| id.0));
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_read_back_and_every_flipped_bit_and_truncation_is_refused() {
+    fn the_list_round_trips_and_corruption_is_rejected() {
         let path = Path::new("");
         assert_eq!(parse(&to_bytes(&[]), path).unwrap(), []);
         let mut bytes = to_bytes(&two());
@@ -122,12 +124,12 @@ mod tests {
 
     #[test]
     fn the_golden_list_is_read() {
-        let then = crate::golden::golden("directories_v1.bin", &to_bytes(&two()));
-        assert_eq!(parse(&then, Path::new("")).unwrap(), two());
+        let golden_bytes = crate::golden::golden("directories_v1.bin", &to_bytes(&two()));
+        assert_eq!(parse(&golden_bytes, Path::new("")).unwrap(), two());
     }
 
     #[test]
-    fn a_newer_list_is_named_before_anything_else_is_read() {
+    fn a_newer_version_is_reported_before_the_checksum_is_checked() {
         let mut bytes = to_bytes(&two());
         bytes[8] = 2;
         let found = parse(&bytes, Path::new(""));

@@ -8,8 +8,8 @@ use types::{ByteCount, NodeId};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::identity::Identity;
 use crate::error::Error;
+use crate::log_id::Identity;
 
 /// The format version of the data directory. Version 2 added the journal secret and did not change
 /// this file.
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_is_read_back_and_every_flipped_bit_is_refused() {
+    fn meta_round_trips_and_corruption_is_rejected() {
         let mut bytes = meta().to_raw().as_bytes().to_vec();
         assert_eq!(parse(&bytes, PathBuf::new()).unwrap(), meta());
         for bit in 0..bytes.len() * 8 {
@@ -169,14 +169,14 @@ mod tests {
     #[test]
     fn the_golden_meta_file_is_read() {
         let written = meta().to_raw().as_bytes().to_vec();
-        let then = crate::golden::golden("data_directory_v2.bin", &written);
-        assert_eq!(parse(&then, PathBuf::new()).unwrap(), meta());
+        let golden_bytes = crate::golden::golden("data_directory_v2.bin", &written);
+        assert_eq!(parse(&golden_bytes, PathBuf::new()).unwrap(), meta());
         let earlier = crate::golden::of_earlier_release("data_directory_v1.bin");
         assert_eq!(parse(&earlier, PathBuf::new()).unwrap(), meta());
     }
 
     #[test]
-    fn a_newer_format_is_named_before_anything_else_is_read() {
+    fn a_newer_version_is_reported_before_the_rest_is_parsed() {
         let mut bytes = meta().to_raw().as_bytes()[..12].to_vec();
         bytes[8] = 3;
         let found = parse(&bytes, PathBuf::new());

@@ -107,7 +107,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_golden_file_is_read_and_every_flipped_bit_and_truncation_is_refused() {
+    fn the_golden_file_is_read_and_corruption_is_rejected() {
         let mut bytes = crate::golden::golden("sole_leaders_v1.bin", &to_bytes(&TWO));
         assert_eq!(parse(&bytes).unwrap(), TWO);
         for bit in 0..bytes.len() * 8 {

@@ -14,14 +14,14 @@ use types::Offset;
 use super::mark::Mark;
 use super::plan::Segment;
 use crate::error::Offline;
-use crate::failure::is_dispensable;
 use crate::files::SegmentFile;
+use crate::health::is_dispensable;
 use crate::index::{Entry as IndexEntry, IndexKey};
 use crate::journal::Entry;
 use crate::layout::{compacted_name, index_name};
-use crate::log_core::{Appends, LogCore, Place, RESHAPING_MAX};
+use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
-use crate::segment::{put_in_place, write_index};
+use crate::segment::{swap_in, write_index};
 use crate::shared::Shared;
 
 /// The result of compacting a group of consecutive segments.
@@ -48,18 +48,18 @@ pub(super) enum Cause {
     /// records.
     Compaction { repairs: u64 },
     /// Valid only if no segment was replaced meanwhile.
-    Repair { edition: u64 },
+    Repair { revision: u64 },
 }
 
 /// Takes the log offline if the commit is abandoned between the journal entry and the rename.
-struct Commitment<'a> {
+struct CommitGuard<'a> {
     core: &'a LogCore,
-    is_over: bool,
+    is_finished: bool,
 }
 
-impl Drop for Commitment<'_> {
+impl Drop for CommitGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_finished {
             // Memory, journal and files may disagree, and only recovery can reconcile them.
             self.core.take_offline(Offline::Failed);
         }
@@ -78,16 +78,16 @@ impl Compacted {
     /// Returns whether the segments are unchanged since they were read.
     fn is_current(&self, core: &LogCore) -> bool {
         let state = core.state.borrow();
-        let is_there = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
+        let exists = |segment: &Segment| state.closed.get(&segment.base) == Some(&segment.length);
         let is_unchanged = match self.cause {
             Cause::Compaction { repairs } => state.repairs == repairs,
-            Cause::Repair { edition } => state.edition == edition,
+            Cause::Repair { revision } => state.revision == revision,
         };
         state.truncations == self.truncations
             && is_unchanged
             && state.appends == Appends::Open
             && self.first() >= state.first_segment
-            && self.group.iter().all(is_there)
+            && self.group.iter().all(exists)
     }
 
     /// Replaces the segments with the new file. Returns `false` if they have changed meanwhile, and
@@ -98,7 +98,7 @@ impl Compacted {
         core: &Rc<LogCore>,
     ) -> Result<bool, Offline> {
         // Exclude deletion and truncation until the commit has finished.
-        let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         core.check_online()?;
         if !self.is_current(core) || shared.is_closing() {
             return Ok(false);
@@ -110,7 +110,7 @@ impl Compacted {
             // The other replica may have records that were compacted away here, so the log must be
             // compacted from its start again before any tombstone is removed.
             let remove = async || Mark::remove(&directory).await;
-            shared.find_room(core, "repair", remove).await?;
+            shared.retry_while_full(core, "repair", remove).await?;
             core.state.borrow_mut().repairs += 1;
         }
         let path = directory.join(compacted_name(self.first(), self.number));
@@ -125,9 +125,9 @@ impl Compacted {
             // There may be no further round to commit the entry.
             return Ok(false);
         }
-        let mut commitment = Commitment {
+        let mut guard = CommitGuard {
             core,
-            is_over: false,
+            is_finished: false,
         };
         let entry = Entry::Compact {
             segment: self.first(),
@@ -138,22 +138,22 @@ impl Compacted {
         };
         {
             let state = &mut *core.state.borrow_mut();
-            state.tombstones_before_commit = Some(state.placed_end.tombstones_removed);
+            state.tombstones_before_commit = Some(state.staged_end.tombstones_removed);
         }
-        shared.enlist_entry(core, entry).await.map_err(|_| {
+        shared.enqueue_entry(core, entry).await.map_err(|_| {
             let offline = core.check_online().err();
             offline.unwrap_or(Offline::Closed)
         })?;
         self.replace(shared, core, &file);
         // Wait for any write of the old file's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
-        let place = async || put_in_place(&directory, self.first(), self.next(), self.number).await;
-        shared.find_room(core, "compaction", place).await?;
-        self.keep_index(shared, core).await?;
-        core.state.borrow_mut().change_due = false;
-        commitment.is_over = true;
-        shared.note_room();
-        drop((file, reshaping));
+        let rename = async || swap_in(&directory, self.first(), self.next(), self.number).await;
+        shared.retry_while_full(core, "compaction", rename).await?;
+        self.write_new_index(shared, core).await?;
+        core.state.borrow_mut().has_unapplied_change = false;
+        guard.is_finished = true;
+        shared.notify_unblocked();
+        drop((file, segments_lock));
         Ok(true)
     }
 
@@ -167,20 +167,20 @@ impl Compacted {
             state.closed.remove(&segment.base);
             state.verified.remove(&segment.base);
             state.missing.remove(&segment.base);
-            state.given_up.remove(&segment.base);
-            shared.files.forget(incarnation, Some(segment.base));
+            state.loss_accepted.remove(&segment.base);
+            shared.files.evict(incarnation, Some(segment.base));
             shared.indexes.remove(incarnation, segment.base);
         }
         state.closed.insert(first, self.length);
-        let place = Place {
+        let at = SegmentPosition {
             segment: first,
             position: 0,
         };
-        state.note_verified(place, self.length);
+        state.mark_verified(at, self.length);
         state
             .cursors
-            .retain(|cursor| cursor.place.segment < first || next <= cursor.place.segment);
-        state.edition += 1;
+            .retain(|cursor| cursor.at.segment < first || next <= cursor.at.segment);
+        state.revision += 1;
         state.tombstones_before_commit = None;
         state.stale_index = Some(first);
         shared.files.put(incarnation, first, file);
@@ -190,7 +190,7 @@ impl Compacted {
     }
 
     /// Writes the new index. The old one must already be removed.
-    async fn keep_index(&self, shared: &Shared, core: &LogCore) -> Result<(), Offline> {
+    async fn write_new_index(&self, shared: &Shared, core: &LogCore) -> Result<(), Offline> {
         let key = IndexKey {
             segment: self.first(),
             truncations: self.truncations,

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::Seldom;
+use runtime::LogRateLimiter;
 use types::{ByteCount, Incarnation, Offset, TimestampMs};
 
 use super::keys::KeyMap;
 use super::mark::Mark;
-use super::pace::Pace;
 use super::pass::{Outcome, Pass, Stopped};
-use super::plan::{Outlook, Segment};
+use super::plan::{Plan, Segment};
 use super::rules::Rules;
+use super::throttle::Throttle;
 use crate::config::Compaction;
 use crate::error::{Error, Offline, ReadError};
 use crate::log::Log;
@@ -34,7 +34,7 @@ pub struct CompactionLimits {
 
 /// The per-log state that is kept between passes.
 #[derive(Clone, Debug, Default)]
-struct Memory {
+struct LogProgress {
     /// The end of the clean part of the log, with the truncation count at that time.
     mark: Option<Mark>,
     /// The first segment that a pass skipped. It has not been compacted against all records below
@@ -48,10 +48,10 @@ struct Memory {
     damaged: Vec<Offset>,
 }
 
-impl Memory {
+impl LogProgress {
     /// Advances the mark to the end of a pass, or moves it back to a skipped segment that has
     /// become readable.
-    fn note_pass(&mut self, mut mark: Mark, damaged: Vec<Offset>) {
+    fn record_pass(&mut self, mut mark: Mark, damaged: Vec<Offset>) {
         let first_damaged = damaged.iter().copied().min();
         let is_readable = |&skipped: &Offset| first_damaged.is_none_or(|first| first > skipped);
         if let Some(skipped) = self.skipped.filter(is_readable) {
@@ -73,9 +73,9 @@ impl Memory {
 }
 
 /// A log that is due for compaction.
-struct Due {
+struct Candidate {
     log: Rc<Log>,
-    outlook: Outlook,
+    plan: Plan,
     rules: Compaction,
 }
 
@@ -84,19 +84,19 @@ struct Due {
 pub struct Compactor {
     store: ShardStore,
     limits: CompactionLimits,
-    pace: Pace,
-    logs: RefCell<BTreeMap<Incarnation, Memory>>,
-    no_room: Seldom,
+    throttle: Throttle,
+    logs: RefCell<BTreeMap<Incarnation, LogProgress>>,
+    disk_full_warning: LogRateLimiter,
 }
 
 impl Compactor {
     pub fn new(store: ShardStore, limits: CompactionLimits) -> Self {
         Self {
             store,
-            pace: Pace::new(limits.bytes_per_second),
+            throttle: Throttle::new(limits.bytes_per_second),
             limits,
             logs: RefCell::default(),
-            no_room: Seldom::default(),
+            disk_full_warning: LogRateLimiter::default(),
         }
     }
 
@@ -105,13 +105,8 @@ impl Compactor {
     /// An error in one log is logged, and the next log is tried. Fails only if the store is
     /// offline.
     pub async fn run_next(&self, now: TimestampMs) -> Result<Option<LogId>, Offline> {
-        let mut due = self.look_for_due(now).await?;
-        due.sort_by(|one, other| {
-            other
-                .outlook
-                .dirty_ratio()
-                .total_cmp(&one.outlook.dirty_ratio())
-        });
+        let mut due = self.find_candidates(now).await?;
+        due.sort_by(|one, other| other.plan.dirty_ratio().total_cmp(&one.plan.dirty_ratio()));
         let mut compacted = None;
         for due in due {
             match self.compact(&due, now).await {
@@ -119,22 +114,24 @@ impl Compactor {
                     compacted = Some(due.log.id());
                     break;
                 }
-                Err(stopped) => self.tell(&due.log, &stopped),
+                Err(stopped) => self.report_error(&due.log, &stopped),
             }
         }
-        self.count();
+        self.update_metrics();
         Ok(compacted)
     }
 
-    async fn look_for_due(&self, now: TimestampMs) -> Result<Vec<Due>, Offline> {
+    async fn find_candidates(&self, now: TimestampMs) -> Result<Vec<Candidate>, Offline> {
         let logs = self.store.logs();
         let is_compacted = |log: &Rc<Log>| log.config().compaction.is_some();
-        let there: BTreeSet<Incarnation> = logs
+        let compacted_logs: BTreeSet<Incarnation> = logs
             .iter()
             .filter(|log| is_compacted(log))
             .map(|log| log.id().incarnation)
             .collect();
-        self.logs.borrow_mut().retain(|log, _| there.contains(log));
+        self.logs
+            .borrow_mut()
+            .retain(|log, _| compacted_logs.contains(log));
         let mut due = Vec::new();
         for log in logs {
             if let Some(reason) = self.store.offline() {
@@ -146,14 +143,10 @@ impl Compactor {
             if log.check_online().is_err() || log.is_compaction_paused() {
                 continue;
             }
-            match self.look(&log, &rules, now).await {
-                Ok(outlook) if outlook.is_due(&rules, now) => due.push(Due {
-                    log,
-                    outlook,
-                    rules,
-                }),
+            match self.plan_pass(&log, &rules, now).await {
+                Ok(plan) if plan.is_due(&rules, now) => due.push(Candidate { log, plan, rules }),
                 Ok(_) => {}
-                Err(error) => self.tell(&log, &Stopped::from(error)),
+                Err(error) => self.report_error(&log, &Stopped::from(error)),
             }
             runtime::yield_if_due().await;
         }
@@ -161,7 +154,7 @@ impl Compactor {
     }
 
     /// Updates the store's compaction metrics.
-    fn count(&self) {
+    fn update_metrics(&self) {
         let logs = self.logs.borrow();
         let dirty_ratio_max = logs.values().map(|log| log.ratio).fold(0.0, f64::max);
         let uncleanable = logs.values().filter(|log| !log.damaged.is_empty());
@@ -169,25 +162,25 @@ impl Compactor {
         self.store.count_compaction(|counters| {
             counters.dirty_ratio_max = dirty_ratio_max;
             counters.uncleanable_logs = uncleanable;
-            counters.looked_at = Some(runtime::now());
+            counters.scanned_at = Some(runtime::now());
         });
     }
 
-    fn with<T>(&self, log: &Log, use_it: impl FnOnce(&mut Memory) -> T) -> T {
+    fn with_progress<T>(&self, log: &Log, access: impl FnOnce(&mut LogProgress) -> T) -> T {
         let mut logs = self.logs.borrow_mut();
-        use_it(logs.entry(log.id().incarnation).or_default())
+        access(logs.entry(log.id().incarnation).or_default())
     }
 
-    fn tell(&self, log: &Log, stopped: &Stopped) {
+    fn report_error(&self, log: &Log, stopped: &Stopped) {
         let log = log.id();
         match stopped {
             // The cause is logged where it occurs.
             Stopped::Offline(_) | Stopped::Changed => {
                 tracing::debug!(%log, %stopped, "compaction stopped");
             }
-            Stopped::NoRoom => {
-                if self.no_room.is_due() {
-                    tracing::warn!(%log, "compaction waits: the disk has no room for the new segment");
+            Stopped::DiskFull => {
+                if self.disk_full_warning.is_due() {
+                    tracing::warn!(%log, "compaction is postponed: not enough disk space for the new segment");
                 }
             }
             Stopped::Read(_) => {
@@ -198,23 +191,23 @@ impl Compactor {
     }
 
     /// Plans a pass over a log, after rolling its active segment if that is old.
-    async fn look(
+    async fn plan_pass(
         &self,
         log: &Log,
         rules: &Compaction,
         now: TimestampMs,
-    ) -> Result<Outlook, Error> {
+    ) -> Result<Plan, Error> {
         log.close_old_segment(now).await?;
         let (shared, core) = (&log.shared, &log.core);
         let clean = self.clean_end(log).await?;
         let closed = closed_segments(core);
         let truncations = core.state.borrow().truncations;
-        let young = now.0.saturating_sub(millis(rules.lag_min));
+        let lag_cutoff = now.0.saturating_sub(millis(rules.lag_min));
         let mut segments = Vec::new();
         for segment in closed {
             if segment.next > clean && !rules.lag_min.is_zero() {
                 let newest = index_at(shared, core, segment.base).await?.max_timestamp();
-                if newest.is_none_or(|newest| newest.0 > young) {
+                if newest.is_none_or(|newest| newest.0 > lag_cutoff) {
                     break;
                 }
             }
@@ -225,27 +218,27 @@ impl Compactor {
         } else {
             self.oldest(log, &segments, clean).await
         };
-        let outlook = Outlook {
+        let plan = Plan {
             segments,
             clean,
             oldest,
             truncations,
         };
-        self.with(log, |memory| memory.ratio = outlook.dirty_ratio());
-        Ok(outlook)
+        self.with_progress(log, |progress| progress.ratio = plan.dirty_ratio());
+        Ok(plan)
     }
 
     /// Returns the end of the clean part of a log.
     async fn clean_end(&self, log: &Log) -> Result<Offset, Error> {
         let repairs = log.core.state.borrow().repairs;
-        let known = self.with(log, |memory| {
-            if memory.repairs != repairs {
-                *memory = Memory {
+        let known = self.with_progress(log, |progress| {
+            if progress.repairs != repairs {
+                *progress = LogProgress {
                     repairs,
-                    ..Memory::default()
+                    ..LogProgress::default()
                 };
             }
-            memory.mark
+            progress.mark
         });
         let mark = if known.is_some() {
             known
@@ -256,20 +249,20 @@ impl Compactor {
         };
         let (mark, is_known) = {
             let state = log.core.state.borrow();
-            let holds = |mark: &Mark| {
-                mark.clean <= state.end && state.is_uncut_below(mark.clean, mark.truncations)
+            let is_valid = |mark: &Mark| {
+                mark.clean <= state.end && state.is_untruncated_below(mark.clean, mark.truncations)
             };
-            let held = mark.filter(holds);
+            let valid = mark.filter(is_valid);
             let now = Mark {
                 truncations: state.truncations,
-                clean: held.map_or(Offset::ZERO, |held| held.clean),
+                clean: valid.map_or(Offset::ZERO, |valid| valid.clean),
             };
-            (now, held == Some(now))
+            (now, valid == Some(now))
         };
-        self.with(log, |memory| {
-            memory.mark = Some(mark);
+        self.with_progress(log, |progress| {
+            progress.mark = Some(mark);
             if !is_known {
-                memory.first_timestamps.clear();
+                progress.first_timestamps.clear();
             }
         });
         if !is_known && mark.clean > Offset::ZERO {
@@ -282,7 +275,9 @@ impl Compactor {
 
     /// Returns the oldest of the dirty segments' first timestamps.
     async fn oldest(&self, log: &Log, segments: &[Segment], clean: Offset) -> Option<TimestampMs> {
-        let known = self.with(log, |memory| std::mem::take(&mut memory.first_timestamps));
+        let known = self.with_progress(log, |progress| {
+            std::mem::take(&mut progress.first_timestamps)
+        });
         let mut found = BTreeMap::new();
         for segment in segments.iter().filter(|segment| segment.next > clean) {
             let timestamp = match known.get(&segment.base) {
@@ -296,25 +291,22 @@ impl Compactor {
         }
         let with_time = found.values().filter(|&&it| it > TimestampMs::NONE);
         let oldest = with_time.min().copied();
-        self.with(log, |memory| memory.first_timestamps = found);
+        self.with_progress(log, |progress| progress.first_timestamps = found);
         oldest
     }
 
-    async fn compact(&self, due: &Due, now: TimestampMs) -> Result<(), Stopped> {
-        let Due {
-            log,
-            outlook,
-            rules,
-        } = due;
+    async fn compact(&self, due: &Candidate, now: TimestampMs) -> Result<(), Stopped> {
+        let Candidate { log, plan, rules } = due;
         let (shared, core) = (&log.shared, &log.core);
         let began = runtime::now();
-        self.pace.start();
-        let truncations = outlook.truncations;
-        let (repairs, skipped) = self.with(log, |memory| (memory.repairs, memory.skipped));
+        self.throttle.start();
+        let truncations = plan.truncations;
+        let (repairs, skipped) =
+            self.with_progress(log, |progress| (progress.repairs, progress.skipped));
         let pass = Pass {
             shared,
             core,
-            pace: &self.pace,
+            throttle: &self.throttle,
             truncations,
             repairs,
         };
@@ -330,7 +322,7 @@ impl Compactor {
             horizon,
             anchors: anchors(core),
         };
-        let outcome = pass.run(&outlook.segments, outlook.clean, rules).await;
+        let outcome = pass.run(&plan.segments, plan.clean, rules).await;
         self.store
             .count_compaction(|counters| counters.keys_bytes = 0);
         let Outcome { clean, damaged } = outcome?;
@@ -340,7 +332,7 @@ impl Compactor {
             counters.pass_time_max = counters.pass_time_max.max(took);
         });
         let mark = Mark { truncations, clean };
-        self.with(log, |memory| memory.note_pass(mark, damaged));
+        self.with_progress(log, |progress| progress.record_pass(mark, damaged));
         self.store_mark(log).await;
         tracing::info!(log = %core.id, up_to = %clean, ?took, "compacted");
         Ok(())
@@ -351,15 +343,16 @@ impl Compactor {
     async fn store_mark(&self, log: &Log) {
         let (shared, core) = (&log.shared, &log.core);
         // A repair removes the file while it holds all permits.
-        let _reshaping = core.reshaping.acquire(1).await;
-        let (mark, repairs) = self.with(log, |memory| (memory.stored_mark(), memory.repairs));
+        let _segments_lock = core.segments_lock.acquire(1).await;
+        let (mark, repairs) =
+            self.with_progress(log, |progress| (progress.stored_mark(), progress.repairs));
         let Some(mark) = mark.filter(|_| core.state.borrow().repairs == repairs) else {
             return;
         };
         let directory = shared.layout.log(&core.id);
         let write = async || mark.write(&directory).await;
         if let Err(error) = shared.space.try_with_reserve(write).await {
-            tracing::debug!(log = %core.id, %error, "the progress of compaction is not stored");
+            tracing::debug!(log = %core.id, %error, "cannot persist the progress of compaction");
         }
     }
 }
@@ -375,10 +368,10 @@ pub(super) fn closed_segments(core: &LogCore) -> Vec<Segment> {
 pub(super) fn closed_below(core: &LogCore, end: Offset) -> Vec<Segment> {
     let state = core.state.borrow();
     let bases = state.closed.keys().copied().skip(1);
-    let behind = bases.chain([state.written_at.segment]);
-    let segments = state.closed.iter().zip(behind);
+    let after = bases.chain([state.written_at.segment]);
+    let segments = state.closed.iter().zip(after);
     let segments = segments.map(|((&base, &length), next)| Segment { base, next, length });
-    let end = state.placed_end.segment.min(end);
+    let end = state.staged_end.segment.min(end);
     segments.take_while(|segment| segment.next <= end).collect()
 }
 
@@ -401,7 +394,7 @@ impl From<Error> for Stopped {
         match error {
             Error::Offline(why) => why.into(),
             Error::Read(error) => error.into(),
-            error if error.is_disk_full() => Self::NoRoom,
+            error if error.is_disk_full() => Self::DiskFull,
             error => ReadError::Io(std::io::Error::other(error)).into(),
         }
     }

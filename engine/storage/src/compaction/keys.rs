@@ -1,8 +1,9 @@
 //! The key map: the last offset of each key, in bounded memory.
 
-use types::{ByteCount, Offset};
+use std::hash::Hasher;
 
-use super::hash::hash;
+use siphasher::sip128::{Hasher128, SipHasher24};
+use types::{ByteCount, Offset};
 
 /// Two words of hash, and the offset plus one. A slot of zeros is free.
 type Slot = [u64; 3];
@@ -52,7 +53,7 @@ impl KeyMap {
     /// Sets the last offset of a key. Offsets must ascend for each key.
     ///
     /// Fails if the key is new and the map is full.
-    pub(crate) fn note(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
+    pub(crate) fn record(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let hash = hash(self.secret, key);
         let mut index = self.find(hash);
         let slot = self.slots.get(index).copied().unwrap_or_default();
@@ -64,9 +65,9 @@ impl KeyMap {
             self.count += 1;
         }
         let [low, high] = hash;
-        let place = offset.get().cast_unsigned() + 1;
+        let stored = offset.get().cast_unsigned() + 1;
         if let Some(slot) = self.slots.get_mut(index) {
-            *slot = [low, high, place];
+            *slot = [low, high, stored];
         }
         Ok(())
     }
@@ -87,8 +88,8 @@ impl KeyMap {
     /// Returns the last offset of a key, or `None` if the key is not in the map.
     pub(crate) fn last(&self, key: &[u8]) -> Option<Offset> {
         let index = self.find(hash(self.secret, key));
-        let &[_, _, place] = self.slots.get(index)?;
-        Offset::new(place.checked_sub(1)?.cast_signed())
+        let &[_, _, stored] = self.slots.get(index)?;
+        Offset::new(stored.checked_sub(1)?.cast_signed())
     }
 
     /// Returns the memory in use.
@@ -106,10 +107,10 @@ impl KeyMap {
         let slots = self.slots.len();
         // The remainder is less than `slots`, so it fits.
         let start = usize::try_from(low % slots as u64).unwrap_or(0);
-        let (behind, before) = self.slots.split_at(start);
-        let order = before.iter().zip(start..).chain(behind.iter().zip(0..));
-        let is_it = |slot: &Slot| *slot == [0; 3] || (slot[0], slot[1]) == (low, high);
-        let mut found = order.filter(|(slot, _)| is_it(slot));
+        let (wrapped, first) = self.slots.split_at(start);
+        let order = first.iter().zip(start..).chain(wrapped.iter().zip(0..));
+        let is_match = |slot: &Slot| *slot == [0; 3] || (slot[0], slot[1]) == (low, high);
+        let mut found = order.filter(|(slot, _)| is_match(slot));
         found.next().map_or(slots, |(_, index)| index)
     }
 }
@@ -118,6 +119,17 @@ impl KeyMap {
 fn table_sizes(slots_max: usize) -> impl Iterator<Item = usize> {
     let smaller = |&size: &usize| (size > FIRST_SLOTS_MAX).then_some(size / GROWTH);
     std::iter::successors(Some(slots_max), smaller)
+}
+
+/// Hashes a key with 128-bit SipHash under a secret.
+///
+/// Compaction treats records with equal hashes as having equal keys, so clients must not be able to
+/// construct collisions.
+fn hash([first, second]: [u64; 2], bytes: &[u8]) -> [u64; 2] {
+    let mut hasher = SipHasher24::new_with_keys(first, second);
+    hasher.write(bytes);
+    let hash = hasher.finish128();
+    [hash.h1, hash.h2]
 }
 
 #[cfg(test)]
@@ -133,7 +145,7 @@ mod tests {
     fn the_table_grows_with_the_keys_and_not_with_the_limit() {
         let mut map = KeyMap::new([1, 2], ByteCount::mib(128));
         for count in 1..=5_000_u32 {
-            map.note(&count.to_le_bytes(), Offset::ZERO.advance(count))
+            map.record(&count.to_le_bytes(), Offset::ZERO.advance(count))
                 .unwrap();
             assert!(map.slots.len() <= FIRST_SLOTS_MAX.max(map.count() * 12));
         }
@@ -145,14 +157,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_map_knows_the_last_offset_of_each_key(keys in vec(vec(0..4_u8, 0..4), 0..200)) {
+        fn the_map_returns_the_last_offset_of_each_key(keys in vec(vec(0..4_u8, 0..4), 0..200)) {
             let mut map = KeyMap::new([1, 2], ByteCount(24 * 100));
             let mut model = BTreeMap::new();
             for (key, offset) in keys.iter().zip(0..) {
                 let offset = Offset::new(offset).unwrap();
-                let noted = map.note(key, offset);
-                prop_assert_eq!(noted.is_ok(), model.contains_key(key) || model.len() < 75);
-                if noted.is_ok() {
+                let inserted = map.record(key, offset);
+                prop_assert_eq!(inserted.is_ok(), model.contains_key(key) || model.len() < 75);
+                if inserted.is_ok() {
                     model.insert(key, offset);
                 }
             }
@@ -160,7 +172,25 @@ mod tests {
             for key in &keys {
                 prop_assert_eq!(map.last(key), model.get(key).copied());
             }
-            prop_assert_eq!(map.last(b"never noted"), None);
+            prop_assert_eq!(map.last(b"never inserted"), None);
         }
+    }
+
+    /// Returns the hash in the reference implementation's byte order, for the key `00 01 .. 0f` and
+    /// the input `00 01 ..` of the given length.
+    fn reference(length: u8) -> u128 {
+        let secret = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];
+        let input: Vec<u8> = (0..length).collect();
+        let [low, high] = hash(secret, &input);
+        (u128::from(high) << 64 | u128::from(low)).swap_bytes()
+    }
+
+    #[test]
+    fn hashes_are_those_of_the_reference_implementation() {
+        assert_eq!(reference(0), 0xa381_7f04_ba25_a8e6_6df6_7214_c755_0293);
+        assert_eq!(reference(1), 0xda87_c1d8_6b99_af44_3476_5911_9b22_fc45);
+        assert_eq!(reference(2), 0x8177_228d_a4a4_5dc7_fca3_8bde_f60a_ffe4);
+        assert_eq!(reference(15), 0x5493_e999_33b0_a811_7e08_ec0f_97cf_c3d9);
+        assert_eq!(reference(63), 0x5150_d177_2f50_834a_503e_069a_973f_bd7c);
     }
 }

@@ -12,7 +12,7 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::names::{remove_if_there, sync_if_there};
+use crate::fs_util::{remove_if_there, sync_if_there};
 
 const FILE_NAME: &str = "compacted";
 const MAGIC: [u8; 8] = *b"rrcomp\n\0";
@@ -67,8 +67,8 @@ impl Mark {
     pub(super) async fn write(self, directory: &Path) -> io::Result<()> {
         let file = File::open(&directory.join(FILE_NAME), OpenMode::Create).await?;
         let mut buffer = AlignedBuffer::zeroed(ByteCount(BLOCK_SIZE).as_usize());
-        let (place, _) = buffer.split_at_mut(size_of::<RawMark>());
-        place.copy_from_slice(self.to_raw().as_bytes());
+        let (dest, _) = buffer.split_at_mut(size_of::<RawMark>());
+        dest.copy_from_slice(self.to_raw().as_bytes());
         file.write_at(buffer, 0).await?;
         file.close().await
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_read_back_and_every_flipped_bit_and_every_cut_is_refused() {
+    fn a_mark_round_trips_and_corruption_is_rejected() {
         let mut bytes = mark().to_raw().as_bytes().to_vec();
         assert_eq!(Mark::from_bytes(&bytes), Some(mark()));
         for bit in 0..bytes.len() * 8 {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_golden_mark_is_read() {
-        let then = crate::golden::golden("compacted_v1.bin", mark().to_raw().as_bytes());
-        assert_eq!(Mark::from_bytes(&then), Some(mark()));
+        let golden_bytes = crate::golden::golden("compacted_v1.bin", mark().to_raw().as_bytes());
+        assert_eq!(Mark::from_bytes(&golden_bytes), Some(mark()));
     }
 }

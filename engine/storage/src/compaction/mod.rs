@@ -11,20 +11,19 @@
 
 mod commit;
 mod compactor;
-mod hash;
 mod keys;
 mod mark;
 #[cfg(test)]
 mod model;
 mod output;
-mod pace;
 mod pass;
 mod plan;
 mod repair;
-mod rewriting;
+mod rewriter;
 mod rules;
+mod throttle;
 mod work;
 
 pub use compactor::{CompactionLimits, Compactor};
 pub use repair::RepairError;
-pub use rewriting::FoundBatches;
+pub use rewriter::FoundBatches;

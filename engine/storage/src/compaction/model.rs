@@ -11,7 +11,7 @@ use types::{ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence,
 
 use super::keys::KeyMap;
 use super::rules::Rules;
-use super::work::{Cleaning, Mapping, Step, Walk};
+use super::work::{Cleaner, Mapper, Step, Walk};
 
 const DELETE_RETENTION_MS: i64 = 100;
 
@@ -156,18 +156,18 @@ impl Log {
         let mut keys = KeyMap::new([3, 4], ByteCount(slots * 24));
         let mut mapped = active.0;
         for index in (0..closed.len()).filter(|&index| ends[index] > self.clean) {
-            let mut mapping = Mapping {
+            let mut mapper = Mapper {
                 keys,
                 walk: walk(index),
                 from: offset(self.clean),
                 full_at: None,
             };
             in_pieces(&closed[index].1, |piece| {
-                let step = mapping.take(piece);
-                mapping.full_at.is_none().then_some(step)
+                let step = mapper.take(piece);
+                mapper.full_at.is_none().then_some(step)
             });
-            keys = mapping.keys;
-            if let Some(full_at) = mapping.full_at {
+            keys = mapper.keys;
+            if let Some(full_at) = mapper.full_at {
                 mapped = full_at.get();
                 break;
             }
@@ -184,20 +184,20 @@ impl Log {
             horizon: TimestampMs(self.now + DELETE_RETENTION_MS),
             anchors,
         };
-        let mut cleaning = Cleaning::new(rules, walk(0), 1);
+        let mut cleaner = Cleaner::new(rules, walk(0), 1);
         for index in 0..closed.len() {
-            cleaning.walk = walk(index);
-            cleaning.is_last = index + 1 == closed.len();
-            in_pieces(&closed[index].1, |piece| Some(cleaning.take(piece)));
+            cleaner.walk = walk(index);
+            cleaner.is_last = index + 1 == closed.len();
+            in_pieces(&closed[index].1, |piece| Some(cleaner.take(piece)));
         }
-        assert_eq!(cleaning.length, ByteCount::of(&cleaning.output).0);
+        assert_eq!(cleaner.length, ByteCount::of(&cleaner.output).0);
         for record in self.history.iter().filter(|it| it.offset < mapped) {
             if record.value.is_none() {
                 self.first_seen.entry(record.offset).or_insert(self.now);
             }
         }
         self.clean = mapped;
-        self.segments = vec![(closed[0].0, cleaning.output), active];
+        self.segments = vec![(closed[0].0, cleaner.output), active];
         self.check_closed();
     }
 
@@ -209,7 +209,7 @@ impl Log {
         }
         let end = self.segments[1].0;
         for record in self.history.iter().filter(|it| it.offset < end) {
-            let is_there = left.contains(record);
+            let is_present = left.contains(record);
             let newer = |it: &&Appended| it.key == record.key && it.offset > record.offset;
             let is_replaced = self
                 .history
@@ -219,9 +219,12 @@ impl Log {
             let seen = self.first_seen.get(&record.offset);
             let is_due = seen.is_some_and(|seen| seen + DELETE_RETENTION_MS <= self.now);
             if is_replaced {
-                assert!(!is_there || record.offset >= self.clean, "{record:?} stays");
+                assert!(
+                    !is_present || record.offset >= self.clean,
+                    "{record:?} was not removed"
+                );
             } else if !is_due {
-                assert!(is_there, "{record:?} is lost at {}", self.now);
+                assert!(is_present, "{record:?} is lost at {}", self.now);
             }
         }
         assert_eq!(batches.last().unwrap().next, end);
@@ -300,7 +303,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn the_last_record_of_each_key_stays_in_its_place(events in vec(event(), 1..40)) {
+    fn the_last_record_of_each_key_keeps_its_offset(events in vec(event(), 1..40)) {
         let mut log = Log::default();
         for event in &events {
             log.apply(event);

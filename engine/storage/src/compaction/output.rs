@@ -8,8 +8,8 @@ use runtime::{AlignedBuffer, File, OpenMode};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount};
 
+use crate::fs_util::remove_if_there;
 use crate::mutants::{self, Mutant};
-use crate::names::remove_if_there;
 use crate::shared::Shared;
 
 /// The size of one write, in bytes.
@@ -52,10 +52,10 @@ impl Output {
     pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let room = PIECE_SIZE - self.partial.len();
-            let (piece, behind) = rest.split_at(room.min(rest.len()));
+            let available = PIECE_SIZE - self.partial.len();
+            let (piece, after) = rest.split_at(available.min(rest.len()));
             self.partial.extend_from_slice(piece);
-            rest = behind;
+            rest = after;
             let whole = block_floor(ByteCount::of(&self.partial).0);
             if whole > 0 {
                 let left = self.partial.split_off(ByteCount(whole).as_usize());
@@ -69,10 +69,10 @@ impl Output {
 
     async fn write_blocks(&mut self, bytes: &[u8]) -> io::Result<()> {
         let size = ByteCount(block_ceil(ByteCount::of(bytes).0));
-        self.check_room(size.0).await?;
+        self.check_free_space(size.0).await?;
         let buffer = AlignedBuffer::filled(size.as_usize(), |buffer| {
-            let (place, _) = buffer.split_at_mut(bytes.len());
-            place.copy_from_slice(bytes);
+            let (dest, _) = buffer.split_at_mut(bytes.len());
+            dest.copy_from_slice(bytes);
             bytes.len()
         });
         self.file.write_at(buffer, self.position).await?;
@@ -80,7 +80,7 @@ impl Output {
         Ok(())
     }
 
-    async fn check_room(&mut self, size: u64) -> io::Result<()> {
+    async fn check_free_space(&mut self, size: u64) -> io::Result<()> {
         if self.position + size <= self.allowed {
             return Ok(());
         }
@@ -91,11 +91,11 @@ impl Output {
         } else {
             self.shared.options.reserve_size.0
         };
-        let room = free.saturating_sub(for_others);
-        if room < size {
+        let available = free.saturating_sub(for_others);
+        if available < size {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.allowed = self.position + room.min(UNCHECKED_SIZE_MAX);
+        self.allowed = self.position + available.min(UNCHECKED_SIZE_MAX);
         Ok(())
     }
 

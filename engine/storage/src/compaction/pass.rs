@@ -21,16 +21,16 @@ use types::{ByteCount, Offset};
 use super::commit::{Cause, Compacted};
 use super::keys::KeyMap;
 use super::output::Output;
-use super::pace::Pace;
 use super::plan::{Segment, group};
 use super::rules::Rules;
-use super::work::{Cleaning, Mapping, Step, Walk};
+use super::throttle::Throttle;
+use super::work::{Cleaner, Mapper, Step, Walk};
 use crate::error::{Offline, ReadError};
 use crate::files::SegmentFile;
+use crate::fs_util::remove_if_there;
 use crate::health;
 use crate::layout::compacted_name;
 use crate::log_core::LogCore;
-use crate::names::remove_if_there;
 use crate::shared::Shared;
 
 /// The size of one read, unless a batch is larger. This bounds how long other I/O waits for
@@ -44,11 +44,11 @@ pub(crate) enum Stopped {
     #[error(transparent)]
     Offline(#[from] Offline),
     /// The log was truncated, or segments were deleted before the pass read them.
-    #[error("the log has other segments by now")]
+    #[error("the log's segments have changed")]
     Changed,
     /// The new file would use disk space that appends may need.
-    #[error("the disk has no room for what compaction writes")]
-    NoRoom,
+    #[error("not enough disk space for compaction")]
+    DiskFull,
     #[error(transparent)]
     Read(#[from] ReadError),
 }
@@ -66,7 +66,7 @@ pub(crate) struct Outcome {
 pub(super) struct Pass<'a> {
     pub(super) shared: &'a Rc<Shared>,
     pub(super) core: &'a Rc<LogCore>,
-    pub(super) pace: &'a Pace,
+    pub(super) throttle: &'a Throttle,
     /// The log's truncation count when the pass began.
     pub(super) truncations: u32,
     /// The log's repair count when the pass began.
@@ -86,7 +86,7 @@ enum Rewritten {
     /// A new file that replaces them.
     New(Compacted),
     /// No record was removed.
-    Same,
+    Unchanged,
     Damaged(Offset),
 }
 
@@ -103,13 +103,13 @@ impl Pass<'_> {
         let new = segments.iter().filter(|segment| segment.next > clean);
         for segment in new {
             rules.mapped = segment.next;
-            let mapping = self.map(segment, clean, rules.keys).await?;
-            rules.keys = mapping.keys;
-            if mapping.is_damaged {
+            let mapper = self.map(segment, clean, rules.keys).await?;
+            rules.keys = mapper.keys;
+            if mapper.is_damaged {
                 damaged.push(segment.base);
                 rules.skip(segment.base);
             }
-            if let Some(full_at) = mapping.full_at {
+            if let Some(full_at) = mapper.full_at {
                 rules.mapped = full_at;
                 break;
             }
@@ -130,7 +130,7 @@ impl Pass<'_> {
                     left.retain(|segment| segment.base != base);
                     continue;
                 }
-                Rewritten::Same => {}
+                Rewritten::Unchanged => {}
                 Rewritten::New(compacted) => self.commit(&compacted).await?,
             }
             left.drain(..count);
@@ -193,7 +193,7 @@ impl Pass<'_> {
         self.shared
             .counters
             .count(|counters| counters.compaction.read_bytes += size);
-        self.pace.spend(size).await;
+        self.throttle.spend(size).await;
         // A concurrent truncation must not be mistaken for damage.
         self.check()?;
         Ok(Some(piece))
@@ -211,15 +211,15 @@ impl Pass<'_> {
                 pieces.size = size;
                 false
             }
-            Step::Needs(_) => self.note_damage(segment, pieces.position),
-            Step::Damaged(at) => self.note_damage(segment, pieces.position + at),
+            Step::Needs(_) => self.report_damage(segment, pieces.position),
+            Step::Damaged(at) => self.report_damage(segment, pieces.position + at),
         }
     }
 
-    fn note_damage(&self, segment: &Segment, position: u64) -> bool {
+    fn report_damage(&self, segment: &Segment, position: u64) -> bool {
         let segment = segment.base;
         tracing::error!(log = %self.core.id, %segment, position, "a damaged segment is not compacted");
-        health::note_read(
+        health::record_read_error(
             self.shared,
             self.core,
             &ReadError::Corrupt { segment, position },
@@ -229,32 +229,32 @@ impl Pass<'_> {
 
     async fn map(&self, segment: &Segment, from: Offset, keys: KeyMap) -> Result<Mapped, Stopped> {
         let mut pieces = self.open(segment).await?;
-        let has_gaps = self.core.state.borrow().placed_end.has_gaps;
-        let mut mapping = Mapping {
+        let has_gaps = self.core.state.borrow().staged_end.has_gaps;
+        let mut mapper = Mapper {
             keys,
             walk: Walk::new(segment.base, segment.next, segment.length, has_gaps),
             from,
             full_at: None,
         };
         let mut is_damaged = false;
-        while !is_damaged && mapping.full_at.is_none() {
+        while !is_damaged && mapper.full_at.is_none() {
             let Some(piece) = self.read(&pieces).await? else {
                 break;
             };
             let work = move || {
-                let step = mapping.take(&piece);
-                (mapping, step)
+                let step = mapper.take(&piece);
+                (mapper, step)
             };
             let step;
-            (mapping, step) = self.shared.long_work.run(work).await;
-            let size = mapping.keys.size().0;
+            (mapper, step) = self.shared.blocking_work.run(work).await;
+            let size = mapper.keys.size().0;
             let counters = &self.shared.counters;
             counters.count(|counters| counters.compaction.keys_bytes = size);
             is_damaged = self.step(segment, &mut pieces, step);
         }
         Ok(Mapped {
-            keys: mapping.keys,
-            full_at: mapping.full_at,
+            keys: mapper.keys,
+            full_at: mapper.full_at,
             is_damaged,
         })
     }
@@ -276,22 +276,22 @@ impl Pass<'_> {
             let discarded = output.discard().await;
             discarded.map_err(|error| self.write_failed(&error))?;
         }
-        let (cleaning, damaged) = cleaned?;
+        let (cleaner, damaged) = cleaned?;
         let Some(output) = output else {
-            let rewritten = damaged.map_or(Rewritten::Same, Rewritten::Damaged);
-            return Ok((cleaning.rules, rewritten));
+            let rewritten = damaged.map_or(Rewritten::Unchanged, Rewritten::Damaged);
+            return Ok((cleaner.rules, rewritten));
         };
         let finished = output.finish().await;
         finished.map_err(|error| self.write_failed(&error))?;
         let synced = runtime::sync_dir(&directory).await;
         synced.map_err(|error| self.write_failed(&error))?;
-        let Cleaning {
+        let Cleaner {
             rules,
             mut index,
             length,
             removed,
             ..
-        } = cleaning;
+        } = cleaner;
         let next = group.last().map_or(first, |last| last.next);
         index.close(next, length);
         let compacted = Compacted {
@@ -318,31 +318,31 @@ impl Pass<'_> {
         rules: Rules,
         path: &Path,
         output: &mut Option<Output>,
-    ) -> Result<(Cleaning, Option<Offset>), Stopped> {
+    ) -> Result<(Cleaner, Option<Offset>), Stopped> {
         let (has_gaps, interval) = {
             let state = self.core.state.borrow();
-            (state.placed_end.has_gaps, state.config.index_interval.0)
+            (state.staged_end.has_gaps, state.config.index_interval.0)
         };
         let walk = |it: &Segment| Walk::new(it.base, it.next, it.length, has_gaps);
         let first = group.first().expect("a group has a segment");
-        let mut cleaning = Cleaning::new(rules, walk(first), interval.max(1));
-        for (segment, place) in group.iter().zip(1..) {
+        let mut cleaner = Cleaner::new(rules, walk(first), interval.max(1));
+        for (segment, number) in group.iter().zip(1..) {
             let mut pieces = self.open(segment).await?;
-            cleaning.walk = walk(segment);
-            cleaning.is_last = place == group.len();
+            cleaner.walk = walk(segment);
+            cleaner.is_last = number == group.len();
             while let Some(piece) = self.read(&pieces).await? {
-                let unchanged = cleaning.length;
+                let unchanged = cleaner.length;
                 let work = move || {
-                    cleaning.output.clear();
-                    let step = cleaning.take(&piece);
-                    (cleaning, step)
+                    cleaner.output.clear();
+                    let step = cleaner.take(&piece);
+                    (cleaner, step)
                 };
                 let step;
-                (cleaning, step) = self.shared.long_work.run(work).await;
+                (cleaner, step) = self.shared.blocking_work.run(work).await;
                 if self.step(segment, &mut pieces, step) {
-                    return Ok((cleaning, Some(segment.base)));
+                    return Ok((cleaner, Some(segment.base)));
                 }
-                if group.len() == 1 && !cleaning.is_changed {
+                if group.len() == 1 && !cleaner.is_changed {
                     continue;
                 }
                 let output = match &mut *output {
@@ -353,10 +353,10 @@ impl Pass<'_> {
                         output
                     }
                 };
-                self.write(&cleaning.output, output).await?;
+                self.write(&cleaner.output, output).await?;
             }
         }
-        Ok((cleaning, None))
+        Ok((cleaner, None))
     }
 
     async fn create(&self, path: &Path) -> Result<Output, Stopped> {
@@ -366,15 +366,15 @@ impl Pass<'_> {
 
     /// Copies the unchanged prefix of a segment.
     async fn copy(&self, from: &Pieces, end: u64, to: &mut Output) -> Result<(), Stopped> {
-        let mut beginning = Pieces {
+        let mut prefix = Pieces {
             file: Rc::clone(&from.file),
             position: 0,
             length: end,
             size: PIECE_SIZE,
         };
-        while let Some(piece) = self.read(&beginning).await? {
+        while let Some(piece) = self.read(&prefix).await? {
             self.write(&piece, to).await?;
-            beginning.position += ByteCount::of(&piece).0;
+            prefix.position += ByteCount::of(&piece).0;
         }
         Ok(())
     }
@@ -386,7 +386,7 @@ impl Pass<'_> {
         self.shared
             .counters
             .count(|counters| counters.compaction.written_bytes += size);
-        self.pace.spend(size).await;
+        self.throttle.spend(size).await;
         Ok(())
     }
 
@@ -410,13 +410,13 @@ impl Pass<'_> {
 
     fn unreadable(&self, error: io::Error) -> Stopped {
         let error = ReadError::Io(error);
-        health::note_read(self.shared, self.core, &error);
+        health::record_read_error(self.shared, self.core, &error);
         error.into()
     }
 
     fn write_failed(&self, error: &io::Error) -> Stopped {
         if runtime::is_disk_full(error) {
-            return Stopped::NoRoom;
+            return Stopped::DiskFull;
         }
         if error.kind() == io::ErrorKind::NotFound && self.core.check_online().is_ok() {
             return self.unreadable(error.kind().into());

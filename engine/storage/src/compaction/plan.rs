@@ -16,7 +16,7 @@ pub(crate) struct Segment {
 
 /// The state of a log before a pass.
 #[derive(Clone, Debug)]
-pub(crate) struct Outlook {
+pub(crate) struct Plan {
     /// The closed segments that may be compacted, oldest first.
     pub(crate) segments: Vec<Segment>,
     /// The end of the clean part of the log.
@@ -27,7 +27,7 @@ pub(crate) struct Outlook {
     pub(crate) truncations: u32,
 }
 
-impl Outlook {
+impl Plan {
     /// Returns the clean bytes and the dirty bytes.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let (mut old, mut new) = (0, 0);
@@ -63,7 +63,10 @@ impl Outlook {
 
 /// Converts a byte count for use in a ratio, where the loss of precision above 2^53 does not
 /// matter.
-#[expect(clippy::cast_precision_loss, reason = "a share of bytes is asked for")]
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "the result is only used in a ratio"
+)]
 fn as_f64(bytes: u64) -> f64 {
     bytes as f64
 }
@@ -119,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_due_when_more_than_its_share_is_new_or_something_is_too_old() {
-        let mut log = Outlook {
+    fn a_log_is_due_above_its_dirty_ratio_or_maximum_lag() {
+        let mut log = Plan {
             segments: segments(&[60, 20, 20]),
             clean: offset(100),
             oldest: Some(TimestampMs(1_000)),
             truncations: 0,
         };
-        let is_due = |log: &Outlook, ratio, now| log.is_due(&rules(ratio), TimestampMs(now));
+        let is_due = |log: &Plan, ratio, now| log.is_due(&rules(ratio), TimestampMs(now));
         assert!((log.dirty_ratio() - 0.4).abs() < 1e-9);
         assert!(is_due(&log, 0.39, 0) && !is_due(&log, 0.4, 0));
         assert!(is_due(&log, 1.0, 11_001) && !is_due(&log, 1.0, 11_000));
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn small_segments_are_put_together_up_to_the_size_of_one() {
+    fn small_segments_are_grouped_up_to_the_segment_size() {
         let bases = |groups: Vec<Vec<Segment>>| -> Vec<Vec<i64>> {
             let bases = |group: Vec<Segment>| group.iter().map(|it| it.base.get()).collect();
             groups.into_iter().map(bases).collect()

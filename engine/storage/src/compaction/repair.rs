@@ -12,14 +12,14 @@ use super::commit::{Cause, Compacted};
 use super::compactor::closed_below;
 use super::output::Output;
 use super::plan::Segment;
-use super::rewriting::{FoundBatches, Rewriting, Scope, Stop};
+use super::rewriter::{FoundBatches, Rewriter, Scope, Stop};
 use crate::error::{Error, Offline, ReadError};
+use crate::fs_util::remove_if_there;
 use crate::health;
 use crate::index::Entry;
 use crate::layout::compacted_name;
 use crate::log::Log;
-use crate::log_core::RESHAPING_MAX;
-use crate::names::remove_if_there;
+use crate::log_core::EXCLUSIVE_PERMITS;
 use crate::producers::Producers;
 use crate::segment::{Marker, put_placeholder};
 
@@ -30,7 +30,7 @@ pub enum RepairError {
     #[error("the segment is still in use")]
     InUse,
     /// The log was truncated, or the segment was deleted or compacted meanwhile.
-    #[error("the log has other segments by now")]
+    #[error("the log's segments have changed")]
     Changed,
     #[error("no other replica has the records from offset {from} on")]
     NotFound { from: Offset },
@@ -38,7 +38,7 @@ pub enum RepairError {
     #[error("the other replicas have compacted the records from offset {from} on differently")]
     Compacted { from: Offset },
     #[error("the disk is full")]
-    NoRoom,
+    DiskFull,
     #[error(transparent)]
     Offline(#[from] Offline),
     #[error(transparent)]
@@ -50,7 +50,7 @@ impl From<Error> for RepairError {
         match error {
             Error::Offline(why) => why.into(),
             Error::Read(error) => error.into(),
-            error if error.is_disk_full() => Self::NoRoom,
+            error if error.is_disk_full() => Self::DiskFull,
             error => ReadError::Io(io::Error::other(error)).into(),
         }
     }
@@ -72,14 +72,14 @@ impl Log {
     /// number of affected segments. The decision does not survive a restart.
     pub fn accept_loss(&self) -> usize {
         let damaged = self.damaged_segments();
-        self.core.state.borrow_mut().given_up.extend(&damaged);
+        self.core.state.borrow_mut().loss_accepted.extend(&damaged);
         self.shared.faults.update(|count| *count += 1);
         damaged.len()
     }
 
     /// Returns whether [`Log::accept_loss`] applies to a segment.
     pub fn is_loss_accepted(&self, segment: Offset) -> bool {
-        self.core.state.borrow().given_up.contains(&segment)
+        self.core.state.borrow().loss_accepted.contains(&segment)
     }
 
     /// Rewrites a damaged segment. `find(from, until)` returns another replica's batches in that
@@ -122,21 +122,21 @@ impl Log {
     {
         let (shared, core) = (&self.shared, &self.core);
         self.close_segment(base).await?;
-        let (truncations, mut edition, until) = {
+        let (truncations, mut revision, until) = {
             let state = core.state.borrow();
             // The high watermark may be stuck before records that no follower can fetch.
-            let until = if state.given_up.contains(&base) {
+            let until = if state.loss_accepted.contains(&base) {
                 state.durable
             } else {
                 state.high_watermark()
             };
-            (state.truncations, state.edition, until)
+            (state.truncations, state.revision, until)
         };
         let mut segments = closed_below(core, until).into_iter();
         let segment = segments.find(|segment| segment.base == base);
         let mut segment = segment.ok_or(RepairError::InUse)?;
         let number = shared.next_file_number();
-        let Rewriting {
+        let Rewriter {
             output,
             mut index,
             length,
@@ -154,7 +154,7 @@ impl Log {
             output.finish().await?;
             runtime::sync_dir(&directory).await?;
             if end < segment.next {
-                edition = self.split(segment, end, (truncations, edition)).await?;
+                revision = self.split(segment, end, (truncations, revision)).await?;
                 segment.next = end;
             }
             Ok(())
@@ -174,14 +174,14 @@ impl Log {
             // allows gaps.
             has_gaps: leaves_gaps,
             truncations,
-            cause: Cause::Repair { edition },
+            cause: Cause::Repair { revision },
         };
         if !repaired.commit(shared, core).await? {
             let removed = remove_if_there(&path).await;
             removed.map_err(|error| self.write_failed(error))?;
             return Err(RepairError::Changed);
         }
-        self.note_repaired(segment, &repaired.index, producers, lost);
+        self.finish_repair(segment, &repaired.index, producers, lost);
         Ok((segment.next, scope))
     }
 
@@ -192,13 +192,13 @@ impl Log {
         number: u64,
         find: &F,
         scope: Scope,
-    ) -> Result<Rewriting, RepairError>
+    ) -> Result<Rewriter, RepairError>
     where
         F: AsyncFn(Offset, Offset) -> Option<FoundBatches>,
     {
         let (shared, core, base) = (&self.shared, &self.core, segment.base);
         let opened = shared.files.open(&shared.layout, &core.id, base).await;
-        let file = opened.map_err(|error| self.noted(error.into()))?;
+        let file = opened.map_err(|error| self.record_error(error.into()))?;
         let is_missing = core.state.borrow().missing.contains_key(&base);
         if is_missing
             && Marker::read(&file.file)
@@ -215,9 +215,9 @@ impl Log {
             .join(compacted_name(base, number));
         let created = Output::create(shared, path).await;
         let output = created.map_err(|error| self.write_failed(error))?;
-        let mut rewriting = Rewriting::new(&core.state.borrow(), segment, output, scope);
-        let rewritten = match rewriting.run(&file.file, find).await {
-            Ok(()) if rewriting.lost > 0 && !is_missing => self.keep_damaged(&rewriting).await,
+        let mut rewriter = Rewriter::new(&core.state.borrow(), segment, output, scope);
+        let rewritten = match rewriter.run(&file.file, find).await {
+            Ok(()) if rewriter.lost > 0 && !is_missing => self.save_damaged(&rewriter).await,
             Ok(()) => Ok(()),
             Err(Stop::Write(error)) => Err(self.write_failed(error)),
             Err(Stop::Read(error)) => Err(ReadError::Io(error).into()),
@@ -225,19 +225,19 @@ impl Log {
             Err(Stop::Compacted(from)) => Err(RepairError::Compacted { from }),
         };
         if let Err(error) = rewritten {
-            let discarded = rewriting.output.discard().await;
+            let discarded = rewriter.output.discard().await;
             discarded.map_err(|error| self.write_failed(error))?;
             return Err(error);
         }
-        Ok(rewriting)
+        Ok(rewriter)
     }
 
     /// Copies a segment to `removed/`, starting at its first damage, because an operator may still
     /// be able to salvage records from it.
-    async fn keep_damaged(&self, rewriting: &Rewriting) -> Result<(), RepairError> {
-        let directory = self.create_aside().await?;
-        let from = rewriting.first_damage.unwrap_or(0);
-        self.copy_damaged(rewriting.segment.base, from, &directory)
+    async fn save_damaged(&self, rewriter: &Rewriter) -> Result<(), RepairError> {
+        let directory = self.create_removed_dir().await?;
+        let from = rewriter.first_damage.unwrap_or(0);
+        self.copy_damaged(rewriter.segment.base, from, &directory)
             .await?;
         Ok(())
     }
@@ -250,45 +250,47 @@ impl Log {
         &self,
         segment: Segment,
         at: Offset,
-        (truncations, edition): (u32, u64),
+        (truncations, revision): (u32, u64),
     ) -> io::Result<u64> {
         let (shared, core) = (&self.shared, &self.core);
-        let _reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        let _segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         {
             let state = core.state.borrow();
-            let is_same = (state.truncations, state.edition) == (truncations, edition);
+            let is_same = (state.truncations, state.revision) == (truncations, revision);
             if !is_same || segment.base < state.first_segment {
-                return Ok(edition);
+                return Ok(revision);
             }
         }
         let marker = Marker::alone(segment.next);
         put_placeholder(shared, core, at, marker).await?;
         shared.indexes.remove(core.id.incarnation, segment.base);
-        health::note_missing(shared, core, segment.base, at);
-        health::note_missing(shared, core, at, segment.next);
+        health::record_missing(shared, core, segment.base, at);
+        health::record_missing(shared, core, at, segment.next);
         let state = &mut *core.state.borrow_mut();
         state.closed.insert(at, marker.length);
         state.holes.split(segment.base, at);
-        if state.given_up.contains(&segment.base) {
-            state.given_up.insert(at);
+        if state.loss_accepted.contains(&segment.base) {
+            state.loss_accepted.insert(at);
         }
-        state.edition += 1;
+        state.revision += 1;
         // Add exactly one, so that any concurrent change is still detected.
-        Ok(edition + 1)
+        Ok(revision + 1)
     }
 
     fn write_failed(&self, error: io::Error) -> RepairError {
         match self.core.check_online() {
             Err(why) => why.into(),
-            Ok(()) if runtime::is_disk_full(&error) => RepairError::NoRoom,
-            Ok(()) if error.kind() == io::ErrorKind::NotFound => self.noted(error.into()).into(),
+            Ok(()) if runtime::is_disk_full(&error) => RepairError::DiskFull,
+            Ok(()) if error.kind() == io::ErrorKind::NotFound => {
+                self.record_error(error.into()).into()
+            }
             Ok(()) => self.shared.fail_log(&self.core, "repair", &error).into(),
         }
     }
 
     /// Merges the epochs and producers of a repaired segment into the log's state, if loading
     /// missed them.
-    fn note_repaired(&self, segment: Segment, index: &[Entry], producers: Producers, lost: u64) {
+    fn finish_repair(&self, segment: Segment, index: &[Entry], producers: Producers, lost: u64) {
         let (shared, core) = (&self.shared, &self.core);
         {
             let state = &mut *core.state.borrow_mut();
@@ -302,9 +304,9 @@ impl Log {
             }
         }
         shared.recount_producers(core);
-        health::note_rewritten(shared, core, segment.base..=segment.base);
+        health::clear_rewritten(shared, core, segment.base..=segment.base);
         if lost > 0 {
-            tracing::warn!(log = %core.id, segment = %segment.base, offsets = lost, "gave up records that no replica has");
+            tracing::warn!(log = %core.id, segment = %segment.base, offsets = lost, "accepted the loss of records that no replica has");
         } else {
             shared
                 .counters

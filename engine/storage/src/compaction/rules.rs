@@ -44,10 +44,10 @@ pub(crate) struct Rules {
 /// The decision for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Stays,
+    Keep,
     /// The batch is replaced with these bytes.
-    Becomes(bytes::Bytes),
-    Goes,
+    Replace(bytes::Bytes),
+    Discard,
 }
 
 /// Adds a batch's keys from offset `from` on to the map. If the map fills up, returns the offset of
@@ -64,7 +64,7 @@ pub(crate) fn map_batch(
     for record in Records::new(batch.header(), &body) {
         let record = record?;
         let key = record.key.filter(|_| record.offset >= from);
-        if key.is_some_and(|key| keys.note(key, record.offset).is_err()) {
+        if key.is_some_and(|key| keys.record(key, record.offset).is_err()) {
             return Ok(Some(record.offset));
         }
     }
@@ -73,7 +73,7 @@ pub(crate) fn map_batch(
 
 impl Rules {
     /// Decides what to do with a batch, and advances `removed` past each expired tombstone.
-    pub(crate) fn judge(
+    pub(crate) fn decide(
         &self,
         batch: &CheckedBatch<'_>,
         is_last: bool,
@@ -82,24 +82,26 @@ impl Rules {
         let header = batch.header();
         // Transaction markers are never compacted.
         if header.attributes().is_control() {
-            return Ok(Verdict::Stays);
+            return Ok(Verdict::Keep);
         }
         let is_anchor = is_last || self.is_anchor(batch);
         if header.record_count() == 0 {
             return Ok(if is_anchor {
-                Verdict::Stays
+                Verdict::Keep
             } else {
-                Verdict::Goes
+                Verdict::Discard
             });
         }
         let horizon = header.delete_horizon();
-        let stays = |record: &Record<'_>| self.stays(record, horizon, removed);
-        Ok(match retain(batch, self.horizon, FRAME_SIZE_MAX, stays)? {
-            Retained::Unchanged => Verdict::Stays,
-            Retained::Changed(bytes) => Verdict::Becomes(bytes),
-            Retained::Nothing if is_anchor => Verdict::Becomes(without_records(header)),
-            Retained::Nothing => Verdict::Goes,
-        })
+        let retains = |record: &Record<'_>| self.retains(record, horizon, removed);
+        Ok(
+            match retain(batch, self.horizon, FRAME_SIZE_MAX, retains)? {
+                Retained::Unchanged => Verdict::Keep,
+                Retained::Changed(bytes) => Verdict::Replace(bytes),
+                Retained::Nothing if is_anchor => Verdict::Replace(without_records(header)),
+                Retained::Nothing => Verdict::Discard,
+            },
+        )
     }
 
     /// Records that the pass skips a segment.
@@ -117,7 +119,7 @@ impl Rules {
         next.is_some_and(|&anchor| anchor < batch.end_offset())
     }
 
-    fn stays(
+    fn retains(
         &self,
         record: &Record<'_>,
         horizon: Option<TimestampMs>,
@@ -142,10 +144,10 @@ impl Rules {
         let is_needed = self
             .tombstones_kept_from
             .is_some_and(|from| from <= record.offset);
-        let goes = record.value.is_none() && is_due && !is_needed;
-        if goes {
+        let is_removed = record.value.is_none() && is_due && !is_needed;
+        if is_removed {
             *removed = record.offset.advance(1).max(*removed);
         }
-        !goes
+        !is_removed
     }
 }

@@ -10,7 +10,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::keys::KeyMap;
 use super::rules::{Rules, Verdict, map_batch};
 use crate::index::{IndexTail, Indexed};
-use crate::segment::Succession;
+use crate::segment::Continuity;
 
 /// The result of processing one piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) enum Step {
 pub(super) struct Walk {
     next: Offset,
     epoch: LeaderEpoch,
-    succession: Succession,
+    continuity: Continuity,
     /// The bytes remaining in the segment.
     left: u64,
 }
@@ -40,7 +40,7 @@ impl Walk {
         Self {
             next: segment,
             epoch: LeaderEpoch::ZERO,
-            succession: Succession::below(end, has_gaps),
+            continuity: Continuity::below(end, has_gaps),
             left: length,
         }
     }
@@ -59,7 +59,7 @@ impl Walk {
         let mut rest = piece;
         let mut done = 0;
         while !rest.is_empty() {
-            let (batch, behind) = match Batch::split_first(rest) {
+            let (batch, after) = match Batch::split_first(rest) {
                 Ok(split) => split,
                 Err(Malformed::Truncated { .. } | Malformed::HeaderTruncated { .. })
                     if done > 0 =>
@@ -83,7 +83,7 @@ impl Walk {
             (self.next, self.epoch) = (checked.end_offset(), epoch);
             self.left -= size;
             done += size;
-            rest = behind;
+            rest = after;
         }
         Step::Done(done)
     }
@@ -92,7 +92,7 @@ impl Walk {
         let checked = check_stored(batch).ok()?;
         let epoch = checked.header().leader_epoch()?;
         let (first, next) = (checked.base_offset(), checked.end_offset());
-        let follows = self.succession.allows(self.next, first, next) && epoch >= self.epoch;
+        let follows = self.continuity.allows(self.next, first, next) && epoch >= self.epoch;
         (follows && checked.size().0 <= self.left).then_some((checked, epoch))
     }
 
@@ -107,7 +107,7 @@ impl Walk {
 }
 
 /// Adds the keys of a segment to the map.
-pub(super) struct Mapping {
+pub(super) struct Mapper {
     pub(super) keys: KeyMap,
     pub(super) walk: Walk,
     /// Records below this offset are already clean.
@@ -116,7 +116,7 @@ pub(super) struct Mapping {
     pub(super) full_at: Option<Offset>,
 }
 
-impl Mapping {
+impl Mapper {
     pub(super) fn take(&mut self, piece: &[u8]) -> Step {
         let (keys, from, full_at) = (&mut self.keys, self.from, &mut self.full_at);
         self.walk.run(piece, |batch, _| {
@@ -127,7 +127,7 @@ impl Mapping {
 }
 
 /// Produces the content of the file that replaces a group of segments.
-pub(super) struct Cleaning {
+pub(super) struct Cleaner {
     pub(super) rules: Rules,
     pub(super) walk: Walk,
     /// Whether the current segment is the last of its group.
@@ -146,7 +146,7 @@ pub(super) struct Cleaning {
     pub(super) removed: Offset,
 }
 
-impl Cleaning {
+impl Cleaner {
     /// Starts a file with the first segment of a group. The caller sets `is_last`.
     pub(super) fn new(rules: Rules, walk: Walk, interval: u64) -> Self {
         Self {
@@ -168,13 +168,13 @@ impl Cleaning {
         let is_last_segment = self.is_last;
         let step = walk.run(piece, |batch, is_last| {
             let is_last = is_last && is_last_segment;
-            match self.rules.judge(batch, is_last, &mut self.removed)? {
-                Verdict::Stays => self.put(batch.bytes(), batch),
-                Verdict::Becomes(bytes) => {
+            match self.rules.decide(batch, is_last, &mut self.removed)? {
+                Verdict::Keep => self.put(batch.bytes(), batch),
+                Verdict::Replace(bytes) => {
                     self.is_changed = true;
                     self.put(&bytes, batch);
                 }
-                Verdict::Goes => self.is_changed = true,
+                Verdict::Discard => self.is_changed = true,
             }
             Ok(true)
         });
@@ -183,7 +183,7 @@ impl Cleaning {
     }
 
     fn put(&mut self, bytes: &[u8], old: &CheckedBatch<'_>) {
-        let new = Batch::parse(bytes).expect("it was checked, or made here");
+        let new = Batch::parse(bytes).expect("the batch was validated or built by this pass");
         let header = new.header();
         let max_timestamp = if header.record_count() == 0 {
             TimestampMs::NONE
@@ -197,7 +197,7 @@ impl Cleaning {
             max_timestamp,
             epoch: self.epoch,
         };
-        self.index.note(&indexed, self.interval);
+        self.index.record(&indexed, self.interval);
         self.output.extend_from_slice(bytes);
         self.length += ByteCount::of(bytes).0;
     }

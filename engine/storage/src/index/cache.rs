@@ -227,9 +227,9 @@ impl IndexCache {
         let all = [&known[..], written].concat();
         let mut rest = &all[..];
         while !rest.is_empty() {
-            let (entries, behind) = rest.split_at(page_length(page, count));
+            let (entries, after) = rest.split_at(page_length(page, count));
             self.put_entries(key(page), Rc::new(entries.to_vec()));
-            (page, rest) = (page + 1, behind);
+            (page, rest) = (page + 1, after);
         }
     }
 
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_index_goes_first() {
+    fn the_least_recently_used_index_is_evicted_first() {
         let cache = IndexCache::new(ByteCount(10 * 32 + 2 * PART_OVERHEAD));
         let segment = |offset| Offset::new(offset).unwrap();
         cache.insert(LOG, segment(1), entries(4));

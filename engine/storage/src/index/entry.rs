@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_read_back_up_to_its_zeros() {
+    fn an_index_is_read_up_to_its_padding() {
         let mut bytes = file();
         bytes.resize(4096, 0);
         assert_eq!(
@@ -200,9 +200,9 @@ mod tests {
 
     #[test]
     fn the_golden_index_is_read() {
-        let then = crate::golden::golden("index_v1.bin", &file());
+        let golden_bytes = crate::golden::golden("index_v1.bin", &file());
         assert_eq!(
-            key().read(&then),
+            key().read(&golden_bytes),
             Some(vec![entry(100), entry(101), entry(110)])
         );
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_of_before_a_truncation_is_not_believed() {
+    fn an_index_from_before_a_truncation_is_rejected() {
         let other = IndexKey {
             truncations: 3,
             ..key()

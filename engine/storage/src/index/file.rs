@@ -81,7 +81,7 @@ impl IndexFile<'_> {
     }
 
     async fn read_summary(&self) -> Result<Summary, Miss> {
-        let _turn = self.cache.reads.acquire(1).await;
+        let _permit = self.cache.reads.acquire(1).await;
         let file = File::open(&(self.path)(), OpenMode::Existing).await?;
         let page = file.size().await?.saturating_sub(1) / BLOCK_SIZE;
         let size = ByteCount(BLOCK_SIZE).as_usize();
@@ -154,7 +154,7 @@ impl IndexFile<'_> {
     /// Reads a page, and reads ahead by as many pages as are cached directly before it. Read-ahead
     /// thus grows for a sequential reader, and stays small while pages are evicted quickly.
     async fn read_page(&self, key: IndexKey, count: u64, page: u64) -> Result<Entries, Miss> {
-        let _turn = self.cache.reads.acquire(1).await;
+        let _permit = self.cache.reads.acquire(1).await;
         self.check_current()?;
         if let Some(entries) = self.cached_page(count, page) {
             return Ok(entries);

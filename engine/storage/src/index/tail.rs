@@ -55,7 +55,7 @@ impl Default for IndexTail {
 impl IndexTail {
     /// Records the next batch. It gets an entry if it is at least `interval` bytes after the last
     /// entry, or if its epoch differs.
-    pub(crate) fn note(&mut self, batch: &Indexed, interval: u64) {
+    pub(crate) fn record(&mut self, batch: &Indexed, interval: u64) {
         let is_due = self.last.is_none_or(|(position, epoch)| {
             let interval = interval.max(position / SPACING_DIVISOR);
             batch.position >= position + interval || batch.epoch != epoch
@@ -91,26 +91,26 @@ impl IndexTail {
     }
 
     /// Prepends the entries found by loading the segment to those that this run has added.
-    pub(crate) fn prepend(&mut self, flushed: u64, past: Self) {
+    pub(crate) fn prepend(&mut self, flushed: u64, loaded: Self) {
         for entry in &mut self.pending {
-            entry.max_timestamp = entry.max_timestamp.max(past.max_timestamp);
+            entry.max_timestamp = entry.max_timestamp.max(loaded.max_timestamp);
         }
-        self.max_timestamp = self.max_timestamp.max(past.max_timestamp);
-        self.last = self.last.or(past.last);
-        let noted = std::mem::replace(&mut self.pending, past.pending);
-        self.pending.extend(noted);
+        self.max_timestamp = self.max_timestamp.max(loaded.max_timestamp);
+        self.last = self.last.or(loaded.last);
+        let added = std::mem::replace(&mut self.pending, loaded.pending);
+        self.pending.extend(added);
         self.flushed = flushed;
     }
 
     /// Prepends entries that were read from a file, so that they are written again.
     pub(crate) fn restore(&mut self, entries: Vec<Entry>) {
-        let noted = std::mem::replace(&mut self.pending, entries);
-        self.pending.extend(noted);
+        let added = std::mem::replace(&mut self.pending, entries);
+        self.pending.extend(added);
     }
 
     /// Creates a tail that continues after `entry`, the last one in a file. The batches from that
     /// entry on still have to be scanned.
-    pub(crate) fn behind(entry: &Entry) -> Self {
+    pub(crate) fn after(entry: &Entry) -> Self {
         Self {
             max_timestamp: entry.max_timestamp,
             last: Some((entry.position, entry.epoch)),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_stand_at_intervals_and_at_epochs() {
+    fn entries_are_added_at_intervals_and_epoch_changes() {
         let mut tail = IndexTail::default();
         for (offset, position, timestamp, epoch) in [
             (0, 0, 5, 0),
@@ -142,7 +142,7 @@ mod tests {
             (3, 120, 4, 1),
             (4, 130, 4, 1),
         ] {
-            tail.note(&batch(offset, position, timestamp, epoch), 100);
+            tail.record(&batch(offset, position, timestamp, epoch), 100);
         }
         let entries: Vec<_> = tail
             .pending
@@ -157,7 +157,7 @@ mod tests {
         let (mut tail, mut count) = (IndexTail::default(), 0);
         let mut position = 0;
         while position < 1 << 31 {
-            tail.note(&batch(0, position, 0, 0), 0);
+            tail.record(&batch(0, position, 0, 0), 0);
             count += tail.pending.drain(..).count();
             // The smallest batch has 61 bytes. Skip the batches that cannot get an entry.
             position += 61 * (position / SPACING_DIVISOR / 61 / 2).max(1);
@@ -166,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn the_past_raises_the_timestamps_of_what_follows() {
-        let mut past = IndexTail::default();
-        past.note(&batch(0, 0, 50, 0), 100);
+    fn prepending_raises_the_timestamps_of_later_entries() {
+        let mut loaded = IndexTail::default();
+        loaded.record(&batch(0, 0, 50, 0), 100);
         let mut tail = IndexTail::default();
-        tail.note(&batch(1, 200, 7, 0), 100);
-        tail.prepend(3, past);
+        tail.record(&batch(1, 200, 7, 0), 100);
+        tail.prepend(3, loaded);
         let timestamps: Vec<_> = tail.pending.iter().map(|e| e.max_timestamp.0).collect();
         assert_eq!((timestamps, tail.flushed), (vec![-1, 50], 3));
         assert_eq!(tail.max_timestamp, TimestampMs(50));

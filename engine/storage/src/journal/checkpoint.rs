@@ -84,9 +84,9 @@ pub(crate) async fn checkpoint_logs(
 pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
     // A truncation or compaction must be applied to the files before its journal frame is dropped.
     loop {
-        let changed = shared.room.changed();
+        let changed = shared.unblocked.changed();
         core.check_online()?;
-        if !core.state.borrow().change_due {
+        if !core.state.borrow().has_unapplied_change {
             break;
         }
         changed.await;
@@ -104,21 +104,21 @@ pub(crate) async fn checkpoint_log(shared: &Rc<Shared>, core: &Rc<LogCore>) -> R
 pub(crate) fn is_stranded(core: &Rc<LogCore>) -> bool {
     let state = core.state.borrow();
     core.check_online() == Err(Offline::Failed)
-        && (state.change_due || state.synced < state.durable)
+        && (state.has_unapplied_change || state.synced < state.durable)
 }
 
 /// Takes the whole store offline, because the journal would otherwise have to overwrite the records
 /// of a stranded log.
 pub(crate) fn fail_stranded(shared: &Shared) -> Offline {
     let reason = "the journal holds records of a log whose files cannot be used";
-    shared.end(Offline::Failed, reason.to_owned())
+    shared.take_offline(Offline::Failed, reason.to_owned())
 }
 
 /// Returns whether a log has frames in the given file that are not yet in synced segments. Also
 /// drops the log's entries for files that it no longer needs.
 fn needs_checkpoint(core: &Rc<LogCore>, ordinal: u64) -> bool {
     let mut state = core.state.borrow_mut();
-    if state.change_due {
+    if state.has_unapplied_change {
         return true;
     }
     let synced = state.synced;

@@ -52,7 +52,7 @@ impl ChunkHeader {
     ///
     /// Panics if `chunk` is shorter than a header, or if the run has no secret.
     pub(crate) fn write(&self, chunk: &mut [u8]) {
-        let Secret(secret) = self.sequence.run.secret.expect("runs begin with a secret");
+        let Secret(secret) = self.sequence.run.secret.expect("new runs have a secret");
         let mut raw = RawChunk {
             magic: MAGIC,
             length: self.length.into(),
@@ -68,7 +68,7 @@ impl ChunkHeader {
         raw.crc = header_crc(self.sequence, &raw).into();
         let (head, _) = chunk
             .split_at_mut_checked(CHUNK_HEADER_SIZE)
-            .expect("a chunk is a block at least");
+            .expect("a chunk is at least one block");
         head.copy_from_slice(raw.as_bytes());
     }
 
@@ -144,7 +144,7 @@ mod tests {
             epoch,
             has_producers: true,
             has_gaps: false,
-            told_watermark: Some(offset(118)),
+            replicated_watermark: Some(offset(118)),
         };
         let entries = [
             Entry::Data(extent),
@@ -155,7 +155,7 @@ mod tests {
                     first: offset(123),
                     next: offset(124),
                     has_gaps: true,
-                    told_watermark: None,
+                    replicated_watermark: None,
                     ..extent
                 },
                 crc: 0x1234_5678,
@@ -225,9 +225,9 @@ mod tests {
 
     #[test]
     fn the_golden_chunk_is_read() {
-        let then = crate::golden::golden("journal_chunk_v2.bin", &chunk()[..LENGTH]);
-        let header = ChunkHeader::read(RUN, &then).unwrap();
-        assert_eq!(read_frames(&header, &then), Some(frames()));
+        let golden_bytes = crate::golden::golden("journal_chunk_v2.bin", &chunk()[..LENGTH]);
+        let header = ChunkHeader::read(RUN, &golden_bytes).unwrap();
+        assert_eq!(read_frames(&header, &golden_bytes), Some(frames()));
     }
 
     #[test]
@@ -239,10 +239,10 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_a_chunk_is_refused() {
+    fn every_flipped_bit_of_a_chunk_is_rejected() {
         let mut bytes = chunk();
-        let behind = LENGTH - EMPTY * frame_size(0);
-        let padding = behind - 3..behind;
+        let after = LENGTH - EMPTY * frame_size(0);
+        let padding = after - 3..after;
         for bit in (0..LENGTH * 8).filter(|bit| !padding.contains(&(bit / 8))) {
             bytes[bit / 8] ^= 1 << (bit % 8);
             let read =
@@ -253,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_are_no_chunk() {
+    fn arbitrary_bytes_are_not_a_chunk() {
         assert_eq!(ChunkHeader::read(RUN, &[]), None);
         assert_eq!(ChunkHeader::read(RUN, &[0xff; 64]), None);
         assert_eq!(ChunkHeader::read(RUN, &[0; 4096]), None);
     }
 
     #[test]
-    fn a_chunk_is_none_to_another_run() {
+    fn a_chunk_of_another_run_is_rejected() {
         let bytes = chunk();
         let others = [
             Run {

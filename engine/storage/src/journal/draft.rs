@@ -20,7 +20,7 @@ pub(crate) struct Draft {
 
 /// One log's share of a round, which is completed when the round is synced.
 #[derive(Debug)]
-pub(crate) struct Placed {
+pub(crate) struct Staged {
     pub(crate) core: Rc<LogCore>,
     /// The journal has all of the log below this offset.
     pub(crate) end: Offset,
@@ -63,7 +63,7 @@ pub(crate) fn take(
     ordinal: u64,
     budget: &mut Budget,
     drafts: &mut Vec<Draft>,
-) -> (Option<Placed>, Left) {
+) -> (Option<Staged>, Left) {
     if core.check_online().is_err() {
         return (None, Left::Nothing);
     }
@@ -79,8 +79,11 @@ pub(crate) fn take(
             let control = state.controls.remove(index).expect("it was just found");
             done.push(control.done);
             (control.entry, Vec::new())
-        } else if state.placed == state.end {
-            assert!(state.controls.is_empty(), "the log has come to its end");
+        } else if state.staged == state.end {
+            assert!(
+                state.controls.is_empty(),
+                "every entry can be staged at the log end"
+            );
             break Left::Nothing;
         } else if let Some(entry) = direct_entry(state) {
             if !budget.take(0) {
@@ -95,27 +98,27 @@ pub(crate) fn take(
                 None => break Left::More,
             }
         };
-        place(state, &entry);
+        stage(state, &entry);
         let frame = Frame { incarnation, entry };
         drafts.push(Draft { frame, payload });
     };
     if drafts.len() == before {
         return (None, left);
     }
-    note_file(state, ordinal);
-    let placed = Placed {
+    record_journal_file(state, ordinal);
+    let staged = Staged {
         core: Rc::clone(core),
-        end: state.placed,
+        end: state.staged,
         truncations: state.truncations,
         done,
     };
-    (Some(placed), left)
+    (Some(staged), left)
 }
 
 /// Returns the index of the first control entry that can be staged now.
 fn next_control(state: &LogState) -> Option<usize> {
     let mut controls = state.controls.iter();
-    controls.position(|control| control.entry.needs() <= state.placed)
+    controls.position(|control| control.entry.needs() <= state.staged)
 }
 
 impl Budget {
@@ -152,10 +155,10 @@ fn goes_direct(state: &LogState, size_min: u64) -> bool {
     if state.config.durability == Durability::Os {
         // A direct write waits for a sync, so use one only if the batch is too large for the
         // journal.
-        return state.unplaced_run().next().is_some_and(|it| it.is_direct);
+        return state.unstaged_run().next().is_some_and(|it| it.is_direct);
     }
     let mut size = 0;
-    state.unplaced_run().any(|batch| {
+    state.unstaged_run().any(|batch| {
         size += batch.size();
         size >= size_min
     })
@@ -164,7 +167,7 @@ fn goes_direct(state: &LogState, size_min: u64) -> bool {
 /// Returns a direct entry for the next batches, if they are already in their segment.
 fn direct_entry(state: &LogState) -> Option<Entry> {
     let run = state.direct.written.as_ref();
-    let run = run.filter(|run| run.first >= state.placed)?;
+    let run = run.filter(|run| run.first >= state.staged)?;
     let extent = extent_of(state, run.batches.iter())?;
     Some(Entry::Direct {
         extent,
@@ -175,7 +178,7 @@ fn direct_entry(state: &LogState) -> Option<Entry> {
 /// Takes as many consecutive batches from `staged` on as fit.
 fn take_run(state: &LogState, budget: &mut Budget) -> Option<(Entry, Vec<Bytes>)> {
     let (mut payload, mut size) = (Vec::new(), 0);
-    let fitting = state.unplaced_run().take_while(|batch| {
+    let fitting = state.unstaged_run().take_while(|batch| {
         let more = batch.bytes.len();
         let fits = match size {
             0 => budget.take(more),
@@ -205,8 +208,8 @@ fn extent_of<'a>(
         next: first.next,
         epoch: first.epoch,
         has_producers: first.has_producer,
-        has_gaps: first.first > state.placed,
-        told_watermark: None,
+        has_gaps: first.first > state.staged,
+        replicated_watermark: None,
     };
     for batch in batches {
         extent.size += size_of_extent(batch.bytes.len());
@@ -214,7 +217,7 @@ fn extent_of<'a>(
         extent.has_producers |= batch.has_producer;
         extent.next = batch.next;
     }
-    extent.told_watermark = state.watermark_below(extent.next);
+    extent.replicated_watermark = state.watermark_below(extent.next);
     Some(extent)
 }
 
@@ -223,24 +226,24 @@ fn size_of_extent(size: usize) -> u32 {
 }
 
 /// Applies an entry to the log's `staged` offset and to its row in the end table.
-fn place(state: &mut LogState, entry: &Entry) {
+fn stage(state: &mut LogState, entry: &Entry) {
     match entry {
-        Entry::Data(extent) | Entry::Direct { extent, .. } => state.placed = extent.next,
+        Entry::Data(extent) | Entry::Direct { extent, .. } => state.staged = extent.next,
         Entry::Truncate { .. } | Entry::Begin { .. } | Entry::Compact { .. } => {
-            state.change_due = true;
+            state.has_unapplied_change = true;
         }
         Entry::Start { .. }
         | Entry::Segment { .. }
         | Entry::Epoch { .. }
         | Entry::Tombstones { .. } => {}
     }
-    state.placed_end.apply(entry);
+    state.staged_end.apply(entry);
 }
 
 /// Records that the journal file has this log's frames up to `staged`.
-fn note_file(state: &mut LogState, ordinal: u64) {
+fn record_journal_file(state: &mut LogState, ordinal: u64) {
     match state.journal_files.back_mut() {
-        Some((last, end)) if *last == ordinal => *end = state.placed,
-        _ => state.journal_files.push_back((ordinal, state.placed)),
+        Some((last, end)) if *last == ordinal => *end = state.staged,
+        _ => state.journal_files.push_back((ordinal, state.staged)),
     }
 }

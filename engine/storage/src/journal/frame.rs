@@ -74,7 +74,7 @@ pub(crate) struct Extent {
     /// Whether there is an offset gap before any batch.
     pub(crate) has_gaps: bool,
     /// The replicated high watermark, capped at `next`.
-    pub(crate) told_watermark: Option<Offset>,
+    pub(crate) replicated_watermark: Option<Offset>,
 }
 
 impl Extent {
@@ -185,7 +185,7 @@ impl RawFrame {
         self.first = extent.first.get().into();
         self.next = extent.next.get().into();
         self.epoch = extent.epoch.get().into();
-        self.high_watermark = extent.told_watermark.map_or(-1, Offset::get).into();
+        self.high_watermark = extent.replicated_watermark.map_or(-1, Offset::get).into();
     }
 
     fn extent(&self) -> Option<Extent> {
@@ -198,7 +198,7 @@ impl RawFrame {
             epoch: LeaderEpoch::new(self.epoch.get())?,
             has_producers: self.flags & FLAG_PRODUCERS != 0,
             has_gaps: self.flags & FLAG_GAPS != 0,
-            told_watermark: Offset::new(self.high_watermark.get()),
+            replicated_watermark: Offset::new(self.high_watermark.get()),
         };
         (extent.first < extent.next && extent.size > 0).then_some(extent)
     }
@@ -339,14 +339,14 @@ impl Frame {
     ) -> &'a mut [u8] {
         let (head, mut body) = target
             .split_at_mut_checked(FRAME_HEADER_SIZE)
-            .expect("a chunk has room for its frames");
+            .expect("the chunk was sized for its frames");
         let mut raw = self.raw();
         let (mut length, mut crc) = (0, 0);
         for piece in payload {
-            let (place, rest) = body
+            let (dest, rest) = body
                 .split_at_mut_checked(piece.len())
-                .expect("a chunk has room for its frames");
-            place.copy_from_slice(piece);
+                .expect("the chunk was sized for its frames");
+            dest.copy_from_slice(piece);
             crc = record::crc_append_batch(crc, piece);
             length += piece.len();
             body = rest;
@@ -360,7 +360,7 @@ impl Frame {
         let padding = frame_size(length) - FRAME_HEADER_SIZE - length;
         let (padding, rest) = body
             .split_at_mut_checked(padding)
-            .expect("a chunk has room for its frames");
+            .expect("the chunk was sized for its frames");
         padding.fill(0);
         rest
     }
@@ -376,11 +376,11 @@ impl Frame {
         }
         let length = raw.payload_size();
         let (payload, _) = rest.split_at_checked(length)?;
-        let (_, behind) = bytes.split_at_checked(frame_size(length))?;
+        let (_, after) = bytes.split_at_checked(frame_size(length))?;
         if length > 0 && raw.payload_crc.get() != crc32c::crc32c(payload) {
             return None;
         }
-        Some((Self::from_raw(&raw)?, payload, behind))
+        Some((Self::from_raw(&raw)?, payload, after))
     }
 }
 
@@ -409,7 +409,7 @@ mod tests {
             epoch: LeaderEpoch::new(3).unwrap(),
             has_producers: true,
             has_gaps: true,
-            told_watermark: Offset::new(11),
+            replicated_watermark: Offset::new(11),
         }
     }
 
@@ -434,14 +434,14 @@ mod tests {
         let mut bytes = vec![0xA5; frame_size(5) + 3];
         let rest = frame(5).write(HERE, [&b"ab"[..], b"cde"].into_iter(), &mut bytes);
         assert_eq!(rest.len(), 3);
-        let (read, payload, behind) = Frame::read(HERE, &bytes).unwrap();
-        assert_eq!((read, payload, behind.len()), (frame(5), &b"abcde"[..], 3));
+        let (read, payload, after) = Frame::read(HERE, &bytes).unwrap();
+        assert_eq!((read, payload, after.len()), (frame(5), &b"abcde"[..], 3));
         let padding = &bytes[FRAME_HEADER_SIZE + 5..frame_size(5)];
         assert!(!padding.is_empty() && padding.iter().all(|&byte| byte == 0));
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_refused() {
+    fn every_flipped_bit_and_truncation_is_rejected() {
         let mut bytes = vec![0; frame_size(16)];
         frame(16).write(HERE, [&[7_u8; 16][..]].into_iter(), &mut bytes);
         for bit in 0..bytes.len() * 8 {
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_valid_at_its_place_of_the_sequence_alone() {
+    fn a_frame_is_only_valid_for_its_sequence_number() {
         let mut bytes = vec![0; frame_size(0)];
         let epoch = Frame {
             incarnation: Incarnation(1),

@@ -14,8 +14,8 @@ use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
 use super::run::{Run, Sequence};
 use crate::config::StoreOptions;
+use crate::fs_util::remove_if_there;
 use crate::layout::journal_name;
-use crate::names::remove_if_there;
 use crate::shared::Shared;
 
 /// The size of one write, in bytes.
@@ -27,7 +27,7 @@ const FILES_MIN: u64 = 4;
 /// Creates files whenever the ring should grow. Returns only if a write or sync fails.
 pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Result<Infallible> {
     loop {
-        delete_unfit(journal).await?;
+        delete_undersized(journal).await?;
         let (size, wanted, needed) = journal.sizes();
         let next = next_file_size(&shared.options, size, needed);
         let may_grow = size < shared.options.journal_size_max.0.max(FILES_MIN * next);
@@ -47,10 +47,10 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
                 // The existing ring keeps working, it just wraps around sooner.
                 journal.stop_wanting();
                 remove_if_there(&path).await?;
-                delete_unfit(journal).await?;
+                delete_undersized(journal).await?;
                 shared.space.report_full().await?;
                 // A ring that has no usable file stalls until space is freed.
-                shared.space.has_room().await;
+                shared.space.until_not_full().await;
             }
             Err(error) => return Err(error),
         }
@@ -59,8 +59,8 @@ pub(crate) async fn run_growth(shared: &Shared, journal: &Rc<Journal>) -> io::Re
 
 /// Deletes undersized files. The directory is not synced, because a file that reappears after a
 /// crash is simply deleted again.
-async fn delete_unfit(journal: &Journal) -> io::Result<()> {
-    while let Some(path) = journal.take_unfit() {
+async fn delete_undersized(journal: &Journal) -> io::Result<()> {
+    while let Some(path) = journal.take_undersized() {
         remove_if_there(&path).await?;
     }
     Ok(())
@@ -122,7 +122,7 @@ pub(crate) async fn make_file(path: &Path, size: u64, run: Run) -> io::Result<Jo
     file.sync_data().await?;
     let directory = path
         .parent()
-        .expect("a journal file lies in its shard's directory");
+        .expect("a journal file is in its shard's directory");
     runtime::sync_dir(directory).await?;
     Ok(JournalFile {
         file,

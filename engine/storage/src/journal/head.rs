@@ -81,7 +81,7 @@ pub(crate) struct Head {
 
 /// The reason why a head could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoHead {
+pub(crate) enum HeadError {
     /// The file was written by a newer release.
     NewerFormat { found: u32 },
     /// The head is torn or damaged.
@@ -98,7 +98,7 @@ fn table_size(entry_count: usize) -> u64 {
 }
 
 /// Returns the byte range of one of the two copies of the table.
-fn table_place(entry_count: usize, copy: u64) -> Range<usize> {
+fn table_range(entry_count: usize, copy: u64) -> Range<usize> {
     let size = table_size(entry_count);
     let start = HEADERS_SIZE + copy * block_ceil(size);
     ByteCount(start).as_usize()..ByteCount(start + size).as_usize()
@@ -160,13 +160,13 @@ impl Head {
     pub(crate) fn write(&self, bytes: &mut [u8]) {
         let rows: Vec<RawEnd> = self.ends.iter().map(raw_end).collect();
         let table = rows.as_bytes();
-        let Secret(secret) = self.sequence.run.secret.expect("runs begin with a secret");
+        let Secret(secret) = self.sequence.run.secret.expect("new runs have a secret");
         let mut raw = RawHead::new_zeroed();
         raw.magic = MAGIC;
         raw.version = JOURNAL_VERSION.into();
         raw.generation = self.sequence.run.generation.into();
         raw.entry_count = u32::try_from(self.ends.len())
-            .expect("a shard has fewer logs than 2^32")
+            .expect("a shard has fewer than 2^32 logs")
             .into();
         raw.counter = self.sequence.counter.into();
         raw.live_from = self.live_from.into();
@@ -177,27 +177,27 @@ impl Head {
         for copy in 0..2 {
             let start = ByteCount(copy * BLOCK_SIZE).as_usize();
             let header = bytes.get_mut(start..start + size_of::<RawHead>());
-            let header = header.expect("a head has room for its headers");
+            let header = header.expect("the buffer fits the headers");
             header.copy_from_slice(raw.as_bytes());
-            let place = bytes.get_mut(table_place(self.ends.len(), copy));
-            let place = place.expect("a head has room for its tables");
-            place.copy_from_slice(table);
+            let dest = bytes.get_mut(table_range(self.ends.len(), copy));
+            let dest = dest.expect("the buffer fits the tables");
+            dest.copy_from_slice(table);
         }
     }
 
     /// Reads the head at the start of `bytes` from whichever copies are intact.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, NoHead> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, HeadError> {
         if let Some(found) = version(bytes).filter(|&found| found > JOURNAL_VERSION) {
-            return Err(NoHead::NewerFormat { found });
+            return Err(HeadError::NewerFormat { found });
         }
         let mut headers: Vec<RawHead> = headers(bytes).collect();
         headers.sort_by_key(|raw| std::cmp::Reverse((raw.generation.get(), raw.counter.get())));
         let found = headers.iter().find_map(|raw| {
-            let copies = (0..2).filter_map(|copy| bytes.get(table_place(raw.rows(), copy)));
+            let copies = (0..2).filter_map(|copy| bytes.get(table_range(raw.rows(), copy)));
             let mut tables = copies.filter_map(|table| read_table(raw, table));
             Some((raw, tables.next()?))
         });
-        let (raw, ends) = found.ok_or(NoHead::Invalid)?;
+        let (raw, ends) = found.ok_or(HeadError::Invalid)?;
         Ok(Self {
             sequence: raw.sequence(),
             live_from: raw.live_from.get(),
@@ -233,7 +233,7 @@ fn raw_end(end: &LogEnd) -> RawEnd {
     raw.epoch_start = end.epoch_start.get().into();
     raw.epoch = end.epoch.get().into();
     raw.truncations = end.truncations.into();
-    raw.high_watermark = end.told_watermark.map_or(-1, Offset::get).into();
+    raw.high_watermark = end.replicated_watermark.map_or(-1, Offset::get).into();
     raw.tombstones_removed = end.tombstones_removed.get().into();
     let producers = if end.has_producers { FLAG_PRODUCERS } else { 0 };
     let gaps = if end.has_gaps { FLAG_GAPS } else { 0 };
@@ -255,7 +255,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         has_producers: raw.flags.get() & FLAG_PRODUCERS != 0,
         has_gaps: raw.flags.get() & FLAG_GAPS != 0,
         tombstones_removed: Offset::new(raw.tombstones_removed.get())?,
-        told_watermark: Offset::new(raw.high_watermark.get()),
+        replicated_watermark: Offset::new(raw.high_watermark.get()),
     })
 }
 
@@ -274,7 +274,7 @@ mod tests {
         let mut end = LogEnd::empty(Incarnation(9));
         end.position = 77;
         end.next = Offset::new(5).unwrap();
-        end.told_watermark = Offset::new(3);
+        end.replicated_watermark = Offset::new(3);
         end.has_producers = true;
         Head {
             sequence: Sequence {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compaction_removed_is_read_back() {
+    fn compaction_state_is_read_back() {
         let mut compacted = head();
         compacted.ends[1].has_gaps = true;
         compacted.ends[1].tombstones_removed = Offset::new(4).unwrap();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn one_damaged_place_costs_nothing() {
+    fn a_head_survives_damage_to_any_one_block() {
         let mut bytes = written(&head());
         for bit in 0..bytes.len() * 8 {
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_without_a_whole_header_or_table_is_refused() {
+    fn a_head_without_an_intact_header_or_table_is_rejected() {
         for (first, second) in [(0, 4096), (2 * 4096, 3 * 4096)] {
             let length = if first == 0 {
                 size_of::<RawHead>()
@@ -340,18 +340,18 @@ mod tests {
                 let mut bytes = written(&head());
                 bytes[first + bit / 8] ^= 1 << (bit % 8);
                 bytes[second + bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(Head::read(&bytes), Err(NoHead::Invalid), "bit {bit}");
+                assert_eq!(Head::read(&bytes), Err(HeadError::Invalid), "bit {bit}");
             }
         }
         let bytes = written(&head());
         for length in 0..bytes.len() {
             let read = Head::read(&bytes[..length]);
-            assert!(read == Err(NoHead::Invalid) || read == Ok(head()));
+            assert!(read == Err(HeadError::Invalid) || read == Ok(head()));
         }
     }
 
     #[test]
-    fn a_head_that_a_crash_tore_is_the_new_or_the_old_one() {
+    fn a_torn_head_reads_as_new_or_old_or_invalid() {
         let old = written(&head());
         let mut newer = head();
         newer.sequence.counter = 50;
@@ -361,25 +361,25 @@ mod tests {
             // Each half of each block is either written or not.
             let mut torn = old.clone();
             for half in (0..8).filter(|half| sectors & (1 << half) != 0) {
-                let place = half * 2048..(half + 1) * 2048;
-                torn[place.clone()].copy_from_slice(&new[place]);
+                let range = half * 2048..(half + 1) * 2048;
+                torn[range.clone()].copy_from_slice(&new[range]);
             }
             let read = Head::read(&torn);
             assert!(
-                read == Ok(head()) || read == Ok(newer.clone()) || read == Err(NoHead::Invalid),
+                read == Ok(head()) || read == Ok(newer.clone()) || read == Err(HeadError::Invalid),
                 "{sectors:b}: {read:?}"
             );
         }
     }
 
     #[test]
-    fn a_newer_format_is_named() {
+    fn a_newer_format_is_reported() {
         let mut bytes = written(&head());
         let (mut raw, _) = RawHead::read_from_prefix(&bytes).unwrap();
         raw.version = 3.into();
         raw.version_crc = raw.version_checksum().into();
         bytes[..size_of::<RawHead>()].copy_from_slice(raw.as_bytes());
-        assert_eq!(Head::read(&bytes), Err(NoHead::NewerFormat { found: 3 }));
+        assert_eq!(Head::read(&bytes), Err(HeadError::NewerFormat { found: 3 }));
     }
 
     #[test]

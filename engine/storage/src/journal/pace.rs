@@ -11,8 +11,10 @@
 //! The price of a round is a multiple of the measured round time, including wake-ups. If the CPU is
 //! saturated or the disk is slow, rounds take longer and so become less frequent.
 
+use std::cell::Cell;
 use std::time::Duration;
 
+use runtime::Watch;
 use types::Monotonic;
 
 /// A busy shard spends at most one part in this many of its time on rounds.
@@ -28,55 +30,61 @@ const CREDIT_ROUNDS: u32 = 8;
 const SMOOTHING: u32 = 16;
 
 /// A round starts without lingering once this many bytes are waiting.
-pub(crate) const WORTH_A_ROUND: u64 = 128 * 1024;
+pub(crate) const LINGER_BYTES_MAX: u64 = 128 * 1024;
 
 /// Paces the rounds of one journal.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct RoundPacer {
     /// The time at which the next round is paid for. A time in the past means that there is credit.
     paid_at: Monotonic,
     /// The moving average of the round time.
-    usual: Duration,
+    average: Duration,
     /// The number of appends that are expected to wait concurrently.
-    company: u64,
+    expected: u64,
 }
 
 /// The conditions for starting a delayed round. The first one to be met ends the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gather {
+pub(crate) struct Linger {
     /// The deadline.
     pub(crate) until: Monotonic,
     /// The number of waiting appends.
     pub(crate) count: u64,
 }
 
-impl Pace {
+impl RoundPacer {
     pub(crate) fn new() -> Self {
         Self {
             paid_at: Monotonic::ZERO,
-            usual: Duration::ZERO,
-            company: 1,
+            average: Duration::ZERO,
+            expected: 1,
         }
     }
 
     /// Returns the conditions to wait for, or `None` if the round should start immediately.
-    pub(crate) fn gather(&self, now: Monotonic, waiting: u64) -> Option<Gather> {
-        (now < self.paid_at && waiting < self.company).then_some(Gather {
+    pub(crate) fn linger(&self, now: Monotonic, waiting: u64) -> Option<Linger> {
+        (now < self.paid_at && waiting < self.expected).then_some(Linger {
             until: self.paid_at,
-            count: self.company,
+            count: self.expected,
         })
     }
 
     /// Records a round that carried `carried` appends, and during which `arrived` more came in.
-    pub(crate) fn note(&mut self, began: Monotonic, ended: Monotonic, carried: u64, arrived: u64) {
+    pub(crate) fn record(
+        &mut self,
+        began: Monotonic,
+        ended: Monotonic,
+        carried: u64,
+        arrived: u64,
+    ) {
         let took = ended.since(began).min(PRICE_MAX);
-        self.usual = if self.usual.is_zero() {
+        self.average = if self.average.is_zero() {
             took
         } else {
-            (self.usual * (SMOOTHING - 1) + took) / SMOOTHING
+            (self.average * (SMOOTHING - 1) + took) / SMOOTHING
         };
         // A drop may be random, so the estimate decreases by at most one per round.
-        self.company = (carried + arrived).max(self.company - 1).max(1);
+        self.expected = (carried + arrived).max(self.expected - 1).max(1);
         let price = self.price();
         let credit_max = price * (CREDIT_ROUNDS - 1);
         let earliest = Monotonic::from_start(began.since_start().saturating_sub(credit_max));
@@ -85,7 +93,69 @@ impl Pace {
     }
 
     fn price(&self) -> Duration {
-        (self.usual * PRICE_FACTOR).min(PRICE_MAX)
+        (self.average * PRICE_FACTOR).min(PRICE_MAX)
+    }
+}
+
+/// Counts the appends and control entries that are waiting for the next round, and wakes a
+/// lingering round.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    count: Cell<u64>,
+    bytes: Cell<u64>,
+    /// The count that a lingering round is waiting for.
+    wanted: Cell<u64>,
+    enough: Watch<()>,
+}
+
+impl Backlog {
+    pub(crate) fn new() -> Self {
+        Self {
+            count: Cell::new(0),
+            bytes: Cell::new(0),
+            wanted: Cell::new(u64::MAX),
+            enough: Watch::new(()),
+        }
+    }
+
+    /// Adds one append with a payload of `bytes`.
+    pub(crate) fn record(&self, bytes: u64) {
+        self.count.update(|count| count + 1);
+        self.bytes.update(|sum| sum + bytes);
+        if self.wanted.get() < u64::MAX && self.is_enough(self.wanted.get()) {
+            self.wake();
+        }
+    }
+
+    /// Wakes a lingering round.
+    pub(crate) fn wake(&self) {
+        self.wanted.set(u64::MAX);
+        self.enough.set(());
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.get()
+    }
+
+    /// Returns the count and resets it, at the start of a round.
+    pub(crate) fn take(&self) -> u64 {
+        self.bytes.set(0);
+        self.count.replace(0)
+    }
+
+    /// Waits until enough appends have arrived or the deadline has passed.
+    pub(crate) async fn linger(&self, linger: Linger) {
+        if self.is_enough(linger.count) {
+            return;
+        }
+        self.wanted.set(linger.count);
+        let enough = self.enough.changed();
+        runtime::race(enough, runtime::sleep_until(linger.until)).await;
+        self.wanted.set(u64::MAX);
+    }
+
+    fn is_enough(&self, count: u64) -> bool {
+        self.count.get() >= count || self.bytes.get() >= LINGER_BYTES_MAX
     }
 }
 
@@ -118,7 +188,7 @@ mod tests {
 
     /// Simulates appends that arrive at fixed times, independently of responses.
     fn open_loop(arrivals: &[Monotonic], sync: Duration) -> Outcome {
-        let mut pace = Pace::new();
+        let mut pacer = RoundPacer::new();
         let mut outcome = Outcome {
             rounds: 0,
             delayed: 0,
@@ -127,21 +197,26 @@ mod tests {
         let mut next = 0;
         let mut free = Monotonic::ZERO;
         while next < arrivals.len() {
-            let come = |now: Monotonic| arrivals.partition_point(|&at| at <= now);
+            let arrived_by = |now: Monotonic| arrivals.partition_point(|&at| at <= now);
             let mut began = free.max(arrivals[next]);
-            if let Some(gather) = pace.gather(began, (come(began) - next) as u64) {
-                let complete = next + usize::try_from(gather.count).unwrap() - 1;
-                let complete = arrivals.get(complete).copied().unwrap_or(gather.until);
+            if let Some(linger) = pacer.linger(began, (arrived_by(began) - next) as u64) {
+                let complete = next + usize::try_from(linger.count).unwrap() - 1;
+                let complete = arrivals.get(complete).copied().unwrap_or(linger.until);
                 outcome.delayed += 1;
-                began = gather.until.min(complete).max(began);
+                began = linger.until.min(complete).max(began);
             }
-            let carried = come(began) - next;
+            let carried = arrived_by(began) - next;
             let ended = began.after(sync);
             for &arrival in &arrivals[next..next + carried] {
                 outcome.latencies.push(ended.since(arrival));
             }
             next += carried;
-            pace.note(began, ended, carried as u64, (come(ended) - next) as u64);
+            pacer.record(
+                began,
+                ended,
+                carried as u64,
+                (arrived_by(ended) - next) as u64,
+            );
             outcome.rounds += 1;
             free = ended;
         }
@@ -171,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_shard_gathers() {
+    fn a_busy_shard_lingers() {
         let outcome = open_loop(&random_arrivals(5_000), SYNC);
         assert!(outcome.rounds < 2_200, "{}", outcome.rounds);
         assert!(
@@ -185,33 +260,33 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_is_not_waited_for_twice() {
+    fn rounds_do_not_linger_on_a_slow_disk() {
         let sync = Duration::from_millis(5);
         let outcome = open_loop(&random_arrivals(5_000), sync);
         assert_eq!(outcome.delayed, 0);
     }
 
     #[test]
-    fn clients_that_wait_for_their_answers_do_not_wait_for_each_other() {
+    fn closed_loop_clients_do_not_wait_for_each_other() {
         for clients in [1, 2, 7, 64] {
-            let mut pace = Pace::new();
+            let mut pacer = RoundPacer::new();
             let mut now = at(1_000);
             let mut paused = 0;
             for _ in 0..1_000 {
                 // All clients send again shortly after their responses, one after another.
                 let first = now.after(Duration::from_micros(20));
                 let last = first.after(Duration::from_micros(clients));
-                let gathered = pace.gather(first, 1);
-                let (began, carried) = match gathered {
+                let delay = pacer.linger(first, 1);
+                let (began, carried) = match delay {
                     None => (first, 1),
-                    Some(gather) if gather.count <= clients => (last, gather.count),
-                    Some(gather) => {
+                    Some(linger) if linger.count <= clients => (last, linger.count),
+                    Some(linger) => {
                         paused += 1;
-                        (gather.until.max(last), clients)
+                        (linger.until.max(last), clients)
                     }
                 };
                 let ended = began.after(SYNC);
-                pace.note(began, ended, carried, clients - carried);
+                pacer.record(began, ended, carried, clients - carried);
                 now = ended;
             }
             assert_eq!(paused, 0, "{clients} clients");

@@ -5,7 +5,7 @@ use types::{BLOCK_SIZE, ByteCount};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
 use super::frame::Frame;
-use super::head::{self, Head, NoHead};
+use super::head::{self, Head, HeadError};
 use super::run::Run;
 use super::version_1;
 
@@ -15,9 +15,9 @@ pub(crate) fn announced_head_size(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Reads the head at the start of `bytes`.
-pub(crate) fn read_head(bytes: &[u8]) -> Result<Head, NoHead> {
+pub(crate) fn read_head(bytes: &[u8]) -> Result<Head, HeadError> {
     match Head::read(bytes) {
-        Err(NoHead::Invalid) => version_1::read_head(bytes),
+        Err(HeadError::Invalid) => version_1::read_head(bytes),
         other => other,
     }
 }
@@ -32,7 +32,7 @@ pub(crate) fn first_chunk(head: &Head) -> u64 {
 
 /// Returns the two possible positions of the chunk after `end`: directly after it, or at the next
 /// block.
-pub(crate) fn next_places(end: u64) -> [u64; 2] {
+pub(crate) fn next_positions(end: u64) -> [u64; 2] {
     [end.next_multiple_of(CHUNK_ALIGNMENT), block_ceil(end)]
 }
 
@@ -69,9 +69,9 @@ pub(crate) fn read_frames<'a>(
     let mut rest = chunk.get(start..length)?;
     let mut frames = Vec::new();
     for _ in 0..header.frame_count {
-        let (frame, payload, behind) = read(sequence, rest)?;
+        let (frame, payload, after) = read(sequence, rest)?;
         frames.push((frame, payload));
-        rest = behind;
+        rest = after;
     }
     rest.is_empty().then_some(frames)
 }
@@ -109,7 +109,7 @@ mod tests {
                 epoch: LeaderEpoch::ZERO,
                 has_producers: false,
                 has_gaps: false,
-                told_watermark: None,
+                replicated_watermark: None,
             };
             let frame = Frame {
                 incarnation: Incarnation(1),
@@ -154,13 +154,13 @@ mod tests {
         fn a_chunk_is_read_as_it_was_written_or_not_at_all(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..200), 1..5),
             other in other_bytes(),
-            place in any::<prop::sample::Index>(),
+            index in any::<prop::sample::Index>(),
         ) {
             let written = chunk(run(7), 9, &payloads);
             prop_assert_eq!(read(run(7), &written), Some(payloads.clone()));
             prop_assert_eq!(read(run(0), &written), None);
             let mut mixed = written;
-            let start = place.index(mixed.len());
+            let start = index.index(mixed.len());
             let end = mixed.len().min(start + other.len());
             mixed[start..end].copy_from_slice(&other[..end - start]);
             let header = read_chunk_header(run(7), &mixed);
@@ -171,7 +171,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_without_the_secret_are_a_chunk_or_head(bytes in other_bytes()) {
+        fn bytes_without_the_secret_are_never_a_chunk_or_head(bytes in other_bytes()) {
             prop_assert_eq!(read_chunk_header(run(9), &bytes), None);
             prop_assert!(read_head(&bytes).is_err());
             prop_assert_eq!(announced_head_size(&bytes), None);

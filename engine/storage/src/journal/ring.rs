@@ -57,11 +57,11 @@ pub(crate) struct Slot {
 
 /// The start of a chunk relative to the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ChunkPosition {
     /// At the next block, because direct I/O writes whole blocks.
     NextBlock,
     /// Directly after the previous chunk, whose last block is rewritten.
-    Behind,
+    Adjacent,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ struct State {
     /// Files that may be overwritten.
     free: Vec<Rc<JournalFile>>,
     /// Free files that are too small to reuse and have not been deleted yet.
-    unfit: Vec<Rc<JournalFile>>,
+    undersized: Vec<Rc<JournalFile>>,
     /// Checkpointed files, each with the last counter allocated at the time. A file becomes free
     /// once a later counter is synced.
     retired: Vec<(Rc<JournalFile>, u64)>,
@@ -93,11 +93,11 @@ struct State {
 }
 
 impl State {
-    fn give_out(&mut self, size: u64, place: Place) -> Slot {
+    fn next_slot(&mut self, size: u64, start: ChunkPosition) -> Slot {
         self.sequence = self.sequence.next();
-        let position = match place {
-            Place::NextBlock => block_ceil(self.position),
-            Place::Behind => self.position.next_multiple_of(CHUNK_ALIGNMENT),
+        let position = match start {
+            ChunkPosition::NextBlock => block_ceil(self.position),
+            ChunkPosition::Adjacent => self.position.next_multiple_of(CHUNK_ALIGNMENT),
         };
         self.position = position + size;
         let live = self.live.back().expect("a ring has a current file");
@@ -126,12 +126,12 @@ impl State {
     /// added or an earlier run had other options. If they still counted towards the ring's size,
     /// they would prevent growth and checkpoints, and no other file could become free. The growth
     /// task deletes them.
-    fn drop_unfit(&mut self) -> bool {
+    fn drop_undersized(&mut self) -> bool {
         let before = self.size;
         let needed = self.needed_file_size;
-        for unfit in self.free.extract_if(.., |file| file.size < needed) {
-            self.size -= unfit.size;
-            self.unfit.push(unfit);
+        for undersized in self.free.extract_if(.., |file| file.size < needed) {
+            self.size -= undersized.size;
+            self.undersized.push(undersized);
         }
         self.size < before
     }
@@ -142,7 +142,7 @@ impl State {
         let before = self.retired.len();
         let (free, retired) = std::mem::take(&mut self.retired)
             .into_iter()
-            .partition(|&(_, placed)| placed < counter);
+            .partition(|&(_, retired_at)| retired_at < counter);
         self.retired = retired;
         self.free.extend(Vec::into_iter(free).map(|(file, _)| file));
         self.retired.len() < before
@@ -170,7 +170,7 @@ impl Journal {
         let size = first.size + others.iter().map(|file| file.size).sum::<u64>();
         let state = State {
             free: vec![Rc::new(first)],
-            unfit: Vec::new(),
+            undersized: Vec::new(),
             retired: others.into_iter().map(|file| (Rc::new(file), 0)).collect(),
             live: VecDeque::new(),
             next_index,
@@ -188,7 +188,7 @@ impl Journal {
         }
     }
 
-    fn note_change(&self) {
+    fn notify_changed(&self) {
         self.changed.update(|changes| *changes += 1);
     }
 
@@ -200,7 +200,7 @@ impl Journal {
 
     /// Returns the bytes remaining in the current file, excluding the last block, which is reserved
     /// for [`Journal::allocate_last_block`].
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn remaining(&self) -> u64 {
         let state = self.state.borrow();
         let size = state.live.back().map_or(0, |live| live.file.size);
         size.saturating_sub(block_ceil(state.position) + BLOCK_SIZE)
@@ -210,42 +210,42 @@ impl Journal {
     ///
     /// Without this, a file that was checkpointed while no file was free could never be marked as
     /// obsolete, because the next head would itself need a free file.
-    pub(crate) fn place_last(&self) -> Option<Slot> {
-        let is_of_use = {
+    pub(crate) fn allocate_last_block(&self) -> Option<Slot> {
+        let is_useful = {
             let state = self.state.borrow();
             let size = state.live.back().map_or(0, |live| live.file.size);
             let fits = |(file, _): &(Rc<JournalFile>, u64)| file.size >= state.needed_file_size;
             block_ceil(state.position) + BLOCK_SIZE <= size && state.retired.iter().any(fits)
         };
-        is_of_use.then(|| self.give_out(BLOCK_SIZE, Place::NextBlock))
+        is_useful.then(|| self.next_slot(BLOCK_SIZE, ChunkPosition::NextBlock))
     }
 
     /// Allocates the next `size` bytes of the current file, and the next sequence number.
     ///
     /// Panics if they do not fit.
-    pub(crate) fn place(&self, size: u64, place: Place) -> Slot {
-        assert!(size <= self.room());
-        self.give_out(size, place)
+    pub(crate) fn allocate(&self, size: u64, start: ChunkPosition) -> Slot {
+        assert!(size <= self.remaining());
+        self.next_slot(size, start)
     }
 
-    fn give_out(&self, size: u64, place: Place) -> Slot {
+    fn next_slot(&self, size: u64, start: ChunkPosition) -> Slot {
         let was_due = self.state.borrow().is_checkpoint_due();
-        let slot = self.state.borrow_mut().give_out(size, place);
+        let slot = self.state.borrow_mut().next_slot(size, start);
         if !was_due && self.state.borrow().is_checkpoint_due() {
-            self.note_change();
+            self.notify_changed();
         }
         slot
     }
 
     /// Records that a log has frames in the current file.
-    pub(crate) fn note_log(&self, core: &Rc<LogCore>) {
+    pub(crate) fn record_log(&self, core: &Rc<LogCore>) {
         let mut state = self.state.borrow_mut();
         let live = state.live.back_mut().expect("a ring has a current file");
         live.logs.push(Rc::clone(core));
     }
 
     /// Records that everything up to `counter` is synced.
-    pub(crate) fn note_synced(&self, counter: u64) {
+    pub(crate) fn mark_synced(&self, counter: u64) {
         let frees = {
             let state = &mut *self.state.borrow_mut();
             assert!(counter >= state.durable_through);
@@ -253,7 +253,7 @@ impl Journal {
             state.free_retired(counter)
         };
         if frees {
-            self.note_change();
+            self.notify_changed();
         }
     }
 
@@ -274,18 +274,18 @@ impl Journal {
         let head_size = head_size(ends.len());
         let needed = head_size + chunk_size + BLOCK_SIZE;
         self.state.borrow_mut().needed_file_size = needed;
-        if self.state.borrow_mut().drop_unfit() {
-            self.note_change();
+        if self.state.borrow_mut().drop_undersized() {
+            self.notify_changed();
         }
         let Some((file, head, ordinal)) = self.take_free(ends) else {
             return Ok(false);
         };
         let mut buffer = AlignedBuffer::zeroed(ByteCount(head_size).as_usize());
         head.write(&mut buffer);
-        let gives_up = || shared.is_closing();
+        let should_abort = || shared.is_closing();
         let space = &shared.space;
         space
-            .write(gives_up, &file.file, buffer, 0, Synced::Yes)
+            .write(should_abort, &file.file, buffer, 0, Synced::Yes)
             .await?;
         {
             let state = &mut *self.state.borrow_mut();
@@ -299,7 +299,7 @@ impl Journal {
                 logs: Vec::new(),
             });
         }
-        self.note_change();
+        self.notify_changed();
         Ok(true)
     }
 
@@ -335,7 +335,7 @@ impl Journal {
             grows
         };
         if grows {
-            self.note_change();
+            self.notify_changed();
         }
     }
 
@@ -371,9 +371,9 @@ impl Journal {
     }
 
     /// Closes an undersized file and returns its path for deletion.
-    pub(crate) fn take_unfit(&self) -> Option<PathBuf> {
-        let unfit = self.state.borrow_mut().unfit.pop();
-        unfit.map(|file| file.path.clone())
+    pub(crate) fn take_undersized(&self) -> Option<PathBuf> {
+        let undersized = self.state.borrow_mut().undersized.pop();
+        undersized.map(|file| file.path.clone())
     }
 
     /// Allocates the index for a new file.
@@ -390,7 +390,7 @@ impl Journal {
             state.size += file.size;
             state.free.push(Rc::new(file));
         }
-        self.note_change();
+        self.notify_changed();
     }
 
     /// Returns the size of the live files, counting only the used part of the current one.
@@ -412,11 +412,11 @@ impl Journal {
         {
             let state = &mut *self.state.borrow_mut();
             assert!(state.live.len() >= 2);
-            let oldest = state.live.pop_front().expect("there are two");
+            let oldest = state.live.pop_front().expect("at least two files are live");
             assert_eq!(oldest.ordinal, ordinal);
             state.retired.push((oldest.file, state.sequence.counter));
         }
-        self.note_change();
+        self.notify_changed();
     }
 
     /// Retires every file, so that the next head starts an empty journal.

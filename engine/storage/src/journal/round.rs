@@ -5,17 +5,17 @@
 
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use runtime::{AlignedBuffer, Either, Queue, Synced, Task};
 use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
-use super::deferred::Deferred;
-use super::draft::{self, Budget, Draft, Left, Placed};
+use super::draft::{self, Budget, Draft, Left, Staged};
 use super::frame::frame_size;
-use super::pace::Pace;
-use super::ring::{Journal, Place, Slot};
+use super::pace::RoundPacer;
+use super::ring::{ChunkPosition, Journal, Slot};
 use crate::config::Durability;
 use crate::error::Offline;
 use crate::mutants::{self, Mutant};
@@ -48,7 +48,7 @@ pub(crate) fn chunk_size_max(file_size: ByteCount) -> u64 {
 /// The content of a chunk before it is encoded.
 struct Chunk {
     drafts: Vec<Draft>,
-    placed: Vec<Placed>,
+    staged: Vec<Staged>,
 }
 
 /// An encoded chunk, padded to whole blocks.
@@ -65,7 +65,7 @@ struct DeferredSync {
     began: Monotonic,
     /// The counter of the last chunk that the sync covers.
     counter: u64,
-    placed: Vec<Placed>,
+    staged: Vec<Staged>,
 }
 
 /// Runs the rounds of a shard until its store is closed. Fails if the store goes offline.
@@ -75,19 +75,19 @@ pub(crate) async fn run_rounds(shared: Rc<Shared>, journal: Rc<Journal>) -> Resu
         journal,
         deferred: Deferred::default(),
         deferred_sync: None,
-        pace: Pace::new(),
+        pacer: RoundPacer::new(),
     };
     loop {
         rounds.wait().await?;
         rounds.shared.check_online()?;
         if rounds.shared.pending.is_empty() {
             rounds.sync_deferred().await?;
-            if rounds.shared.has_run_dry() {
+            if rounds.shared.is_drained() {
                 return Ok(());
             }
             continue;
         }
-        rounds.gather().await;
+        rounds.linger().await;
         rounds.round().await?;
         rounds.sync_deferred().await?;
         runtime::yield_if_due().await;
@@ -99,7 +99,7 @@ struct Rounds {
     journal: Rc<Journal>,
     deferred: Deferred,
     deferred_sync: Option<DeferredSync>,
-    pace: Pace,
+    pacer: RoundPacer,
 }
 
 impl Rounds {
@@ -113,7 +113,7 @@ impl Rounds {
             return Ok(());
         }
         match self.deferred.due() {
-            None if self.shared.has_run_dry() => {}
+            None if self.shared.is_drained() => {}
             None => work.await,
             Some(due) => {
                 runtime::race(work, runtime::sleep_until(due)).await;
@@ -123,18 +123,18 @@ impl Rounds {
     }
 
     /// On a busy shard, gives more appends time to join the round.
-    async fn gather(&self) {
-        let arrivals = &self.shared.arrivals;
+    async fn linger(&self) {
+        let backlog = &self.shared.backlog;
         if self.shared.is_closing() {
             return;
         }
-        if let Some(gather) = self.pace.gather(runtime::now(), arrivals.count()) {
-            arrivals.gather(gather).await;
+        if let Some(linger) = self.pacer.linger(runtime::now(), backlog.count()) {
+            backlog.linger(linger).await;
         }
     }
 
     async fn round(&mut self) -> Result<(), Offline> {
-        let carried = self.shared.arrivals.take();
+        let carried = self.shared.backlog.take();
         let chunk = self.collect();
         if chunk.drafts.is_empty() {
             if !self.shared.pending.is_empty() {
@@ -144,7 +144,7 @@ impl Rounds {
         }
         let began = runtime::now();
         let payload: usize = payload_size(&chunk.drafts);
-        let defers = may_defer(&chunk.placed);
+        let defers = may_defer(&chunk.staged);
         let built = self.build(&chunk.drafts, defers);
         drop(chunk.drafts);
         self.shared.counters.count(|counters| {
@@ -153,11 +153,11 @@ impl Rounds {
             counters.journal_payload_bytes += ByteCount::from(payload).0;
         });
         if defers {
-            return self.defer(built, chunk.placed).await;
+            return self.defer(built, chunk.staged).await;
         }
         if mutants::is_on(Mutant::AcknowledgeBeforeSync) {
-            for placed in &chunk.placed {
-                placed.core.journal_synced(placed.end, placed.truncations);
+            for staged in &chunk.staged {
+                staged.core.journal_synced(staged.end, staged.truncations);
             }
         }
         let counter = built.slot.sequence.counter;
@@ -170,14 +170,14 @@ impl Rounds {
             self.write(&built.slot, built.buffer, Synced::No).await?;
             self.check(built.slot.file.file.sync_data().await)?;
             let deferred = self.deferred.take();
-            self.tell(deferred);
+            self.complete(deferred);
         }
         let ended = runtime::now();
-        let arrived = self.shared.arrivals.count();
-        self.pace.note(began, ended, carried, arrived);
-        self.journal.note_synced(counter);
+        let arrived = self.shared.backlog.count();
+        self.pacer.record(began, ended, carried, arrived);
+        self.journal.mark_synced(counter);
         self.shared.counters.count_sync(ended.since(began));
-        self.tell(chunk.placed);
+        self.complete(chunk.staged);
         self.shared.relieve_pressure();
         Ok(())
     }
@@ -185,31 +185,31 @@ impl Rounds {
     /// Takes as many frames from the pending logs as fit into one chunk and the current file.
     fn collect(&self) -> Chunk {
         let block = ByteCount(BLOCK_SIZE).as_usize();
-        let room = ByteCount(self.journal.room()).as_usize() / block * block;
-        let room = room.saturating_sub(CHUNK_HEADER_SIZE);
+        let remaining = ByteCount(self.journal.remaining()).as_usize() / block * block;
+        let remaining = remaining.saturating_sub(CHUNK_HEADER_SIZE);
         let mut budget = Budget {
-            size: room.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
-            first_size: room,
+            size: remaining.min(CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE),
+            first_size: remaining,
             direct_size_min: direct_size_min(self.shared.options.journal_file_size),
         };
         let ordinal = self.journal.ordinal();
         let mut chunk = Chunk {
             drafts: Vec::new(),
-            placed: Vec::new(),
+            staged: Vec::new(),
         };
         while let Some(core) = self.shared.pending.take() {
             let is_new =
                 core.state.borrow().journal_files.back().map(|file| file.0) != Some(ordinal);
-            let (placed, left) = draft::take(&core, ordinal, &mut budget, &mut chunk.drafts);
-            if placed.is_some() && is_new {
-                self.journal.note_log(&core);
+            let (staged, left) = draft::take(&core, ordinal, &mut budget, &mut chunk.drafts);
+            if staged.is_some() && is_new {
+                self.journal.record_log(&core);
             }
-            chunk.placed.extend(placed);
+            chunk.staged.extend(staged);
             match left {
-                Left::Nothing => core.state.borrow_mut().listed.pending = false,
+                Left::Nothing => core.state.borrow_mut().queued.pending = false,
                 Left::Direct => {
-                    core.state.borrow_mut().listed.pending = false;
-                    self.shared.enlist_direct(&core);
+                    core.state.borrow_mut().queued.pending = false;
+                    self.shared.enqueue_direct(&core);
                 }
                 Left::More => {
                     self.shared.pending.push_front(core);
@@ -228,16 +228,16 @@ impl Rounds {
             .map(|draft| frame_size(draft_size(draft)))
             .sum();
         let length = CHUNK_HEADER_SIZE + frames;
-        let (place, before) = if defers {
-            (self.deferred.next_place(), self.deferred.block())
+        let (start, before) = if defers {
+            (self.deferred.next_position(), self.deferred.block())
         } else {
-            (Place::NextBlock, &[][..])
+            (ChunkPosition::NextBlock, &[][..])
         };
-        let slot = self.journal.place(ByteCount::from(length).0, place);
+        let slot = self.journal.allocate(ByteCount::from(length).0, start);
         let header = ChunkHeader {
             sequence: slot.sequence,
             length: u32::try_from(length).expect("a chunk fits its file"),
-            frame_count: u32::try_from(drafts.len()).expect("a chunk has room for fewer frames"),
+            frame_count: u32::try_from(drafts.len()).expect("the frame count fits in 32 bits"),
             live_from: slot.live_from,
             durable_through: slot.durable_through,
         };
@@ -246,12 +246,12 @@ impl Rounds {
         let buffer = AlignedBuffer::filled(size, |buffer| {
             let (block, chunk) = buffer
                 .split_at_mut_checked(before.len())
-                .expect("the buffer was made for both");
+                .expect("the buffer fits the block and the chunk");
             block.copy_from_slice(before);
             header.write(chunk);
             let (_, mut rest) = chunk
                 .split_at_mut_checked(CHUNK_HEADER_SIZE)
-                .expect("a chunk has its header at least");
+                .expect("a chunk includes its header");
             for draft in drafts {
                 let payload = draft.payload.iter().map(|bytes| &bytes[..]);
                 rest = draft.frame.write(slot.sequence, payload, rest);
@@ -270,10 +270,10 @@ impl Rounds {
         buffer: AlignedBuffer,
         synced: Synced,
     ) -> Result<(), Offline> {
-        let gives_up = || self.shared.is_closing();
+        let should_abort = || self.shared.is_closing();
         let position = block_floor(slot.position);
         let (space, file) = (&self.shared.space, &slot.file.file);
-        let written = space.write(gives_up, file, buffer, position, synced);
+        let written = space.write(should_abort, file, buffer, position, synced);
         self.shared.writing_since.set(Some(runtime::now()));
         let written = written.await;
         self.shared.writing_since.set(None);
@@ -285,16 +285,16 @@ impl Rounds {
     }
 
     /// Writes a chunk to the page cache and acknowledges it.
-    async fn defer(&mut self, built: Built, placed: Vec<Placed>) -> Result<(), Offline> {
+    async fn defer(&mut self, built: Built, staged: Vec<Staged>) -> Result<(), Offline> {
         let Built { slot, buffer, end } = built;
         let last_block = ByteCount(block_floor(ByteCount::from(end).0)).as_usize();
         let block = buffer.get(last_block..end).unwrap_or_default().to_vec();
         let size = ByteCount::from(buffer.len()).0;
         self.write(&slot, buffer, Synced::Cached).await?;
-        for placed in &placed {
-            placed.core.journal_written(placed.end, placed.truncations);
+        for staged in &staged {
+            staged.core.journal_written(staged.end, staged.truncations);
         }
-        self.deferred.add(runtime::now(), size, placed, &block);
+        self.deferred.add(runtime::now(), size, staged, &block);
         Ok(())
     }
 
@@ -321,7 +321,7 @@ impl Rounds {
             task: runtime::spawn(Queue::Latency, sync),
             began: runtime::now(),
             counter,
-            placed: self.deferred.take(),
+            staged: self.deferred.take(),
         });
     }
 
@@ -335,13 +335,13 @@ impl Rounds {
     }
 
     fn end_deferred_sync(&mut self, synced: io::Result<()>) -> Result<(), Offline> {
-        let sync = self.deferred_sync.take().expect("it was under way");
+        let sync = self.deferred_sync.take().expect("a sync is in flight");
         self.check(synced)?;
-        self.journal.note_synced(sync.counter);
+        self.journal.mark_synced(sync.counter);
         self.shared
             .counters
             .count_sync(runtime::now().since(sync.began));
-        self.tell(sync.placed);
+        self.complete(sync.staged);
         self.shared.relieve_pressure();
         Ok(())
     }
@@ -358,13 +358,13 @@ impl Rounds {
 
     /// Completes a synced round: advances each log's durable end and wakes the waiters for control
     /// entries.
-    fn tell(&self, placed: Vec<Placed>) {
-        for placed in placed {
-            placed.core.journal_synced(placed.end, placed.truncations);
-            self.shared.enlist_by_size(&placed.core);
-            for done in placed.done {
+    fn complete(&self, staged: Vec<Staged>) {
+        for staged in staged {
+            staged.core.journal_synced(staged.end, staged.truncations);
+            self.shared.enqueue_by_size(&staged.core);
+            for done in staged.done {
                 if done.send(()).is_err() {
-                    tracing::trace!("nobody waits for an entry any more");
+                    tracing::trace!("a control entry has no waiter");
                 }
             }
         }
@@ -384,11 +384,11 @@ impl Rounds {
                 Ok(false) => {}
                 Err(error) => return Err(self.shared.fail("journal head", &error)),
             }
-            if let Some(slot) = self.journal.place_last() {
+            if let Some(slot) = self.journal.allocate_last_block() {
                 let counter = slot.sequence.counter;
                 let buffer = empty_chunk(&slot);
                 self.write(&slot, buffer, Synced::Yes).await?;
-                self.journal.note_synced(counter);
+                self.journal.mark_synced(counter);
                 continue;
             }
             if !has_stalled {
@@ -399,14 +399,15 @@ impl Rounds {
                 let (size, _, _) = self.journal.sizes();
                 self.want_up_to(size * 2);
             }
-            runtime::race(changed, self.shared.ended()).await;
+            runtime::race(changed, self.shared.until_offline()).await;
         }
     }
 
     /// Requests a ring that is large enough for each active log to accumulate a worthwhile write
     /// between checkpoints.
     fn want_size(&self) {
-        let logs = u64::try_from(self.journal.active_logs()).expect("logs are counted in memory");
+        let logs =
+            u64::try_from(self.journal.active_logs()).expect("the log count fits in 64 bits");
         self.want_up_to(logs * RING_SIZE_PER_LOG * 2);
     }
 
@@ -417,12 +418,12 @@ impl Rounds {
 }
 
 /// Returns whether no append or control entry in a round waits for its sync.
-fn may_defer(placed: &[Placed]) -> bool {
-    let waits = |placed: &Placed| {
-        let durability = placed.core.state.borrow().config.durability;
-        durability == Durability::Group || !placed.done.is_empty()
+fn may_defer(staged: &[Staged]) -> bool {
+    let waits = |staged: &Staged| {
+        let durability = staged.core.state.borrow().config.durability;
+        durability == Durability::Group || !staged.done.is_empty()
     };
-    !placed.iter().any(waits)
+    !staged.iter().any(waits)
 }
 
 /// Builds a chunk without frames, whose only purpose is to advance `live_from`.
@@ -445,4 +446,69 @@ fn draft_size(draft: &Draft) -> usize {
 
 fn payload_size(drafts: &[Draft]) -> usize {
     drafts.iter().map(draft_size).sum()
+}
+
+/// The longest time for which a deferred chunk waits for its sync to start.
+const AGE_MAX: Duration = Duration::from_millis(50);
+
+/// The number of deferred bytes that triggers a sync.
+const SIZE_MAX: u64 = 1024 * 1024;
+
+/// The chunks that were written to the page cache since the last sync began. No append waits for
+/// their sync.
+///
+/// Each such chunk directly follows the previous one, in the same block, so that a small round
+/// costs only a copy and the disk receives many rounds at once. A block is never rewritten once its
+/// sync has begun.
+#[derive(Debug, Default)]
+struct Deferred {
+    /// The time at which the first chunk was written, or `None` if there are no chunks.
+    since: Option<Monotonic>,
+    size: u64,
+    staged: Vec<Staged>,
+    /// The used part of the last block.
+    block: Vec<u8>,
+}
+
+impl Deferred {
+    fn is_empty(&self) -> bool {
+        self.since.is_none()
+    }
+
+    fn next_position(&self) -> ChunkPosition {
+        if self.is_empty() {
+            ChunkPosition::NextBlock
+        } else {
+            ChunkPosition::Adjacent
+        }
+    }
+
+    /// Returns the bytes that precede the next chunk in its block.
+    fn block(&self) -> &[u8] {
+        &self.block
+    }
+
+    /// Adds a chunk of `size` bytes. `block` is the new content of the last block.
+    fn add(&mut self, now: Monotonic, size: u64, staged: Vec<Staged>, block: &[u8]) {
+        self.since.get_or_insert(now);
+        self.size += size;
+        self.staged.extend(staged);
+        self.block.clear();
+        self.block.extend_from_slice(block);
+    }
+
+    /// Returns the deadline for starting a sync.
+    fn due(&self) -> Option<Monotonic> {
+        self.since.map(|since| since.after(AGE_MAX))
+    }
+
+    /// Returns whether the unsynced data has reached the amount that a power failure may lose.
+    fn is_full(&self) -> bool {
+        self.size >= SIZE_MAX
+    }
+
+    /// Takes all chunks for a sync that is about to start.
+    fn take(&mut self) -> Vec<Staged> {
+        std::mem::take(self).staged
+    }
 }

@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::chunk::ChunkHeader;
 use super::frame::{Entry, Extent, Frame};
-use super::head::{Head, MAGIC as HEAD_MAGIC, NoHead};
+use super::head::{Head, HeadError, MAGIC as HEAD_MAGIC};
 use super::run::{Run, Sequence};
 use crate::log_end::LogEnd;
 
@@ -82,7 +82,7 @@ struct RawFrame {
 pub(super) const CHUNK_HEADER_SIZE: usize = size_of::<RawChunk>();
 
 /// Validates a structure whose last field is its checksum.
-fn holds<T: IntoBytes + Immutable>(seed: u32, raw: &T, crc: U32) -> bool {
+fn has_valid_crc<T: IntoBytes + Immutable>(seed: u32, raw: &T, crc: U32) -> bool {
     let covered = raw.as_bytes().split_last_chunk::<4>();
     covered.is_some_and(|(covered, _)| crc32c::crc32c_append(seed, covered) == crc.get())
 }
@@ -100,17 +100,17 @@ pub(super) fn head_size(entry_count: usize) -> u64 {
 }
 
 /// Reads the head at the start of `bytes`.
-pub(super) fn read_head(bytes: &[u8]) -> Result<Head, NoHead> {
-    let (raw, rest) = RawHead::read_from_prefix(bytes).map_err(|_| NoHead::Invalid)?;
+pub(super) fn read_head(bytes: &[u8]) -> Result<Head, HeadError> {
+    let (raw, rest) = RawHead::read_from_prefix(bytes).map_err(|_| HeadError::Invalid)?;
     let table = usize::try_from(raw.entry_count.get())
         .ok()
         .and_then(|count| rest.get(..count.checked_mul(size_of::<RawEnd>())?))
-        .ok_or(NoHead::Invalid)?;
+        .ok_or(HeadError::Invalid)?;
     let covered = raw.as_bytes().split_last_chunk::<4>();
-    let (covered, _) = covered.ok_or(NoHead::Invalid)?;
+    let (covered, _) = covered.ok_or(HeadError::Invalid)?;
     let crc = crc32c::crc32c_append(crc32c::crc32c(covered), table);
     if raw.magic != HEAD_MAGIC || raw.version.get() != 1 || raw.crc.get() != crc {
-        return Err(NoHead::Invalid);
+        return Err(HeadError::Invalid);
     }
     let rows = table.chunks_exact(size_of::<RawEnd>());
     let ends = rows.map(|row| end(&RawEnd::read_from_bytes(row).ok()?));
@@ -120,7 +120,7 @@ pub(super) fn read_head(bytes: &[u8]) -> Result<Head, NoHead> {
             counter: raw.counter.get(),
         },
         live_from: raw.live_from.get(),
-        ends: ends.collect::<Option<Vec<_>>>().ok_or(NoHead::Invalid)?,
+        ends: ends.collect::<Option<Vec<_>>>().ok_or(HeadError::Invalid)?,
     })
 }
 
@@ -138,7 +138,7 @@ fn end(raw: &RawEnd) -> Option<LogEnd> {
         has_producers: raw.flags.get() & u32::from(FLAG_PRODUCERS) != 0,
         has_gaps: false,
         tombstones_removed: Offset::ZERO,
-        told_watermark: None,
+        replicated_watermark: None,
     })
 }
 
@@ -147,7 +147,7 @@ pub(super) fn read_chunk_header(run: Run, bytes: &[u8]) -> Option<ChunkHeader> {
         return None;
     }
     let (raw, _) = RawChunk::read_from_prefix(bytes).ok()?;
-    if raw.generation.get() != run.generation || !holds(0, &raw, raw.crc) {
+    if raw.generation.get() != run.generation || !has_valid_crc(0, &raw, raw.crc) {
         return None;
     }
     if usize::try_from(raw.length.get()).ok()? < CHUNK_HEADER_SIZE {
@@ -172,8 +172,8 @@ pub(super) fn read_frame(sequence: Sequence, bytes: &[u8]) -> Option<(Frame, &[u
     let length = usize::try_from(raw.length.get()).ok()?;
     let (payload, _) = rest.split_at_checked(length)?;
     let size = (size_of::<RawFrame>() + length).next_multiple_of(FRAME_ALIGNMENT);
-    let (_, behind) = bytes.split_at_checked(size)?;
-    let is_whole = holds(sequence.crc_seed(), &raw, raw.crc)
+    let (_, after) = bytes.split_at_checked(size)?;
+    let is_whole = has_valid_crc(sequence.crc_seed(), &raw, raw.crc)
         && raw.payload_crc.get() == crc32c::crc32c(payload);
     if !is_whole {
         return None;
@@ -182,7 +182,7 @@ pub(super) fn read_frame(sequence: Sequence, bytes: &[u8]) -> Option<(Frame, &[u
         incarnation: Incarnation(raw.incarnation.get()),
         entry: entry(&raw)?,
     };
-    Some((frame, payload, behind))
+    Some((frame, payload, after))
 }
 
 fn entry(raw: &RawFrame) -> Option<Entry> {
@@ -201,7 +201,7 @@ fn entry(raw: &RawFrame) -> Option<Entry> {
             epoch,
             has_producers: raw.flags & FLAG_PRODUCERS != 0,
             has_gaps: false,
-            told_watermark: None,
+            replicated_watermark: None,
         }),
         2 => Entry::Truncate {
             segment,
@@ -257,29 +257,29 @@ mod tests {
     }
 
     #[test]
-    fn the_golden_head_is_read_and_every_flipped_bit_refused() {
-        let then = crate::golden::of_earlier_release("journal_head_v1.bin");
-        assert_eq!(read_head(&then), Ok(head()));
-        let used = then[..208].to_vec();
+    fn the_golden_head_is_read_and_every_flipped_bit_rejected() {
+        let golden_bytes = crate::golden::of_earlier_release("journal_head_v1.bin");
+        assert_eq!(read_head(&golden_bytes), Ok(head()));
+        let used = golden_bytes[..208].to_vec();
         assert_eq!(survivors(used, |bytes| read_head(bytes).is_ok()), []);
         for length in 0..208 {
-            assert_eq!(read_head(&then[..length]), Err(NoHead::Invalid));
+            assert_eq!(read_head(&golden_bytes[..length]), Err(HeadError::Invalid));
         }
     }
 
     #[test]
-    fn the_golden_chunk_is_read_and_every_flipped_bit_refused() {
+    fn the_golden_chunk_is_read_and_every_flipped_bit_rejected() {
         let run = Run::of_version_1(1);
-        let then = crate::golden::of_earlier_release("journal_chunk_v1.bin");
+        let golden_bytes = crate::golden::of_earlier_release("journal_chunk_v1.bin");
         let read = |bytes: &[u8]| {
             let header = read_chunk_header(run, bytes)?;
             let mut rest = bytes.get(CHUNK_HEADER_SIZE..header.length.try_into().ok()?)?;
             let mut entries = Vec::new();
             for _ in 0..header.frame_count {
-                let (frame, payload, behind) = read_frame(header.sequence, rest)?;
+                let (frame, payload, after) = read_frame(header.sequence, rest)?;
                 assert_eq!(frame.incarnation, Incarnation(3));
                 entries.push((frame.entry, payload.to_vec()));
-                rest = behind;
+                rest = after;
             }
             rest.is_empty().then_some(entries)
         };
@@ -293,9 +293,9 @@ mod tests {
             epoch,
             has_producers: true,
             has_gaps: false,
-            told_watermark: None,
+            replicated_watermark: None,
         };
-        let cut = Entry::Truncate {
+        let truncate = Entry::Truncate {
             segment: offset(100),
             position: 3_000,
             next: offset(119),
@@ -308,14 +308,14 @@ mod tests {
         let first = offset(119);
         let wanted = vec![
             (Entry::Data(data), b"whole batches".to_vec()),
-            (cut, vec![]),
+            (truncate, vec![]),
             (start, vec![]),
             (Entry::Epoch { epoch, first }, vec![]),
         ];
-        assert_eq!(read(&then), Some(wanted));
+        assert_eq!(read(&golden_bytes), Some(wanted));
         // The padding between frames is not checked.
         let padding = 48 + 64 + 13..48 + 80;
-        let survivors = survivors(then, |bytes| read(bytes).is_some());
-        assert!(survivors.iter().all(|place| padding.contains(place)));
+        let survivors = survivors(golden_bytes, |bytes| read(bytes).is_some());
+        assert!(survivors.iter().all(|byte| padding.contains(byte)));
     }
 }

@@ -8,8 +8,8 @@ use types::{Offset, TimestampMs};
 use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::AppendError;
-use crate::positions::{AppendContext, Appended, Repeated};
-use crate::producers::Judgement;
+use crate::positions::{AppendContext, Appended, Duplicate};
+use crate::producers::SequenceCheck;
 use crate::tail::copy_batch;
 
 impl Log {
@@ -26,19 +26,19 @@ impl Log {
         context: AppendContext,
     ) -> Result<Appended, AppendError> {
         self.admit(batch, context)?;
-        if let Some(repeated) = self.judge(batch, context)? {
-            return Ok(repeated);
+        if let Some(duplicate) = self.check_duplicate(batch, context)? {
+            return Ok(duplicate);
         }
         let (first, next, log_append_time) = self.store(batch, context);
         if batch.producer().is_some() {
             self.shared.recount_producers(&self.core);
         }
-        self.shared.enlist_pending(&self.core, batch.size().0);
+        self.shared.enqueue_pending(&self.core, batch.size().0);
         Ok(Appended {
             first,
             end: next,
             log_append_time,
-            repeated: Repeated::No,
+            duplicate: Duplicate::No,
         })
     }
 
@@ -71,7 +71,7 @@ impl Log {
 
     /// Checks an idempotent producer's sequence. Returns the original result if the batch is a
     /// duplicate.
-    fn judge(
+    fn check_duplicate(
         &self,
         batch: &CheckedBatch<'_>,
         context: AppendContext,
@@ -80,15 +80,15 @@ impl Log {
             return Ok(None);
         };
         let state = self.core.state.borrow();
-        if state.needs_past() {
+        if state.needs_load() {
             return Err(AppendError::Busy);
         }
         if state.lacks_producers() {
             return Err(AppendError::Repairing);
         }
         let (count, first) = (batch.offset_count(), context.first_sequence);
-        let judgement = state.producers.check(&producer, count, first)?;
-        let Judgement::Repeat(known) = judgement else {
+        let checked = state.producers.check(&producer, count, first)?;
+        let SequenceCheck::Duplicate(known) = checked else {
             return Ok(None);
         };
         let stamps = state.config.timestamp_type == TimestampType::LogAppendTime;
@@ -96,7 +96,7 @@ impl Log {
             first: known.first,
             end: known.next,
             log_append_time: stamps.then_some(known.timestamp),
-            repeated: Repeated::Yes,
+            duplicate: Duplicate::Yes,
         }))
     }
 

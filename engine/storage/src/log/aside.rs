@@ -25,7 +25,7 @@ impl Log {
             let state = self.core.state.borrow();
             (state.start, state.end)
         };
-        let directory = self.create_aside().await?;
+        let directory = self.create_removed_dir().await?;
         let mut next = from.max(start);
         while next < end {
             let limits = ReadLimits {
@@ -42,8 +42,8 @@ impl Log {
                         .missing
                         .get(&segment)
                         .map(|it| it.next);
-                    next = match missing.filter(|&behind| behind > next) {
-                        Some(behind) => behind,
+                    next = match missing.filter(|&after| after > next) {
+                        Some(after) => after,
                         None => self.copy_damaged(segment, position, &directory).await?,
                     };
                     continue;
@@ -64,15 +64,15 @@ impl Log {
     }
 
     /// Creates the directory for the copies, durably.
-    pub(crate) async fn create_aside(&self) -> Result<PathBuf, Error> {
+    pub(crate) async fn create_removed_dir(&self) -> Result<PathBuf, Error> {
         let truncations = self.core.state.borrow().truncations;
         let name = format!("{}.{truncations}", self.core.id.directory_name());
         let directory = self.shared.layout.removed().join(name);
         let created = runtime::create_dir_all(&directory).await;
         created.map_err(Error::io("creation", &directory))?;
-        for made in directory.ancestors().skip(1).take(2) {
-            let synced = runtime::sync_dir(made).await;
-            synced.map_err(Error::io("sync", made))?;
+        for created_in in directory.ancestors().skip(1).take(2) {
+            let synced = runtime::sync_dir(created_in).await;
+            synced.map_err(Error::io("sync", created_in))?;
         }
         Ok(directory)
     }

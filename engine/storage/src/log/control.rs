@@ -19,7 +19,7 @@ impl Log {
             self.wait_until_open().await?;
             let latest = {
                 let state = &mut *self.core.state.borrow_mut();
-                state.epochs.note(epoch, state.end);
+                state.epochs.record(epoch, state.end);
                 state.epochs.latest()
             };
             let is_latest_durable = || self.core.state.borrow().durable_epoch == latest.0;
@@ -27,7 +27,7 @@ impl Log {
                 return Ok(());
             }
             let (epoch, first) = latest;
-            self.place(Entry::Epoch { epoch, first }).await?;
+            self.commit_entry(Entry::Epoch { epoch, first }).await?;
             let state = &mut *self.core.state.borrow_mut();
             if state.epochs.latest() == latest {
                 state.durable_epoch = epoch;
@@ -41,7 +41,7 @@ impl Log {
     /// This does not wait, but the entry is journaled before any batch that is copied later. A
     /// known or inconsistent epoch is ignored, so a follower can call this for every fetch
     /// response.
-    pub fn note_epoch(&self, epoch: LeaderEpoch, start: Offset) {
+    pub fn assign_epoch(&self, epoch: LeaderEpoch, start: Offset) {
         let is_new = {
             let state = &mut *self.core.state.borrow_mut();
             // Records after `start` belong to another epoch, unless they were deleted.
@@ -49,12 +49,12 @@ impl Log {
             let is_new =
                 epoch > state.epochs.latest().0 && is_reached && state.appends == Appends::Open;
             if is_new {
-                state.epochs.note(epoch, start);
+                state.epochs.record(epoch, start);
             }
             is_new
         };
         if is_new {
-            self.tell(Entry::Epoch {
+            self.submit_entry(Entry::Epoch {
                 epoch,
                 first: start,
             });
@@ -65,9 +65,9 @@ impl Log {
     /// applies to.
     ///
     /// This does not wait, but the entry is journaled before any batch that is copied later.
-    pub fn note_tombstones_removed(&self, removed: Offset) {
+    pub fn set_tombstones_removed(&self, removed: Offset) {
         if removed > self.tombstones_removed() {
-            self.tell(Entry::Tombstones { removed });
+            self.submit_entry(Entry::Tombstones { removed });
         }
     }
 
@@ -75,27 +75,27 @@ impl Log {
     ///
     /// Otherwise the journal would not list the log until its first batch or the next start, and
     /// there would be no record of which data directory it was created in.
-    pub fn make_known(&self) {
-        self.tell(Entry::Start {
+    pub fn register_in_journal(&self) {
+        self.submit_entry(Entry::Start {
             segment: Offset::ZERO,
             first: Offset::ZERO,
         });
     }
 
     /// Puts an entry into the next round and waits until it is synced.
-    pub(super) async fn place(&self, entry: Entry) -> Result<(), Offline> {
+    pub(super) async fn commit_entry(&self, entry: Entry) -> Result<(), Offline> {
         self.check_open()?;
-        match self.enlist(entry).await {
+        match self.enqueue(entry).await {
             Ok(()) => Ok(()),
             Err(_) => Err(self.core.check_online().err().unwrap_or(Offline::Closed)),
         }
     }
 
     /// Puts an entry into the next round without waiting for it.
-    fn tell(&self, entry: Entry) {
+    fn submit_entry(&self, entry: Entry) {
         // The entry is dropped if there will be no further round.
         if self.check_open().is_ok() {
-            let _nobody_waits = self.enlist(entry);
+            let _synced = self.enqueue(entry);
         }
     }
 
@@ -109,7 +109,7 @@ impl Log {
     }
 
     /// Puts an entry into the next round. The receiver completes when the entry is synced.
-    fn enlist(&self, entry: Entry) -> Receiver<()> {
-        self.shared.enlist_entry(&self.core, entry)
+    fn enqueue(&self, entry: Entry) -> Receiver<()> {
+        self.shared.enqueue_entry(&self.core, entry)
     }
 }

@@ -14,7 +14,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::extend::NewBatch;
 use super::handle::Log;
 use crate::error::{CopyError, Offline};
-use crate::log_core::Past;
+use crate::log_core::LoadState;
 use crate::mutants::{self, Mutant};
 use crate::tail::copy_batch;
 
@@ -51,7 +51,7 @@ impl Log {
             self.shared.recount_producers(&self.core);
         }
         self.shared
-            .enlist_pending(&self.core, ByteCount::of(bytes).0);
+            .enqueue_pending(&self.core, ByteCount::of(bytes).0);
         Ok(self.core.state.borrow().end)
     }
 
@@ -62,12 +62,13 @@ impl Log {
         // An older epoch can only be validated against the earlier epochs, which requires loading
         // the log.
         let is_older = first_epoch.is_some_and(|epoch| epoch < Some(state.epochs.latest().0));
-        if is_older && state.past == Past::Unread {
-            state.past = Past::Wanted;
+        if is_older && state.load_state == LoadState::Unloaded {
+            state.load_state = LoadState::Requested;
         }
-        let lacks_past = state.past == Past::Wanted || (has_producers && state.needs_past());
+        let needs_load_first =
+            state.load_state == LoadState::Requested || (has_producers && state.needs_load());
         let sizes = batches.iter().map(|batch| ByteCount::of(batch.bytes()).0);
-        if lacks_past || !self.may_extend(state, sizes) {
+        if needs_load_first || !self.may_extend(state, sizes) {
             return Err(CopyError::Busy);
         }
         Ok(())

@@ -11,15 +11,15 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::Error;
-use crate::failure::is_dispensable;
+use crate::fs_util::{remove_if_there, sync_if_there};
+use crate::health::is_dispensable;
 use crate::index::IndexTail;
 use crate::journal::Entry;
 use crate::layout::{index_name, segment_name};
 use crate::load::load;
-use crate::log_core::{Appends, LogState, Place};
+use crate::log_core::{Appends, LogState, SegmentPosition};
 use crate::mutants::{self, Mutant};
-use crate::names::{remove_if_there, sync_if_there};
-use crate::segment::take_over_direct;
+use crate::segment::complete_direct_write;
 use crate::snapshot;
 
 /// If the disk is full and the journal has not synced an entry after this long, the journal itself
@@ -35,11 +35,11 @@ impl Log {
     /// unless the journal is stuck on a full disk.
     pub async fn delete_prefix(&self, to: Offset) -> Result<Offset, Error> {
         load(&self.shared, &self.core).await?;
-        let reshaping = self.core.reshaping.acquire(1).await;
+        let segments_lock = self.core.segments_lock.acquire(1).await;
         if is_emptied(&self.core.state.borrow(), to) {
             self.roll_if_emptied(to).await?;
         }
-        self.keep_producers(to).await?;
+        self.sync_producer_state(to).await?;
         // The start offset must not move during a truncation.
         self.wait_until_open().await?;
         let (segment, first, is_durable) = {
@@ -53,7 +53,9 @@ impl Log {
             };
             let is_durable = first == known && segment == state.first_segment;
             state.start = first;
-            state.told_watermark = state.told_watermark.map(|told| told.max(first));
+            state.replicated_watermark = state
+                .replicated_watermark
+                .map(|watermark| watermark.max(first));
             state.first_segment = segment;
             (segment, first, is_durable)
         };
@@ -62,7 +64,7 @@ impl Log {
         if !is_durable {
             self.commit_start(segment, first).await?;
         }
-        drop(reshaping);
+        drop(segments_lock);
         Ok(self.positions().start)
     }
 
@@ -74,18 +76,18 @@ impl Log {
         // Exclude concurrent writes to the segment.
         let _io = self.core.io.acquire(1).await;
         self.core.check_online()?;
-        take_over_direct(&self.shared, &self.core);
+        complete_direct_write(&self.shared, &self.core);
         let state = &mut *self.core.state.borrow_mut();
         let is_open = state.appends == Appends::Open;
         if is_open && is_emptied(state, to) && state.direct.written.is_none() {
-            roll_at_placed(state);
+            roll_at_staged(state);
         }
         Ok(())
     }
 
     /// Makes the producer state durable before the segments that it would be rebuilt from are
     /// deleted. A full disk may prevent this.
-    async fn keep_producers(&self, to: Offset) -> Result<(), Error> {
+    async fn sync_producer_state(&self, to: Offset) -> Result<(), Error> {
         let segment = {
             let state = self.core.state.borrow();
             let segment = first_kept(&state, to.min(state.durable).max(state.start));
@@ -97,8 +99,8 @@ impl Log {
         // This also writes a snapshot.
         self.close_segments_below(segment).await?;
         let directory = self.shared.layout.log(&self.core.id);
-        for turn in 0..2 {
-            let path = directory.join(snapshot::file_name(turn));
+        for slot in 0..2 {
+            let path = directory.join(snapshot::file_name(slot));
             let synced = async {
                 let file = File::open(&path, OpenMode::Existing).await?;
                 file.sync_data().await?;
@@ -116,21 +118,21 @@ impl Log {
     }
 
     async fn commit_start(&self, segment: Offset, first: Offset) -> Result<(), Error> {
-        let mut placed = pin!(self.place(Entry::Start { segment, first }));
+        let mut committed = pin!(self.commit_entry(Entry::Start { segment, first }));
         let stuck = async {
             self.shared.space.until_full().await;
             runtime::sleep(JOURNAL_WAIT_MAX).await;
         };
-        match race(placed.as_mut(), stuck).await {
-            Either::Left(placed) => {
-                placed?;
+        match race(committed.as_mut(), stuck).await {
+            Either::Left(committed) => {
+                committed?;
                 self.remove_below(segment, first).await
             }
             Either::Right(()) => {
                 // The journal needs a checkpoint, and the checkpoint needs the space of these files. After a
                 // crash before the entry is synced, the next start reports them as missing.
                 self.remove_below(segment, first).await?;
-                Ok(placed.await?)
+                Ok(committed.await?)
             }
         }
     }
@@ -149,7 +151,7 @@ impl Log {
         if is_unwritten {
             let io = self.core.io.acquire(1).await;
             self.core.check_online()?;
-            take_over_direct(&self.shared, &self.core);
+            complete_direct_write(&self.shared, &self.core);
             self.skip_unwritten_below(segment);
             drop(io);
             self.remove_closed_below(segment).await?;
@@ -166,7 +168,7 @@ impl Log {
                 return;
             }
             state.closed.insert(old.segment, old.position);
-            state.written_at = Place {
+            state.written_at = SegmentPosition {
                 segment,
                 position: 0,
             };
@@ -179,7 +181,7 @@ impl Log {
         };
         self.shared.release_tail(released);
         // The log's snapshots now refer to deleted segments, so a new one is due.
-        self.shared.enlist_write_out(&self.core);
+        self.shared.enqueue_write_out(&self.core);
     }
 
     async fn remove_closed_below(&self, segment: Offset) -> Result<(), Error> {
@@ -189,10 +191,8 @@ impl Log {
             let gone = std::mem::replace(&mut state.closed, kept);
             state.verified = state.verified.split_off(&segment);
             state.missing = state.missing.split_off(&segment);
-            state.given_up = state.given_up.split_off(&segment);
-            state
-                .cursors
-                .retain(|cursor| cursor.place.segment >= segment);
+            state.loss_accepted = state.loss_accepted.split_off(&segment);
+            state.cursors.retain(|cursor| cursor.at.segment >= segment);
             gone
         };
         let (shared, incarnation) = (&self.shared, self.core.id.incarnation);
@@ -207,7 +207,7 @@ impl Log {
             }
             // Evict only after the removal. Otherwise a reader could reopen the file, and its
             // descriptor would pin the space.
-            shared.files.forget(incarnation, Some(segment));
+            shared.files.evict(incarnation, Some(segment));
             shared.indexes.remove(incarnation, segment);
         }
         if gone.is_empty() {
@@ -222,37 +222,37 @@ impl Log {
 /// being appended to.
 pub(super) fn is_emptied(state: &LogState, to: Offset) -> bool {
     to.max(state.start) >= state.durable
-        && state.durable == state.placed
-        && next_place(state).position > 0
+        && state.durable == state.staged
+        && first_unstaged(state).position > 0
         && !mutants::is_on(Mutant::EmptiedSegmentKept)
 }
 
 /// Returns the position of the first batch that is not staged yet.
-fn next_place(state: &LogState) -> Place {
-    let next = state.tail.from(state.placed).next();
-    next.map_or(state.active.place, |batch| Place {
+fn first_unstaged(state: &LogState) -> SegmentPosition {
+    let next = state.tail.from(state.staged).next();
+    next.map_or(state.active.at, |batch| SegmentPosition {
         segment: batch.segment,
         position: batch.position,
     })
 }
 
 /// Ends the segment at `staged`, and moves its later batches to a new segment.
-fn roll_at_placed(state: &mut LogState) {
-    let (old, segment) = (next_place(state), state.placed);
+fn roll_at_staged(state: &mut LogState) {
+    let (old, segment) = (first_unstaged(state), state.staged);
     state.tail.move_to_segment(segment);
     let mut index = IndexTail::default();
     let moved = state.tail.from(segment);
     for batch in moved.take_while(|batch| batch.segment == segment) {
-        index.note(&batch.indexed(), state.config.index_interval.0);
+        index.record(&batch.indexed(), state.config.index_interval.0);
     }
     state.indexes.insert(segment, index);
     if let Some(index) = state.indexes.get_mut(&old.segment) {
         index.pending.retain(|entry| entry.position < old.position);
     }
-    if state.active.place.segment == old.segment {
-        let position = state.active.place.position - old.position;
-        state.active.place = Place { segment, position };
-        state.active.began = None;
+    if state.active.at.segment == old.segment {
+        let position = state.active.at.position - old.position;
+        state.active.at = SegmentPosition { segment, position };
+        state.active.roll_base = None;
         state.active.is_damaged = false;
     }
     state.snapshots.expire();
@@ -262,8 +262,8 @@ fn roll_at_placed(state: &mut LogState) {
 pub(super) fn first_kept(state: &LogState, first: Offset) -> Offset {
     let closed = state.closed.range(..=first).next_back().map(|it| *it.0);
     let open = state.indexes.range(..=first).next_back().map(|it| *it.0);
-    let holding = closed.max(open);
-    holding.map_or(state.first_segment, |base| base.max(state.first_segment))
+    let containing = closed.max(open);
+    containing.map_or(state.first_segment, |base| base.max(state.first_segment))
 }
 
 #[cfg(test)]
@@ -271,18 +271,18 @@ mod tests {
     use std::rc::Rc;
 
     use record::{Batch, BatchBuilder, Compression, NewRecord, check_stored};
-    use runtime::LongWork;
+    use runtime::BlockingWork;
     use types::{
         Incarnation, LeaderEpoch, PartitionIndex, ShardId, TimestampMs, TopicId, TopicPartition,
     };
 
     use super::*;
-    use crate::log_core::RESHAPING_MAX;
+    use crate::log_core::EXCLUSIVE_PERMITS;
     use crate::{AppendContext, Layout, LogConfig, LogId, ShardStore, StoreOptions};
 
     async fn open(layout: &Layout) -> ShardStore {
         let (shard, options) = (ShardId(0), StoreOptions::default());
-        let store = ShardStore::open(layout, shard, options, Vec::new(), LongWork::new());
+        let store = ShardStore::open(layout, shard, options, Vec::new(), BlockingWork::new());
         store.await.unwrap()
     }
 
@@ -320,27 +320,27 @@ mod tests {
         log
     }
 
-    runtime::both_arms!(
-        a_deletion_and_a_truncation_that_waited_for_compaction_take_turns,
+    runtime::both_backends!(
+        a_deletion_and_a_truncation_that_waited_for_compaction_are_serialized,
         |dir| async move {
             let store = open(&Layout::new(dir, 1)).await;
             let log = filled(&store, 20).await;
-            let compaction = log.core.reshaping.acquire(RESHAPING_MAX).await;
-            let mut cutting = std::pin::pin!(log.truncate(Offset::new(5).unwrap()));
+            let compaction = log.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+            let mut truncating = std::pin::pin!(log.truncate(Offset::new(5).unwrap()));
             let mut deleting = std::pin::pin!(log.delete_prefix(Offset::new(15).unwrap()));
             let mut context = std::task::Context::from_waker(std::task::Waker::noop());
             // Both wait for the compaction. After it, the truncation is first to reach the journal.
             let mut step = || {
-                assert!(cutting.as_mut().poll(&mut context).is_pending());
+                assert!(truncating.as_mut().poll(&mut context).is_pending());
                 assert!(deleting.as_mut().poll(&mut context).is_pending());
             };
             step();
             drop(compaction);
             step();
-            cutting.await.unwrap();
+            truncating.await.unwrap();
             deleting.await.unwrap();
             // This is the state that a restart would recover.
-            let end = log.core.state.borrow().placed_end;
+            let end = log.core.state.borrow().staged_end;
             assert_eq!(
                 (end.start, end.next),
                 (Offset::new(5).unwrap(), Offset::new(5).unwrap())

@@ -12,7 +12,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 use super::handle::Log;
 use crate::index::IndexTail;
 use crate::journal::journalled_size_max;
-use crate::log_core::{Appends, Began, LogState, Place};
+use crate::log_core::{Appends, LogState, RollBase, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;
 use crate::tail::TailBatch;
@@ -48,12 +48,12 @@ impl Log {
             }
         }
         if has_direct {
-            state.direct.wants_room = !self.shared.has_direct_room();
+            state.direct.needs_memory = !self.shared.has_direct_memory();
         }
-        let lacks_room =
-            (has_direct && state.direct.wants_room) || (has_journalled && !self.shared.has_room());
+        let lacks_memory = (has_direct && state.direct.needs_memory)
+            || (has_journalled && !self.shared.has_tail_memory());
         let may_write = state.is_accessible && state.appends == Appends::Open;
-        may_write && !state.needs_beginning() && !lacks_room
+        may_write && !state.needs_roll_base() && !lacks_memory
     }
 
     /// Returns whether a batch of this size must be written directly to its segment.
@@ -66,11 +66,11 @@ impl Log {
         let size = ByteCount::of(&new.bytes).0;
         let state = &mut *self.core.state.borrow_mut();
         roll_if_due(state, size, new.max_timestamp, now);
-        let place = state.active.place;
+        let at = state.active.at;
         let stored = TailBatch {
             bytes: new.bytes,
-            segment: place.segment,
-            position: place.position,
+            segment: at.segment,
+            position: at.position,
             first: new.first,
             next: new.next,
             epoch: new.epoch,
@@ -84,7 +84,7 @@ impl Log {
         };
         let interval = state.config.index_interval.0.max(1);
         let index = state.indexes.entry(stored.segment).or_default();
-        index.note(&stored.indexed(), interval);
+        index.record(&stored.indexed(), interval);
         state.snapshots.distance += size;
         state.epochs.append(new.epoch, new.first, state.end);
         // An empty epoch that an older one has replaced may be started again.
@@ -92,21 +92,21 @@ impl Log {
         if let Some(producer) = new.producer {
             let batch = ProducerBatch::of(&producer, new.first, new.next, new.max_timestamp);
             state.has_producers = true;
-            if let Some(high_watermark) = state.told_watermark {
+            if let Some(high_watermark) = state.replicated_watermark {
                 let displaced = &mut state.displaced;
-                displaced.note(&state.producers, &producer, new.next, high_watermark);
+                displaced.record(&state.producers, &producer, new.next, high_watermark);
             }
-            state.producers.note(&producer, batch, now);
+            state.producers.record(&producer, batch, now);
             let oldest = before(now, self.shared.options.producer_expiry);
             state.producers.expire(oldest);
         }
-        state.active.place.position += size;
+        state.active.at.position += size;
         state.end = new.next;
-        let room = stored.room();
+        let footprint = stored.footprint();
         state.tail.push(stored);
         state.check();
-        let listed = std::mem::replace(&mut state.listed.oldest, true);
-        self.shared.charge_tail(&self.core, room, listed);
+        let queued = std::mem::replace(&mut state.queued.oldest, true);
+        self.shared.charge_tail(&self.core, footprint, queued);
     }
 }
 
@@ -121,10 +121,10 @@ fn before(now: TimestampMs, age: Duration) -> TimestampMs {
 /// The age is the difference between the timestamps of the segment's first batch and this one,
 /// regardless of the wall clock. See Kafka's `LogSegment.shouldRoll` and `timeWaitedForRoll`.
 fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: TimestampMs) {
-    let position = state.active.place.position;
-    let age_ms = match state.active.began {
-        Some(Began::Timestamp(first)) => newest.0.saturating_sub(first.0),
-        Some(Began::Clock(first)) => now.0.saturating_sub(first.0),
+    let position = state.active.at.position;
+    let age_ms = match state.active.roll_base {
+        Some(RollBase::Timestamp(first)) => newest.0.saturating_sub(first.0),
+        Some(RollBase::Clock(first)) => now.0.saturating_sub(first.0),
         None => 0,
     };
     let is_old = u128::try_from(age_ms).is_ok_and(|age| age > age_max_ms(state));
@@ -132,12 +132,12 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
     // Deleted records leave the disk only with their segment. Replicas roll at different offsets,
     // so a segment can be partly deleted here even if the leader deleted a whole one.
     let has_deleted =
-        state.start > state.active.place.segment && !mutants::is_on(Mutant::EmptiedSegmentKept);
+        state.start > state.active.at.segment && !mutants::is_on(Mutant::EmptiedSegmentKept);
     if position > 0 && (is_old || is_large || has_deleted || state.active.is_damaged) {
         roll(state);
     }
-    if state.active.place.position == 0 {
-        state.active.began = Some(Began::with(newest, now));
+    if state.active.at.position == 0 {
+        state.active.roll_base = Some(RollBase::with(newest, now));
         state.active.is_damaged = false;
     }
 }
@@ -145,7 +145,7 @@ fn roll_if_due(state: &mut LogState, size: u64, newest: TimestampMs, now: Timest
 /// Returns whether the active segment of a compacted log is old by the wall clock. Its records
 /// cannot be compacted until it is rolled.
 pub(super) fn is_old(state: &LogState, now: TimestampMs) -> bool {
-    let Some(Began::Timestamp(first) | Began::Clock(first)) = state.active.began else {
+    let Some(RollBase::Timestamp(first) | RollBase::Clock(first)) = state.active.roll_base else {
         return false;
     };
     let age_ms = now.0.saturating_sub(first.0);
@@ -160,8 +160,8 @@ fn age_max_ms(state: &LogState) -> u128 {
     let age_max = state.config.segment_age_max;
     let age_max = lag_max.map_or(age_max, |lag_max| age_max.min(lag_max));
     let jitter_max = state.config.segment_jitter_max.min(age_max);
-    let log = crc32c::crc32c(&state.placed_end.incarnation.0.to_le_bytes());
-    let segment = state.active.place.segment.get();
+    let log = crc32c::crc32c(&state.staged_end.incarnation.0.to_le_bytes());
+    let segment = state.active.at.segment.get();
     let part = crc32c::crc32c_append(log, &segment.to_le_bytes());
     age_max.as_millis() - ((jitter_max.as_millis() * u128::from(part)) >> u32::BITS)
 }
@@ -169,8 +169,8 @@ fn age_max_ms(state: &LogState) -> u128 {
 /// Starts a new segment at the log end offset.
 pub(super) fn roll(state: &mut LogState) {
     let segment = state.end;
-    assert!(segment > state.active.place.segment);
-    state.active.place = Place {
+    assert!(segment > state.active.at.segment);
+    state.active.at = SegmentPosition {
         segment,
         position: 0,
     };

@@ -1,7 +1,8 @@
 //! The [`Log`] handle, with its accessors and wait functions.
 
 use std::fmt;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use runtime::Watch;
@@ -9,15 +10,16 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use crate::config::LogConfig;
 use crate::epochs::EpochEnd;
-use crate::error::{Offline, ReadError};
+use crate::error::{Error, Offline, ReadError};
 use crate::fault::{FaultKind, LogFault};
+use crate::fs_util::remove_if_there;
 use crate::health::{self, check_access};
 use crate::load::load;
-use crate::log_core::{Appends, LogCore, LogState, Past};
+use crate::log_core::{Appends, LoadState, LogCore, LogState};
 use crate::log_id::LogId;
-use crate::positions::{Positions, Progress};
+use crate::positions::{Positions, Progress, Watermark};
 use crate::producers::ActiveProducer;
-use crate::segment::find_beginning;
+use crate::segment::load_roll_base;
 use crate::shared::Shared;
 
 /// One incarnation of a partition's log, owned by its shard.
@@ -68,7 +70,7 @@ impl Log {
 
     /// Returns the log's current fault, if it has one.
     pub fn fault(&self) -> Option<LogFault> {
-        let of_log = health::told(&self.core);
+        let of_log = health::current_fault(&self.core);
         of_log.or_else(|| match self.check_online() {
             Err(Offline::Failed) => Some(match self.shared.offline_reason() {
                 Some(reason) => LogFault {
@@ -89,8 +91,8 @@ impl Log {
     }
 
     /// Records a read error as the log's fault, and returns it.
-    pub(crate) fn noted(&self, error: ReadError) -> ReadError {
-        health::note_read(&self.shared, &self.core, &error);
+    pub(crate) fn record_error(&self, error: ReadError) -> ReadError {
+        health::record_read_error(&self.shared, &self.core, &error);
         error
     }
 
@@ -139,17 +141,17 @@ impl Log {
     }
 
     /// Waits until an append that failed as busy can be retried. Fails if the log is offline.
-    pub async fn room(&self) -> Result<(), Offline> {
+    pub async fn until_writable(&self) -> Result<(), Offline> {
         loop {
-            let changed = self.shared.room.changed();
+            let changed = self.shared.unblocked.changed();
             check_access(&self.shared, &self.core).await?;
-            if self.core.state.borrow().needs_beginning() {
-                find_beginning(&self.shared, &self.core).await;
+            if self.core.state.borrow().needs_roll_base() {
+                load_roll_base(&self.shared, &self.core).await;
                 // Return without loading, because not every append needs it. The retry fails as
                 // busy again if it does.
                 return Ok(());
             }
-            if self.core.state.borrow().needs_past() {
+            if self.core.state.borrow().needs_load() {
                 match load(&self.shared, &self.core).await {
                     Ok(()) => {}
                     Err(ReadError::Offline(why)) => return Err(why),
@@ -157,12 +159,12 @@ impl Log {
                         // Without its producer state the log cannot detect duplicates, so this
                         // append fails. The log stays online, because its journaled records must
                         // still reach the segments.
-                        self.noted(error);
+                        self.record_error(error);
                         return Err(Offline::Failed);
                     }
                 }
             }
-            if self.has_room_now() {
+            if self.is_writable() {
                 return Ok(());
             }
             changed.await;
@@ -172,18 +174,18 @@ impl Log {
     /// Loads the log, unless it is already loaded.
     pub(super) async fn load(&self) -> Result<(), ReadError> {
         let loaded = load(&self.shared, &self.core).await;
-        loaded.map_err(|error| self.noted(error))
+        loaded.map_err(|error| self.record_error(error))
     }
 
-    fn has_room_now(&self) -> bool {
+    fn is_writable(&self) -> bool {
         let state = &mut *self.core.state.borrow_mut();
-        let has_room = self.shared.has_room()
-            && (!state.direct.wants_room || self.shared.has_direct_room())
+        let can_append = self.shared.has_tail_memory()
+            && (!state.direct.needs_memory || self.shared.has_direct_memory())
             && state.appends == Appends::Open;
-        if has_room {
-            state.direct.wants_room = false;
+        if can_append {
+            state.direct.needs_memory = false;
         }
-        has_room
+        can_append
     }
 
     /// Returns the latest leader epoch: that of the last record, or a later one that started at the
@@ -229,7 +231,7 @@ impl Log {
     pub fn tombstones_removed(&self) -> Offset {
         let state = self.core.state.borrow();
         let before = state.tombstones_before_commit;
-        before.unwrap_or(state.placed_end.tombstones_removed)
+        before.unwrap_or(state.staged_end.tombstones_removed)
     }
 
     /// Returns the largest epoch at or below `epoch` with its end offset, or `None` if there is
@@ -255,7 +257,8 @@ impl Log {
         let state = self.core.state.borrow();
         // The epochs that are not loaded yet all precede the first known one.
         let first = state.epochs.iter().next().map(|(first, _)| first);
-        let is_known = state.past == Past::Loaded || first.is_some_and(|first| first <= epoch);
+        let is_known =
+            state.load_state == LoadState::Loaded || first.is_some_and(|first| first <= epoch);
         is_known.then(|| epoch_end(&state, epoch).ok())?
     }
 
@@ -281,4 +284,77 @@ fn epoch_end(state: &LogState, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, R
     // With a wrong end offset, a follower would keep divergent records or truncate committed ones.
     let hole = found.and_then(|found| state.hole_before(found.end));
     hole.map_or(Ok(found), |hole| Err(hole.error()))
+}
+
+impl Log {
+    /// Selects what advances the high watermark. A new log has [`Watermark::Local`]. The choice
+    /// survives a restart if the log has been journaled since.
+    ///
+    /// Switching to [`Watermark::Replicated`] keeps the current value. Switching to
+    /// [`Watermark::Local`] moves it to [`crate::Positions::acknowledged`].
+    pub fn set_watermark(&self, watermark: Watermark) {
+        let moved = {
+            let state = &mut *self.core.state.borrow_mut();
+            state.replicated_watermark = match watermark {
+                Watermark::Local => None,
+                Watermark::Replicated => Some(state.high_watermark()),
+            };
+            state.check();
+            state.progress()
+        };
+        self.core.publish(moved);
+    }
+
+    /// Advances the high watermark to `to`, but not beyond the log end offset. It is persisted with
+    /// the log's next frame and with the next head.
+    ///
+    /// This never lowers the high watermark, and has no effect with [`Watermark::Local`].
+    pub fn advance_high_watermark(&self, to: Offset) {
+        let moved = {
+            let state = &mut *self.core.state.borrow_mut();
+            let to = to.min(state.end);
+            state.replicated_watermark = state.replicated_watermark.map(|current| current.max(to));
+            state.progress()
+        };
+        self.core.publish(moved);
+    }
+}
+
+/// The largest `state` file that release 0.1.0 wrote.
+const STATE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
+
+impl Log {
+    fn state_path(&self) -> PathBuf {
+        self.shared.layout.log(&self.core.id).join("state")
+    }
+
+    /// Returns the content of the `state` file, which release 0.1.0 stored in place of the prefix
+    /// of a coordinator's log.
+    ///
+    /// The content is opaque to this crate. Fails if the log is offline, because it is then unknown
+    /// whether the file exists.
+    pub async fn legacy_state(&self) -> Result<Option<Vec<u8>>, Error> {
+        self.core.check_online()?;
+        let path = self.state_path();
+        match runtime::read_file(&path, STATE_SIZE_MAX).await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::io("read", path)(error)),
+        }
+    }
+
+    /// Durably removes the `state` file, once the log is complete without it. After an error, the
+    /// file may still exist at the next start.
+    pub async fn remove_legacy_state(&self) -> Result<(), Error> {
+        self.core.check_online()?;
+        let path = self.state_path();
+        let directory = self.shared.layout.log(&self.core.id);
+        let remove = async || {
+            remove_if_there(&path).await?;
+            runtime::sync_dir(&directory).await
+        };
+        // On some file systems, a removal needs space before it frees any.
+        let removed = self.shared.space.try_with_reserve(remove).await;
+        removed.map_err(Error::io("removal", path))
+    }
 }

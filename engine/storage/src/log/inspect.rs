@@ -6,11 +6,11 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::ReadError;
-use crate::fault::Holds;
+use crate::fault::FaultLifetime;
+use crate::fs_util::list_if_there;
 use crate::health;
 use crate::layout::segment_of;
-use crate::log_core::RESHAPING_MAX;
-use crate::names::list_if_there;
+use crate::log_core::EXCLUSIVE_PERMITS;
 use crate::segment::{restore_closed, restore_written};
 
 impl Log {
@@ -22,7 +22,7 @@ impl Log {
     pub async fn inspect_files(&self) -> Result<usize, ReadError> {
         self.load().await?;
         let inspected = self.inspect().await;
-        inspected.map_err(|error| self.noted(error))
+        inspected.map_err(|error| self.record_error(error))
     }
 
     /// Returns whether the last read of the log's files failed, for example because a file was
@@ -31,16 +31,16 @@ impl Log {
         let fault = self.core.fault.borrow();
         fault
             .as_ref()
-            .is_some_and(|it| it.holds == Holds::UntilRead)
+            .is_some_and(|it| it.lifetime == FaultLifetime::UntilRead)
     }
 
     async fn inspect(&self) -> Result<usize, ReadError> {
         let (shared, core) = (&self.shared, &self.core);
         let known: Vec<(Offset, u64)> = {
             let state = core.state.borrow();
-            let written = Some(state.written_at).filter(|place| place.position > 0);
+            let written = Some(state.written_at).filter(|at| at.position > 0);
             let closed = state.closed.iter().map(|(&base, &length)| (base, length));
-            let written = written.map(|place| (place.segment, place.position));
+            let written = written.map(|at| (at.segment, at.position));
             closed.chain(written).collect()
         };
         if known.is_empty() {
@@ -57,17 +57,17 @@ impl Log {
             return Ok(known.len());
         }
         // The log itself may have deleted or replaced them meanwhile, so each is checked again.
-        let reshaping = core.reshaping.acquire(RESHAPING_MAX).await;
+        let segments_lock = core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
         core.check_online()?;
         let restored = restore_closed(shared, core, &suspects).await;
-        drop(reshaping);
+        drop(segments_lock);
         if suspects.contains(&core.state.borrow().written_at.segment) {
             let _io = core.io.acquire(1).await;
             core.check_online()?;
             restore_written(shared, core).await?;
         }
         restored?;
-        health::note_success(core);
+        health::clear_read_fault(core);
         Ok(known.len())
     }
 }

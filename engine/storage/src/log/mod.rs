@@ -9,24 +9,21 @@
 
 mod append;
 mod aside;
-mod begin;
 mod control;
 mod copy;
 mod delete;
 mod extend;
+mod guards;
 mod handle;
-mod hold;
 mod inspect;
-mod pause;
 mod read;
+mod reset;
 mod retention;
 mod rewind;
-mod state;
 mod time;
 mod truncate;
-mod watermark;
 
+pub use guards::CompactionPause;
 pub use handle::Log;
-pub use pause::CompactionPause;
 pub use read::{ReadLimits, ReadResult};
 pub use time::TimestampOffset;

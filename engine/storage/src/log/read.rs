@@ -120,8 +120,8 @@ impl Log {
         loop {
             self.core.check_online()?;
             // After a truncation, the log no longer continues the batches that were already read.
-            let is_cut = self.truncations() != truncations && !result.chunks.is_empty();
-            if next >= limits.until || is_cut {
+            let is_truncated = self.truncations() != truncations && !result.chunks.is_empty();
+            if next >= limits.until || is_truncated {
                 return Ok(result);
             }
             if self.is_in_tail(next) {
@@ -160,12 +160,12 @@ impl Log {
             match read {
                 Ok(RangeRead::Batches(chunk, end) | RangeRead::Checked(chunk, end)) => {
                     assert!(end > next);
-                    health::note_success(&self.core);
+                    health::clear_read_fault(&self.core);
 
                     result.push(chunk, end, is_checked);
                     next = end;
                 }
-                Ok(RangeRead::GoOn(end)) => {
+                Ok(RangeRead::Continue(end)) => {
                     assert!(end > next);
                     next = end;
                 }
@@ -180,7 +180,7 @@ impl Log {
                     // The segment may have been deleted or truncated meanwhile.
                     self.check_range(from)?;
                     if self.truncations() == truncations {
-                        return Err(self.noted(error));
+                        return Err(self.record_error(error));
                     }
                     (next, truncations) = (from, self.truncations());
                 }

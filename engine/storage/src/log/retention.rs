@@ -13,7 +13,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::journal::{Entry, checkpoint_log};
 use crate::load::load;
 use crate::log_core::{Appends, LogState};
-use crate::segment::{find_beginning, index_at};
+use crate::segment::{index_at, load_roll_base};
 
 /// A segment, which may not be on disk yet.
 #[derive(Clone, Copy, Debug)]
@@ -47,8 +47,8 @@ impl Log {
     /// Rolls the active segment if it is old, so that it can be compacted.
     pub(crate) async fn close_old_segment(&self, now: TimestampMs) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
-        if self.core.state.borrow().needs_beginning() {
-            find_beginning(&self.shared, &self.core).await;
+        if self.core.state.borrow().needs_roll_base() {
+            load_roll_base(&self.shared, &self.core).await;
         }
         self.close_last_segment(|state| is_old(state, now)).await
     }
@@ -56,7 +56,7 @@ impl Log {
     /// Rolls a damaged segment if it is the active one, either now or at the next append.
     pub(crate) async fn close_segment(&self, segment: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
-        let is_last = |state: &LogState| state.active.place.segment == segment;
+        let is_last = |state: &LogState| state.active.at.segment == segment;
         {
             let state = &mut *self.core.state.borrow_mut();
             state.active.is_damaged |= is_last(state);
@@ -67,25 +67,25 @@ impl Log {
     /// Rolls the active segment if `is_wanted` returns true, and writes out all segments before the
     /// active one.
     async fn close_last_segment(&self, is_wanted: impl Fn(&LogState) -> bool) -> Result<(), Error> {
-        let behind = {
+        let active = {
             let state = &mut *self.core.state.borrow_mut();
             let is_settled = state.appends == Appends::Open && state.durable == state.end;
-            if state.active.place.position > 0 && is_settled && is_wanted(state) {
+            if state.active.at.position > 0 && is_settled && is_wanted(state) {
                 roll(state);
-                state.active.began = None;
+                state.active.roll_base = None;
             }
-            state.active.place.segment
+            state.active.at.segment
         };
-        self.close_segments_below(behind).await?;
+        self.close_segments_below(active).await?;
         let is_unknown = {
             let state = self.core.state.borrow();
-            let is_closed = state.written_at.segment == behind && state.end == behind;
-            is_closed && state.appends == Appends::Open && state.placed_end.segment < behind
+            let is_closed = state.written_at.segment == active && state.end == active;
+            is_closed && state.appends == Appends::Open && state.staged_end.segment < active
         };
         if is_unknown {
             // Without this entry, recovery would treat the closed segment as still active and
             // expect it unchanged.
-            self.place(Entry::Segment { first: behind }).await?;
+            self.commit_entry(Entry::Segment { first: active }).await?;
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Log {
         let is_open = {
             let state = self.core.state.borrow();
             let segment = state.written_at.segment;
-            segment < state.active.place.segment && segment < first
+            segment < state.active.at.segment && segment < first
         };
         if is_open && !self.shared.space.is_full() {
             // Use a separate task. If this future were dropped, its write would continue and race
@@ -104,7 +104,7 @@ impl Log {
             let (done, written) = runtime::oneshot();
             let checkpoint = async move {
                 // The caller may have been cancelled.
-                let _unheard = done.send(checkpoint_log(&shared, &core).await);
+                let _ignored = done.send(checkpoint_log(&shared, &core).await);
             };
             runtime::spawn(Queue::Background, checkpoint).detach();
             if let Either::Left(written) = race(written, self.shared.space.until_full()).await {
@@ -132,7 +132,7 @@ impl Log {
             return Ok(timestamp);
         }
         let index = index_at(&self.shared, &self.core, segment).await;
-        let index = index.map_err(|error| self.noted(error))?;
+        let index = index.map_err(|error| self.record_error(error))?;
         let unknown = if self.core.state.borrow().missing.contains_key(&segment) {
             TimestampMs::NONE
         } else {
@@ -196,10 +196,10 @@ impl Log {
 /// Lists all segments, oldest first.
 fn segments(state: &LogState) -> Vec<Segment> {
     let mut lengths: BTreeMap<Offset, u64> = state.closed.clone();
-    for place in [state.written_at, state.active.place] {
-        lengths.insert(place.segment, place.position);
+    for at in [state.written_at, state.active.at] {
+        lengths.insert(at.segment, at.position);
     }
-    if state.written_at.segment < state.active.place.segment {
+    if state.written_at.segment < state.active.at.segment {
         let unwritten = state.tail.from(state.written);
         lengths.extend(unwritten.map(|batch| (batch.segment, batch.position + batch.size())));
     }

@@ -34,7 +34,7 @@ const SEARCH_SIZE_MAX: ByteCount = ByteCount::mib(1024);
 const WINDOW_COST_MIN: ByteCount = ByteCount::kib(16);
 
 /// The batches of one producer that the backward search has found so far.
-struct Trail {
+struct History {
     /// The oldest batch found so far, whether or not it survives the truncation.
     oldest: Written,
     /// The batches that survive, oldest first.
@@ -44,7 +44,7 @@ struct Trail {
     is_broken: bool,
 }
 
-impl Trail {
+impl History {
     /// Returns whether the state needs no older batch.
     fn is_complete(&self) -> bool {
         let Written { epoch, batch, .. } = self.oldest;
@@ -76,7 +76,7 @@ impl Trail {
 /// The producers that a truncation to `end` affects.
 struct Rewind {
     end: Offset,
-    trails: BTreeMap<ProducerId, Trail>,
+    histories: BTreeMap<ProducerId, History>,
 }
 
 impl Rewind {
@@ -86,50 +86,58 @@ impl Rewind {
         let Some(&batch) = newest_first.next() else {
             return;
         };
-        let mut trail = Trail {
+        let mut history = History {
             oldest: Written { id, epoch, batch },
             kept: VecDeque::with_capacity(PRODUCER_BATCHES_MAX),
             seen: state.seen,
             is_broken: false,
         };
         for &batch in newest_first {
-            trail.extend(Written { id, epoch, batch }, self.end);
+            history.extend(Written { id, epoch, batch }, self.end);
         }
-        self.trails.insert(id, trail);
+        self.histories.insert(id, history);
     }
 
     fn wants(&self, written: &Written) -> bool {
-        let trail = self.trails.get(&written.id);
-        trail.is_some_and(|it| !it.is_complete() && written.batch.next <= it.oldest.batch.first)
+        let history = self.histories.get(&written.id);
+        history.is_some_and(|it| !it.is_complete() && written.batch.next <= it.oldest.batch.first)
     }
 
     /// Adds a batch. The batches of each producer must be passed from newest to oldest.
-    fn note(&mut self, written: Written) {
+    fn record(&mut self, written: Written) {
         let is_wanted = self.wants(&written);
-        let Some(trail) = self.trails.get_mut(&written.id).filter(|_| is_wanted) else {
+        let Some(history) = self.histories.get_mut(&written.id).filter(|_| is_wanted) else {
             return;
         };
-        if trail.is_preceded_by(&written) {
-            trail.extend(written, self.end);
+        if history.is_preceded_by(&written) {
+            history.extend(written, self.end);
         } else {
-            trail.is_broken = true;
+            history.is_broken = true;
         }
     }
 
     /// Iterates over the oldest known batch of each producer that needs an older one.
     fn open_ends(&self) -> impl Iterator<Item = ProducerBatch> {
-        let open = self.trails.values().filter(|trail| !trail.is_complete());
-        open.map(|trail| trail.oldest.batch)
+        let open = self
+            .histories
+            .values()
+            .filter(|history| !history.is_complete());
+        open.map(|history| history.oldest.batch)
     }
 
     fn finish(self) -> Vec<(ProducerId, ProducerState)> {
-        let remembered = self.trails.into_iter().filter(|it| !it.1.kept.is_empty());
-        let state = |trail: Trail| ProducerState {
-            epoch: trail.oldest.epoch,
-            seen: trail.seen,
-            batches: trail.kept,
+        let remembered = self
+            .histories
+            .into_iter()
+            .filter(|it| !it.1.kept.is_empty());
+        let state = |history: History| ProducerState {
+            epoch: history.oldest.epoch,
+            seen: history.seen,
+            batches: history.kept,
         };
-        remembered.map(|(id, trail)| (id, state(trail))).collect()
+        remembered
+            .map(|(id, history)| (id, state(history)))
+            .collect()
     }
 }
 
@@ -152,15 +160,15 @@ impl Log {
         if mutants::is_on(Mutant::TruncationForgetsProducers) {
             return Ok(Vec::new());
         }
-        let trails = BTreeMap::new();
-        let mut rewind = Rewind { end, trails };
+        let histories = BTreeMap::new();
+        let mut rewind = Rewind { end, histories };
         {
             let state = self.core.state.borrow();
             for (id, producer) in state.producers.beyond(end) {
                 rewind.begin(id, producer);
             }
             for written in state.displaced.beyond(end) {
-                rewind.note(written);
+                rewind.record(written);
             }
         }
         self.search(&mut rewind).await?;
@@ -183,7 +191,7 @@ impl Log {
                 Err(error) => return Err(error),
             };
             for written in window.found.into_iter().rev() {
-                rewind.note(written);
+                rewind.record(written);
             }
             let has_expired = |batch: ProducerBatch| {
                 let age = |newest: TimestampMs| batch.timestamp.0.saturating_sub(newest.0);

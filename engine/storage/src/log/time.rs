@@ -30,7 +30,7 @@ pub struct TimestampOffset {
 /// The records to look for: for each offset, the first record at or after it whose timestamp is at
 /// least `timestamp`. The search ends with the first batch that has any match.
 #[derive(Clone, Debug)]
-struct Wanted {
+struct Query {
     /// Ascending, and never empty.
     offsets: Vec<Offset>,
     timestamp: TimestampMs,
@@ -46,12 +46,12 @@ impl Log {
         timestamp: TimestampMs,
         until: Offset,
     ) -> Result<Option<TimestampOffset>, ReadError> {
-        let wanted = Wanted {
+        let query = Query {
             offsets: vec![self.positions().start],
             timestamp,
         };
-        let found = self.find(&wanted, until).await;
-        Ok(found.map_err(|error| self.noted(error))?.pop())
+        let found = self.find(&query, until).await;
+        Ok(found.map_err(|error| self.record_error(error))?.pop())
     }
 
     /// Finds the first record at or after each of the ascending `offsets`, and below `until`.
@@ -67,12 +67,12 @@ impl Log {
             return Ok(Vec::new());
         }
         let start = self.positions().start;
-        let wanted = Wanted {
+        let query = Query {
             offsets: offsets.iter().map(|&offset| offset.max(start)).collect(),
             timestamp: TimestampMs(i64::MIN),
         };
-        let found = self.find(&wanted, until).await;
-        found.map_err(|error| self.noted(error))
+        let found = self.find(&query, until).await;
+        found.map_err(|error| self.record_error(error))
     }
 
     /// Finds the first record below `until` with the largest timestamp.
@@ -103,21 +103,17 @@ impl Log {
         if largest == TimestampMs::NONE {
             return Ok(None);
         }
-        let wanted = Wanted {
+        let query = Query {
             offsets: vec![self.core.state.borrow().first_segment],
             timestamp: largest,
         };
-        let found = self.find(&wanted, until).await;
-        Ok(found.map_err(|error| self.noted(error))?.pop())
+        let found = self.find(&query, until).await;
+        Ok(found.map_err(|error| self.record_error(error))?.pop())
     }
 
-    async fn find(
-        &self,
-        wanted: &Wanted,
-        until: Offset,
-    ) -> Result<Vec<TimestampOffset>, ReadError> {
+    async fn find(&self, query: &Query, until: Offset) -> Result<Vec<TimestampOffset>, ReadError> {
         load(&self.shared, &self.core).await?;
-        let mut from = wanted.first();
+        let mut from = query.first();
         let mut found = Vec::new();
         while found.is_empty() && from < until {
             let missing = {
@@ -133,22 +129,24 @@ impl Log {
             }
             if is_on_disk(&self.core.state.borrow(), from) {
                 let before = version(&self.core);
-                let looked = Box::pin(self.find_on_disk(from, wanted)).await;
+                let searched = Box::pin(self.find_on_disk(from, query)).await;
                 let first_segment = self.core.state.borrow().first_segment;
-                match looked {
-                    Ok(looked) => (found, from) = looked,
+                match searched {
+                    Ok(searched) => (found, from) = searched,
                     // The segment was deleted or replaced meanwhile.
                     Err(_) if from < first_segment => from = first_segment,
                     Err(_) if version(&self.core) != before => {}
                     Err(error) => return Err(error),
                 }
-            } else if let Some(batch) = self.next_in_tail(from, wanted.timestamp) {
+            } else if let Some(batch) = self.next_in_tail(from, query.timestamp) {
                 from = batch.next;
-                let looked = match wanted.look_here(&batch.bytes, batch.epoch) {
-                    Err(Unseen::Large) => self.look_beside(batch.bytes, batch.epoch, wanted).await,
-                    looked => looked,
+                let searched = match query.search_inline(&batch.bytes, batch.epoch) {
+                    Err(SearchError::TooLarge) => {
+                        self.search_offloaded(batch.bytes, batch.epoch, query).await
+                    }
+                    searched => searched,
                 };
-                found = looked.unwrap_or_default();
+                found = searched.unwrap_or_default();
             } else {
                 break;
             }
@@ -162,7 +160,7 @@ impl Log {
     async fn find_on_disk(
         &self,
         from: Offset,
-        wanted: &Wanted,
+        query: &Query,
     ) -> Result<(Vec<TimestampOffset>, Offset), ReadError> {
         let length = length_at(&self.core.state.borrow(), from);
         let _buffers = self.shared.reads.reserve(ReadKind::Scan, length).await;
@@ -173,12 +171,12 @@ impl Log {
         let index = index_at(&self.shared, &self.core, from).await?;
         if index
             .max_timestamp()
-            .is_some_and(|largest| largest < wanted.timestamp)
+            .is_some_and(|largest| largest < query.timestamp)
         {
             return Ok((Vec::new(), index.end.0));
         }
         let open = open_at(&self.shared, &self.core, from).await?;
-        let found = self.find_in_segment(&open, from, wanted).await?;
+        let found = self.find_in_segment(&open, from, query).await?;
         Ok((found, open.index.end.0))
     }
 
@@ -193,16 +191,16 @@ impl Log {
     }
 
     /// Searches a batch on a helper thread.
-    async fn look_beside(
+    async fn search_offloaded(
         &self,
         bytes: Bytes,
         epoch: LeaderEpoch,
-        wanted: &Wanted,
-    ) -> Result<Vec<TimestampOffset>, Unseen> {
-        let wanted = wanted.clone();
-        let work = move || wanted.look(&bytes, epoch, DECOMPRESSED_SIZE_MAX);
-        let looked = self.shared.long_work.run(work).await;
-        looked.map_err(|_| Unseen::Unreadable)
+        query: &Query,
+    ) -> Result<Vec<TimestampOffset>, SearchError> {
+        let query = query.clone();
+        let work = move || query.search(&bytes, epoch, DECOMPRESSED_SIZE_MAX);
+        let searched = self.shared.blocking_work.run(work).await;
+        searched.map_err(|_| SearchError::Unreadable)
     }
 
     fn open_max_timestamp(&self, segment: Offset) -> TimestampMs {
@@ -215,37 +213,37 @@ impl Log {
         &self,
         open: &OpenSegment<'_>,
         from: Offset,
-        wanted: &Wanted,
+        query: &Query,
     ) -> Result<Vec<TimestampOffset>, ReadError> {
         let (index, segment) = (&open.index, open.index.segment);
-        let by_time = index.floor_by_time(wanted.timestamp).await?;
+        let by_time = index.floor_by_time(query.timestamp).await?;
         let by_offset = index.floor(from).await?;
         let entry = std::cmp::max_by_key(by_time, by_offset, |entry| entry.offset);
         let scanner = open.walk((entry.offset, entry.position), entry.epoch);
         let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
         loop {
-            let look = |batch: &CheckedBatch<'_>| {
+            let search = |batch: &CheckedBatch<'_>| {
                 let is_wanted =
-                    batch.max_timestamp() >= wanted.timestamp && batch.end_offset() > from;
+                    batch.max_timestamp() >= query.timestamp && batch.end_offset() > from;
                 let epoch = batch.header().leader_epoch().unwrap_or(entry.epoch);
-                is_wanted.then(|| wanted.look_here(batch.bytes(), epoch))
+                is_wanted.then(|| query.search_inline(batch.bytes(), epoch))
             };
-            let next = scanner.next_with(look).await;
-            let Some((found, looked)) = next.map_err(|error| error.in_segment(segment))? else {
+            let next = scanner.next_with(search).await;
+            let Some((found, searched)) = next.map_err(|error| error.in_segment(segment))? else {
                 return Ok(Vec::new());
             };
-            let is_wanted = found.max_timestamp >= wanted.timestamp && found.next > from;
-            let looked = match looked {
-                Some(Some(Err(Unseen::Large))) | None if is_wanted => {
-                    let _turn = self.shared.reads.oversize.acquire(1).await;
+            let is_wanted = found.max_timestamp >= query.timestamp && found.next > from;
+            let searched = match searched {
+                Some(Some(Err(SearchError::TooLarge))) | None if is_wanted => {
+                    let _permit = self.shared.reads.oversize.acquire(1).await;
                     let bytes = scanner.read_again(&found).await;
                     let bytes = bytes.map_err(|error| error.in_segment(segment))?;
-                    self.look_beside(bytes, found.epoch, wanted).await
+                    self.search_offloaded(bytes, found.epoch, query).await
                 }
-                Some(Some(looked)) => looked,
+                Some(Some(searched)) => searched,
                 Some(None) | None => continue,
             };
-            match looked {
+            match searched {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
                 Err(_) => {
@@ -259,39 +257,48 @@ impl Log {
 
 /// The reason why a batch could not be searched.
 #[derive(Debug)]
-enum Unseen {
+enum SearchError {
     /// The batch is too large to search on the shard's thread.
-    Large,
+    TooLarge,
     /// The checksum is correct, but the records cannot be decompressed or decoded.
     Unreadable,
 }
 
-impl Wanted {
+impl Query {
     /// Returns the offset at which the search starts.
     fn first(&self) -> Offset {
-        *self.offsets.first().expect("at least one is wanted")
+        *self
+            .offsets
+            .first()
+            .expect("a query has at least one offset")
     }
 
     /// Searches a batch on the shard's thread, unless it is too large.
-    fn look_here(&self, bytes: &[u8], epoch: LeaderEpoch) -> Result<Vec<TimestampOffset>, Unseen> {
+    fn search_inline(
+        &self,
+        bytes: &[u8],
+        epoch: LeaderEpoch,
+    ) -> Result<Vec<TimestampOffset>, SearchError> {
         if ByteCount::of(bytes) > DECOMPRESSED_IN_PLACE_MAX {
-            return Err(Unseen::Large);
+            return Err(SearchError::TooLarge);
         }
-        match self.look(bytes, epoch, DECOMPRESSED_IN_PLACE_MAX) {
+        match self.search(bytes, epoch, DECOMPRESSED_IN_PLACE_MAX) {
             Ok(found) => Ok(found),
-            Err(TimesError::Decompress(DecompressError::TooLarge { .. })) => Err(Unseen::Large),
-            Err(_) => Err(Unseen::Unreadable),
+            Err(TimesError::Decompress(DecompressError::TooLarge { .. })) => {
+                Err(SearchError::TooLarge)
+            }
+            Err(_) => Err(SearchError::Unreadable),
         }
     }
 
     /// Finds the matching records in a batch.
-    fn look(
+    fn search(
         &self,
         bytes: &[u8],
         leader_epoch: LeaderEpoch,
         decompressed_max: ByteCount,
     ) -> Result<Vec<TimestampOffset>, TimesError> {
-        let batch = Batch::parse(bytes).expect("it was checked when it was appended or found");
+        let batch = Batch::parse(bytes).expect("the batch was validated by its append or scan");
         let mut found = Vec::new();
         visit_times(&batch, decompressed_max, |offset, timestamp| {
             while self

@@ -13,24 +13,23 @@ use types::size::block_ceil;
 use types::{LeaderEpoch, Offset, ProducerId};
 
 use super::handle::Log;
-use crate::cut::cut_file;
 use crate::epochs::Epochs;
 use crate::error::{Error, Offline, ReadError};
+use crate::fs_util::{remove_if_there, truncate_file, unless_missing};
 use crate::health;
 use crate::index::IndexTail;
 use crate::journal::Entry;
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::load::load;
-use crate::log_core::{LogState, Place};
-use crate::names::{remove_if_there, unless_missing};
+use crate::log_core::{LogState, SegmentPosition};
 use crate::producers::ProducerState;
-use crate::segment::{self, ScanError, open_at, place_of};
+use crate::segment::{self, ScanError, open_at, truncation_point};
 use crate::tail::{TailBatch, TailSize};
 
 /// A planned truncation.
 #[derive(Debug)]
-struct Cut {
-    place: Place,
+struct Truncation {
+    at: SegmentPosition,
     end: Offset,
     truncations: u32,
     /// The epochs that remain.
@@ -52,8 +51,8 @@ impl Log {
     /// the next restart.
     pub async fn truncate(&self, to: Offset) -> Result<(), Error> {
         load(&self.shared, &self.core).await?;
-        let reshaping = self.core.reshaping.acquire(1).await;
-        let mut hold = self.hold().await?;
+        let segments_lock = self.core.segments_lock.acquire(1).await;
+        let mut guard = self.block_appends().await?;
         let (start, end) = {
             let state = self.core.state.borrow();
             (state.start, state.end)
@@ -64,22 +63,23 @@ impl Log {
         }
         // Drain the log, so that no round or pending batch has data beyond the truncation point.
         self.durable_to(end).await?;
-        let note = |error: &ReadError| health::note_read(&self.shared, &self.core, error);
-        let cut = self.cut_at(to).await.inspect_err(note)?;
-        let (epoch, epoch_start) = cut.epochs.latest();
+        let report_error =
+            |error: &ReadError| health::record_read_error(&self.shared, &self.core, error);
+        let truncation = self.plan_truncation(to).await.inspect_err(report_error)?;
+        let (epoch, epoch_start) = truncation.epochs.latest();
         let entry = Entry::Truncate {
-            segment: cut.place.segment,
-            position: cut.place.position,
-            next: cut.end,
+            segment: truncation.at.segment,
+            position: truncation.at.position,
+            next: truncation.end,
             epoch,
             epoch_start,
-            truncations: cut.truncations,
+            truncations: truncation.truncations,
         };
-        hold.commit();
-        self.place(entry).await?;
-        self.carry_out(cut).await?;
-        hold.finish();
-        drop(reshaping);
+        guard.commit();
+        self.commit_entry(entry).await?;
+        self.apply_truncation(truncation).await?;
+        guard.finish();
+        drop(segments_lock);
         Ok(())
     }
 
@@ -112,29 +112,29 @@ impl Log {
 
     /// Plans a truncation to the start of the batch that contains `to`, or to `to` itself if it is
     /// in a gap.
-    async fn cut_at(&self, to: Offset) -> Result<Cut, ReadError> {
+    async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         // Keep batches from moving from the tail to the segments meanwhile.
         let permit = self.core.io.acquire(1).await;
         self.core.check_online()?;
         // Directly written batches exist only in their segment, and must not be removed along with
         // the bytes after `written`.
-        segment::take_over_direct(&self.shared, &self.core);
+        segment::complete_direct_write(&self.shared, &self.core);
         let in_tail = {
             let state = self.core.state.borrow();
-            (to >= state.written).then(|| place_in_tail(&state, to))
+            (to >= state.written).then(|| position_in_tail(&state, to))
         };
-        let (place, end) = match in_tail {
+        let (at, end) = match in_tail {
             Some(found) => found,
-            None => place_of(&self.shared, &self.core, to).await?,
+            None => truncation_point(&self.shared, &self.core, to).await?,
         };
-        let index = self.index_below(place).await?;
+        let index = self.index_below(at).await?;
         drop(permit);
         let producers = self.producers_at(end).await?;
         let state = self.core.state.borrow();
         let mut epochs = state.epochs.clone();
         epochs.truncate(end);
-        Ok(Cut {
-            place,
+        Ok(Truncation {
+            at,
             end,
             truncations: state.truncations + 1,
             epochs,
@@ -145,29 +145,29 @@ impl Log {
 
     /// Builds a segment's index up to a position, with the largest timestamps of the remaining
     /// batches.
-    async fn index_below(&self, cut: Place) -> Result<IndexTail, ReadError> {
+    async fn index_below(&self, at: SegmentPosition) -> Result<IndexTail, ReadError> {
         let interval = self.core.state.borrow().config.index_interval.0;
         let mut entries = Vec::new();
         let mut index = IndexTail::default();
-        let (mut position, mut next) = (0, cut.segment);
+        let (mut position, mut next) = (0, at.segment);
         let mut epoch = LeaderEpoch::ZERO;
         let is_on_disk = {
             let state = self.core.state.borrow();
-            cut.position > 0 && segment::is_on_disk(&state, cut.segment)
+            at.position > 0 && segment::is_on_disk(&state, at.segment)
         };
         if is_on_disk {
-            let open = open_at(&self.shared, &self.core, cut.segment).await?;
+            let open = open_at(&self.shared, &self.core, at.segment).await?;
             let known = &open.index;
-            entries = known.entries_below(cut.position.min(known.end.1)).await?;
+            entries = known.entries_below(at.position.min(known.end.1)).await?;
             if let Some(last) = entries.last() {
-                index = IndexTail::behind(last);
+                index = IndexTail::after(last);
                 (position, next, epoch) = (last.position, last.offset, last.epoch);
             }
-            let end = cut.position.min(known.end.1);
+            let end = at.position.min(known.end.1);
             let mut scanner = open.walk((next, position), epoch);
             while scanner.position() < end {
                 match scanner.next().await {
-                    Ok(Some(found)) => index.note(&found.indexed(), interval),
+                    Ok(Some(found)) => index.record(&found.indexed(), interval),
                     Ok(None) => break,
                     Err(ScanError::Io(error)) => return Err(error.into()),
                     Err(ScanError::Damaged { .. }) => {
@@ -181,58 +181,60 @@ impl Log {
             next = scanner.next_offset();
         }
         let state = self.core.state.borrow();
-        let stays = |batch: &&TailBatch| {
-            batch.segment == cut.segment && batch.position < cut.position && batch.first >= next
+        let remains = |batch: &&TailBatch| {
+            batch.segment == at.segment && batch.position < at.position && batch.first >= next
         };
-        for batch in state.tail.from(next).filter(stays) {
-            index.note(&batch.indexed(), interval);
+        for batch in state.tail.from(next).filter(remains) {
+            index.record(&batch.indexed(), interval);
         }
         index.restore(entries);
         Ok(index)
     }
 
     /// Applies a committed truncation to memory and files.
-    async fn carry_out(&self, cut: Cut) -> Result<(), Offline> {
+    async fn apply_truncation(&self, truncation: Truncation) -> Result<(), Offline> {
         let permit = self.core.io.acquire(1).await;
         self.core.check_online()?;
-        let (place, end) = (cut.place, cut.end);
-        let segment = place.segment;
+        let (at, end) = (truncation.at, truncation.end);
+        let segment = at.segment;
         let released = {
             let state = &mut *self.core.state.borrow_mut();
-            let released = state.tail.cut_from(cut.end);
-            cut_state(state, cut);
+            let released = state.tail.truncate(truncation.end);
+            truncate_state(state, truncation);
             released
         };
         self.shared.release_tail(released);
         self.shared.recount_producers(&self.core);
-        health::note_rewritten(&self.shared, &self.core, segment..);
+        health::clear_rewritten(&self.shared, &self.core, segment..);
         self.shared
             .indexes
             .remove(self.core.id.incarnation, segment);
-        let cut_files = async || unless_missing(self.cut_files(place).await);
+        let truncate_files = async || unless_missing(self.truncate_files(at).await);
         let (shared, core) = (&self.shared, &self.core);
         // Wait for any write of a removed segment's index to finish. No new one can start.
         drop(core.indexing.acquire(1).await);
-        shared.find_room(core, "truncation", cut_files).await?;
+        shared
+            .retry_while_full(core, "truncation", truncate_files)
+            .await?;
         drop(permit);
-        if place.position == 0 {
+        if at.position == 0 {
             // The previous segment ends here, and no further batch may come to close it. It must
             // get its exact length before the frames that record that length are dropped.
             segment::write_out(&self.shared, &self.core, end).await?;
         } else {
             // All earlier snapshots are now invalid. Without a new one, the next start would scan
             // the whole log.
-            self.shared.enlist_write_out(&self.core);
+            self.shared.enqueue_write_out(&self.core);
         }
-        self.core.state.borrow_mut().change_due = false;
+        self.core.state.borrow_mut().has_unapplied_change = false;
         let moved = self.core.state.borrow().progress();
         self.core.publish(moved);
-        self.shared.note_room();
+        self.shared.notify_unblocked();
         Ok(())
     }
 
     /// Removes everything after the truncation point from the files, and syncs them.
-    async fn cut_files(&self, cut: Place) -> io::Result<()> {
+    async fn truncate_files(&self, at: SegmentPosition) -> io::Result<()> {
         let (shared, core) = (&self.shared, &self.core);
         let directory = shared.layout.log(&core.id);
         let is_on_disk = runtime::exists(&directory).await?;
@@ -243,25 +245,25 @@ impl Log {
             let Some(segment) = any_segment_of(&entry.name) else {
                 continue;
             };
-            if segment > cut.segment {
+            if segment > at.segment {
                 remove_if_there(&directory.join(&entry.name)).await?;
                 // Evict only after the removal. Otherwise the old file could be reopened and then
                 // mistaken for a new one.
-                shared.files.forget(core.id.incarnation, Some(segment));
+                shared.files.evict(core.id.incarnation, Some(segment));
                 shared.indexes.remove(core.id.incarnation, segment);
             }
         }
-        remove_if_there(&directory.join(index_name(cut.segment))).await?;
-        let path = directory.join(segment_name(cut.segment));
+        remove_if_there(&directory.join(index_name(at.segment))).await?;
+        let path = directory.join(segment_name(at.segment));
         if runtime::exists(&path).await? {
             let written = core.state.borrow().written_at;
             let file = shared
                 .files
-                .open(&shared.layout, &core.id, cut.segment)
+                .open(&shared.layout, &core.id, at.segment)
                 .await?;
             // The file has the log only up to `written`. The rest is in the tail.
-            let size = written.position.min(cut.position);
-            cut_file(&file.file, size).await?;
+            let size = written.position.min(at.position);
+            truncate_file(&file.file, size).await?;
             file.allocated.set(block_ceil(size));
         }
         runtime::sync_dir(&directory).await
@@ -270,38 +272,40 @@ impl Log {
 
 /// Returns the position and the new end offset for a truncation to an offset that is not written to
 /// a segment yet.
-fn place_in_tail(state: &LogState, to: Offset) -> (Place, Offset) {
+fn position_in_tail(state: &LogState, to: Offset) -> (SegmentPosition, Offset) {
     match state.tail.from(to).next() {
         Some(batch) => {
             let (segment, position) = (batch.segment, batch.position);
-            (Place { segment, position }, batch.first.min(to))
+            (SegmentPosition { segment, position }, batch.first.min(to))
         }
-        None => (state.active.place, to),
+        None => (state.active.at, to),
     }
 }
 
-fn cut_state(state: &mut LogState, cut: Cut) {
-    let Cut {
-        place,
+fn truncate_state(state: &mut LogState, truncation: Truncation) {
+    let Truncation {
+        at,
         end,
         truncations,
         epochs,
         index,
         producers,
-    } = cut;
+    } = truncation;
     state.truncations = truncations;
-    let lowest_cut = state.lowest_cut.map_or(end, |cut| cut.min(end));
-    state.lowest_cut = Some(lowest_cut);
-    state.active.place = place;
-    state.active.began = None;
+    let lowest_truncation = state
+        .lowest_truncation
+        .map_or(end, |lowest| lowest.min(end));
+    state.lowest_truncation = Some(lowest_truncation);
+    state.active.at = at;
+    state.active.roll_base = None;
     if end < state.written {
         state.written = end;
-        state.written_at = place;
+        state.written_at = at;
         state.partial = None;
     }
     for mark in [
         &mut state.synced,
-        &mut state.placed,
+        &mut state.staged,
         &mut state.durable,
         &mut state.acknowledged,
         &mut state.end,
@@ -311,17 +315,17 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     // The truncation may remove the batch that contains the log start offset.
     state.start = state.start.min(end);
     state.durable_start = state.durable_start.min(end);
-    state.told_watermark = state.told_watermark.map(|told| told.min(end));
-    state.closed.retain(|&segment, _| segment < place.segment);
-    state.unsynced.retain(|&segment| segment < place.segment);
-    state
-        .verified
-        .retain(|&segment, _| segment <= place.segment);
-    if let Some(ranges) = state.verified.get_mut(&place.segment) {
-        ranges.cut(place.position);
+    state.replicated_watermark = state
+        .replicated_watermark
+        .map(|watermark| watermark.min(end));
+    state.closed.retain(|&segment, _| segment < at.segment);
+    state.unsynced.retain(|&segment| segment < at.segment);
+    state.verified.retain(|&segment, _| segment <= at.segment);
+    if let Some(ranges) = state.verified.get_mut(&at.segment) {
+        ranges.truncate(at.position);
     }
-    state.indexes.retain(|&segment, _| segment < place.segment);
-    state.indexes.insert(place.segment, index);
+    state.indexes.retain(|&segment, _| segment < at.segment);
+    state.indexes.insert(at.segment, index);
     state.cursors.clear();
     state.durable_epoch = epochs.latest().0;
     state.epochs = epochs;
@@ -331,10 +335,10 @@ fn cut_state(state: &mut LogState, cut: Cut) {
     }
     state.displaced.truncate(end);
     state.holes.truncate(end);
-    let stays = |base: Offset| (base, 0) < (place.segment, place.position);
-    state.missing.retain(|&base, _| stays(base));
-    state.given_up.retain(|&base| stays(base));
-    state.active.is_damaged |= state.missing.contains_key(&place.segment);
+    let remains = |base: Offset| (base, 0) < (at.segment, at.position);
+    state.missing.retain(|&base, _| remains(base));
+    state.loss_accepted.retain(|&base| remains(base));
+    state.active.is_damaged |= state.missing.contains_key(&at.segment);
     state.snapshots.expire();
     for (_, file_end) in &mut state.journal_files {
         *file_end = (*file_end).min(end);

@@ -184,11 +184,11 @@ pub(super) fn read_file(bytes: &[u8]) -> Result<Option<(LogContent, End)>, Fault
     }
     // A valid later unit proves that the invalid one had been synced. Unit 0 was synced with the
     // file, so it cannot be torn either.
-    let mut behind = at(end + UNIT_ALIGNMENT);
+    let mut after = at(end + UNIT_ALIGNMENT);
     let mut is_damaged = number == 0;
-    while behind.len() >= UNIT_HEADER_SIZE && !is_damaged {
-        is_damaged = read_unit(behind, secret).is_some_and(|(unit, _)| unit.number > number);
-        behind = behind.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
+    while after.len() >= UNIT_HEADER_SIZE && !is_damaged {
+        is_damaged = read_unit(after, secret).is_some_and(|(unit, _)| unit.number > number);
+        after = after.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     }
     if is_damaged {
         return Err(damaged(end));
@@ -263,6 +263,35 @@ fn take_unit(content: &mut LogContent, unit: &RawUnit, mut body: &[u8]) -> Optio
     (content.hard_state.commit <= content.last().index).then_some(())
 }
 
+/// Encodes the records of one entry, which are applied atomically. Each is prefixed with its length
+/// as a little-endian `u32`.
+///
+/// Panics if a record has 4 GiB or more.
+pub fn join_records<T: AsRef<[u8]>>(records: impl IntoIterator<Item = T>) -> Vec<u8> {
+    let mut data = Vec::new();
+    for record in records {
+        let record = record.as_ref();
+        let length = u32::try_from(record.len()).expect("a record is smaller than 4 GiB");
+        data.extend(length.to_le_bytes());
+        data.extend_from_slice(record);
+    }
+    data
+}
+
+/// Splits an entry's data into records. Returns `None` if it is malformed.
+pub fn split_records(data: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut records = Vec::new();
+    let mut rest = data;
+    while !rest.is_empty() {
+        let (length, after) = rest.split_first_chunk()?;
+        let length = ByteCount(u32::from_le_bytes(*length).into()).as_usize();
+        let (record, after) = after.split_at_checked(length)?;
+        records.push(record);
+        rest = after;
+    }
+    Some(records)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -331,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_new_file_is_that_which_a_start_finds() {
+    fn writing_and_reading_a_new_file_agree_on_its_end() {
         let mut large = content();
         large.entries.push(entry(1, 3, &[7; 10_000]));
         for content in [LogContent::default(), content(), large] {
@@ -341,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_last_unit_is_cut_off_and_anything_else_is_damage() {
+    fn a_torn_last_unit_is_dropped_and_other_corruption_is_damage() {
         let (good, whole) = log();
         let last = good.len() - write_unit(SECRET, 3, &state(3, 2), &[entry(3, 3, b"three")]).len();
         for bit in 0..good.len() * 8 {
@@ -378,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_looks_like_a_later_unit_makes_a_torn_one_no_damage() {
+    fn a_forged_later_unit_does_not_turn_a_torn_unit_into_damage() {
         // A client knows everything except the secret.
         let forged = write_unit([0; 16], 9, &state(3, 2), &[entry(3, 9, b"x")]);
         let text: Vec<u8> = (0..8)
@@ -388,9 +417,9 @@ mod tests {
         let unit = write_unit(SECRET, 1, &state(1, 2), &[entry(1, 3, &text)]);
         let bytes = [&file[..], &unit].concat();
         // Tear the unit at its end, and at its start.
-        for place in [bytes.len() - 9, file.len()] {
+        for byte in [bytes.len() - 9, file.len()] {
             let mut torn = bytes.clone();
-            torn[place] ^= 1;
+            torn[byte] ^= 1;
             torn.resize(8192, 0);
             let (found, _) = read(&torn).unwrap();
             assert_eq!(found.entries.len(), 1);
@@ -419,14 +448,31 @@ mod tests {
     #[test]
     fn the_golden_log_is_read() {
         let (bytes, content) = log();
-        let then = crate::golden::golden("metadata_log_v3.bin", &bytes);
-        assert_eq!(read(&then).unwrap().0, content);
+        let golden_bytes = crate::golden::golden("metadata_log_v3.bin", &bytes);
+        assert_eq!(read(&golden_bytes).unwrap().0, content);
     }
 
     #[test]
-    fn a_newer_format_is_named() {
+    fn a_newer_format_is_reported() {
         let (found, supported) = (VERSION + 1, VERSION);
         let fault = Fault::NewerFormat { found, supported };
         assert_eq!(read_file(&write_head(found, SECRET)), Err(fault));
+    }
+
+    #[test]
+    fn records_round_trip_and_truncated_data_is_rejected() {
+        let records: [&[u8]; 3] = [b"one", b"", b"three"];
+        let data = join_records(records);
+        assert_eq!(split_records(&data), Some(records.to_vec()));
+        assert_eq!(split_records(&[]), Some(vec![]));
+        let whole = [0, 7, 11, data.len()];
+        for length in 0..data.len() {
+            let is_whole = whole.contains(&length);
+            assert_eq!(
+                split_records(&data[..length]).is_some(),
+                is_whole,
+                "{length}"
+            );
+        }
     }
 }

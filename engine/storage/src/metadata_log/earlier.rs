@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use types::quorum::{Entry, EntryId, EntryKind, LogContent};
 use types::{ByteCount, VoterId};
 
+use super::content::join_records;
 use super::head::{Fault, read_head};
-use super::records::join_records;
 use super::{version_1, version_2};
 use crate::error::Error;
 
@@ -21,7 +21,7 @@ pub(super) async fn read(
     founder: VoterId,
     size_max: ByteCount,
 ) -> Result<Option<LogContent>, Error> {
-    let found = Found::look(directory).await?;
+    let found = Found::list(directory).await?;
     let mut content = LogContent::founded_by(founder);
     let snapshot = found.snapshots.last().copied();
     if let Some(index) = snapshot {
@@ -78,7 +78,7 @@ fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
 /// Durably removes the files of earlier releases, except for `but`. After a downgrade, an old
 /// release would otherwise resume from them.
 pub(super) async fn remove(directory: &Path, but: &Path) -> Result<(), Error> {
-    let found = Found::look(directory).await?;
+    let found = Found::list(directory).await?;
     let logs = found.logs.iter().map(|&base| log_path(directory, base));
     let snapshots = found.snapshots.iter();
     let paths = logs.chain(snapshots.map(|&index| snapshot_path(directory, index)));
@@ -105,7 +105,7 @@ struct Found {
 }
 
 impl Found {
-    async fn look(directory: &Path) -> Result<Self, Error> {
+    async fn list(directory: &Path) -> Result<Self, Error> {
         let listed = runtime::list_dir(directory)
             .await
             .map_err(Error::io("listing", directory))?;

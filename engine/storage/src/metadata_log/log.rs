@@ -14,11 +14,11 @@ use types::{ByteCount, VoterId};
 
 use super::content::{ENTRY_OVERHEAD, End, read_file, write_file, write_unit};
 use super::earlier::{self, fault_at, log_path};
-use crate::cut::cut_file;
 use crate::error::{Error, Offline};
+use crate::fs_util::truncate_file;
 use crate::layout::{Layout, RESERVE_NAME};
+use crate::reclaim::with_reclaim;
 use crate::space::Reserve;
-use crate::start_room::with_room;
 
 /// The maximum size of the log, for both writing and reading.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1024);
@@ -56,7 +56,7 @@ pub struct MetadataLog {
     path: PathBuf,
     reserve: Reserve,
     /// Serializes operations on the file.
-    turn: Semaphore,
+    lock: Semaphore,
     state: RefCell<State>,
 }
 
@@ -92,12 +92,12 @@ impl MetadataLog {
         new: LogContent,
     ) -> Result<(Self, LogContent), Error> {
         let begin = async || Self::begin(layout, member, new.clone()).await;
-        let (log, content) = with_room(layout.path(), begin).await?;
+        let (log, content) = with_reclaim(layout.path(), begin).await?;
         let keep = async || {
-            let kept = log.reserve.take().await;
+            let kept = log.reserve.acquire().await;
             kept.map_err(Error::io("reservation", &log.directory))
         };
-        match with_room(layout.path(), keep).await {
+        match with_reclaim(layout.path(), keep).await {
             // Continue without a reserve.
             Err(error) if error.is_disk_full() => {}
             kept => kept?,
@@ -127,7 +127,7 @@ impl MetadataLog {
         } else {
             let left = earlier::read(&directory, member, FILE_SIZE_MAX).await?;
             let content = left.unwrap_or(new);
-            let begun = put_in_place(&path, &content).await;
+            let begun = swap_in(&path, &content).await;
             let (file, end) = begun.map_err(Error::io("creation", &path))?;
             (content, file, end)
         };
@@ -143,7 +143,7 @@ impl MetadataLog {
             directory,
             path,
             reserve,
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
             state: RefCell::new(State {
                 file: Rc::new(file),
                 allocated: block_ceil(end.position),
@@ -167,8 +167,8 @@ impl MetadataLog {
     ///
     /// Fails if the disk is full, the log has reached its maximum size, or an earlier write has
     /// failed.
-    pub async fn make_room(&self, size: ByteCount) -> Result<(), Error> {
-        let _turn = self.turn.acquire(1).await;
+    pub async fn preallocate(&self, size: ByteCount) -> Result<(), Error> {
+        let _lock = self.lock.acquire(1).await;
         // Allow for another unit before it that only advances the commit index.
         let overhead = ByteCount::from(2 * ENTRY_OVERHEAD);
         self.allocate(ByteCount(size.0 + overhead.0)).await
@@ -192,7 +192,7 @@ impl MetadataLog {
     /// If the disk is full, the writes stay buffered for the next sync. After any other error, all
     /// further operations fail with [`Error::Offline`].
     pub async fn sync(&self) -> Result<(), Error> {
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let (units, written) = self.state.borrow().encode_pending();
         if units.is_empty() {
             return Ok(());
@@ -209,7 +209,7 @@ impl MetadataLog {
         };
         let mut synced = file.write_at_synced(padded(&bytes), floor).await;
         if synced.as_ref().is_err_and(is_disk_full) {
-            self.give_reserve_back().await?;
+            self.release_reserve().await?;
             synced = file.write_at_synced(padded(&bytes), floor).await;
         }
         if let Err(error) = synced {
@@ -219,7 +219,7 @@ impl MetadataLog {
             return Err(Error::io("write", &self.path)(error));
         }
         self.state.borrow_mut().advance(&bytes, floor, written);
-        if let Err(error) = self.reserve.keep().await {
+        if let Err(error) = self.reserve.try_acquire().await {
             tracing::warn!(%error, "cannot reserve disk space for the metadata log");
         }
         Ok(())
@@ -246,7 +246,7 @@ impl MetadataLog {
             if taken.as_ref().is_err_and(is_disk_full) {
                 // Move most of the reserve into the file, or the stores would take the part that
                 // this entry does not use.
-                self.give_reserve_back().await?;
+                self.release_reserve().await?;
                 length = least.max(ALLOCATION_STEP / 4 * 3);
                 taken = file.allocate(allocated, length).await;
             }
@@ -260,11 +260,11 @@ impl MetadataLog {
         Ok(())
     }
 
-    async fn give_reserve_back(&self) -> Result<(), Error> {
-        let given = self.reserve.give_back().await;
-        given
+    async fn release_reserve(&self) -> Result<(), Error> {
+        let released = self.reserve.release().await;
+        released
             .map(drop)
-            .map_err(Error::io("giving back the reserve", &self.directory))
+            .map_err(Error::io("release of the reserve", &self.directory))
     }
 
     /// Durably replaces all earlier writes with `content`: a snapshot and the entries after it.
@@ -272,11 +272,11 @@ impl MetadataLog {
     /// Fails like [`MetadataLog::sync`]. If the disk is full, the log is unchanged.
     pub async fn replace(&self, content: &LogContent) -> Result<(), Error> {
         let written = self.state.borrow().written;
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         if self.state.borrow().has_failed {
             return Err(Offline::Failed.into());
         }
-        let begun = put_in_place(&self.path, content).await;
+        let begun = swap_in(&self.path, content).await;
         let (file, end) = begun.map_err(Error::io("replacement", &self.path))?;
         {
             let mut state = self.state.borrow_mut();
@@ -323,7 +323,7 @@ impl State {
 
 /// Writes a whole log to a temporary file and renames it to `path`. The caller must sync the
 /// directory. On an error the old file stays in place.
-async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
+async fn swap_in(path: &Path, content: &LogContent) -> io::Result<(File, End)> {
     let (bytes, end) = write_file(runtime::random_bytes(), content);
     if ByteCount::of(&bytes) > FILE_SIZE_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
@@ -333,8 +333,8 @@ async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, En
         let file = File::open(&temporary, OpenMode::Create).await?;
         file.set_len(0).await?;
         let pieces = bytes.chunks(PIECE_SIZE.as_usize());
-        for (piece, place) in pieces.zip(0..) {
-            file.write_at(padded(piece), place * PIECE_SIZE.0).await?;
+        for (piece, index) in pieces.zip(0..) {
+            file.write_at(padded(piece), index * PIECE_SIZE.0).await?;
         }
         file.sync_data().await?;
         runtime::rename(&temporary, path).await?;
@@ -343,7 +343,7 @@ async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, En
     let written = written.await;
     if written.is_err() {
         // On a full disk, the temporary file would hold space that other writers are waiting for.
-        let _left_behind = runtime::remove_file(&temporary).await;
+        let _ignored = runtime::remove_file(&temporary).await;
     }
     written
 }
@@ -351,16 +351,16 @@ async fn put_in_place(path: &Path, content: &LogContent) -> io::Result<(File, En
 /// Opens a log, truncates it at `end`, and syncs it.
 async fn open_at_end(path: &Path, end: u64) -> io::Result<File> {
     let file = File::open(path, OpenMode::Existing).await?;
-    cut_file(&file, end).await?;
+    truncate_file(&file, end).await?;
     Ok(file)
 }
 
 fn padded(bytes: &[u8]) -> AlignedBuffer {
     let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
     AlignedBuffer::filled(size, |buffer| {
-        let place = buffer.get_mut(..bytes.len());
-        let place = place.expect("the buffer was made for these bytes");
-        place.copy_from_slice(bytes);
+        let dest = buffer.get_mut(..bytes.len());
+        let dest = dest.expect("the buffer was sized for these bytes");
+        dest.copy_from_slice(bytes);
         bytes.len()
     })
 }

@@ -12,9 +12,8 @@ mod content;
 mod earlier;
 mod head;
 mod log;
-mod records;
 mod version_1;
 mod version_2;
 
+pub use content::{join_records, split_records};
 pub use log::MetadataLog;
-pub use records::{join_records, split_records};

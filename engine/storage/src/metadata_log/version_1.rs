@@ -6,8 +6,8 @@ use types::ByteCount;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::content::split_records;
 use super::head::{Fault, MAGIC, UNIT_ALIGNMENT};
-use super::records::split_records;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -68,13 +68,13 @@ pub(super) fn parse(bytes: &[u8], base: u64) -> Result<Vec<Vec<u8>>, Fault> {
     }
     // A valid later unit proves that the invalid one had been synced.
     let next = next_index(&records);
-    let mut behind = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
-    while behind.len() >= HEADER_SIZE {
-        if whole_unit(behind).is_some_and(|(raw, _)| raw.index.get() > next) {
+    let mut after = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
+    while after.len() >= HEADER_SIZE {
+        if whole_unit(after).is_some_and(|(raw, _)| raw.index.get() > next) {
             let position = ByteCount::from(bytes.len() - rest.len()).0;
             return Err(Fault::Damaged { position });
         }
-        behind = behind.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
+        after = after.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     }
     Ok(records)
 }
@@ -103,10 +103,10 @@ mod tests {
 
     #[test]
     fn the_golden_log_is_read() {
-        let then = crate::golden::of_earlier_release("metadata_log_v1.bin");
-        assert!(is_ours(&then));
+        let golden_bytes = crate::golden::of_earlier_release("metadata_log_v1.bin");
+        assert!(is_ours(&golden_bytes));
         let records = vec![b"one".to_vec(), vec![], b"three".to_vec()];
-        assert_eq!(parse(&then, 5), Ok(records));
+        assert_eq!(parse(&golden_bytes, 5), Ok(records));
     }
 
     #[test]

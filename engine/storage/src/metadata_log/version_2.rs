@@ -5,8 +5,8 @@ use types::ByteCount;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::content::split_records;
 use super::head::{Fault, HEAD_SIZE, MAGIC, Secret, UNIT_ALIGNMENT};
-use super::records::split_records;
 
 pub(super) const VERSION: u32 = 2;
 
@@ -62,13 +62,13 @@ pub(super) fn parse(bytes: &[u8], secret: Secret, base: u64) -> Result<Vec<Vec<u
     }
     // A valid later unit proves that the invalid one had been synced.
     let next = next_index(&records);
-    let mut behind = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
-    while behind.len() >= UNIT_HEADER_SIZE {
-        if whole_unit(behind, secret).is_some_and(|(raw, _)| raw.index.get() > next) {
+    let mut after = rest.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
+    while after.len() >= UNIT_HEADER_SIZE {
+        if whole_unit(after, secret).is_some_and(|(raw, _)| raw.index.get() > next) {
             let position = ByteCount::from(bytes.len() - rest.len()).0;
             return Err(Fault::Damaged { position });
         }
-        behind = behind.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
+        after = after.get(UNIT_ALIGNMENT..).unwrap_or(&[]);
     }
     Ok(records)
 }
@@ -109,17 +109,17 @@ mod tests {
 
     #[test]
     fn the_golden_log_and_snapshot_are_read() {
-        let then = crate::golden::of_earlier_release("metadata_log_v2.bin");
-        let (version, secret) = read_head(&then).unwrap();
+        let golden_bytes = crate::golden::of_earlier_release("metadata_log_v2.bin");
+        let (version, secret) = read_head(&golden_bytes).unwrap();
         assert_eq!(version, VERSION);
         let records = vec![b"one".to_vec(), vec![], b"three".to_vec()];
-        assert_eq!(parse(&then, secret, 5), Ok(records));
-        let then = crate::golden::of_earlier_release("metadata_snapshot_v1.bin");
-        assert_eq!(parse_snapshot(&then, 8), Ok(b"an image".to_vec()));
+        assert_eq!(parse(&golden_bytes, secret, 5), Ok(records));
+        let golden_bytes = crate::golden::of_earlier_release("metadata_snapshot_v1.bin");
+        assert_eq!(parse_snapshot(&golden_bytes, 8), Ok(b"an image".to_vec()));
         let damaged = Err(Fault::Damaged { position: 0 });
-        assert_eq!(parse_snapshot(&then, 9), damaged);
-        for position in 0..then.len() {
-            let mut bytes = then.clone();
+        assert_eq!(parse_snapshot(&golden_bytes, 9), damaged);
+        for position in 0..golden_bytes.len() {
+            let mut bytes = golden_bytes.clone();
             bytes[position] ^= 1;
             assert_eq!(parse_snapshot(&bytes, 8), damaged, "{position}");
         }

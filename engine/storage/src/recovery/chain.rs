@@ -3,16 +3,15 @@
 
 use std::io;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use types::{BLOCK_SIZE, ByteCount, ShardId};
 
 use super::Shutdown;
-use super::window::Window;
 use crate::error::Error;
 use crate::journal::{
-    CHUNK_HEADER_SIZE, ChunkHeader, FoundFile, Frame, HEADERS_SIZE, Head, JOURNAL_VERSION, NoHead,
-    Run, Sequence, announced_head_size, chunk_alignment, first_chunk, next_places,
-    read_chunk_header, read_frames, read_head,
+    CHUNK_HEADER_SIZE, ChunkHeader, FoundFile, Frame, HEADERS_SIZE, Head, HeadError,
+    JOURNAL_VERSION, Run, Sequence, announced_head_size, chunk_alignment, first_chunk,
+    next_positions, read_chunk_header, read_frames, read_head,
 };
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
@@ -91,7 +90,7 @@ pub(crate) async fn read_chain(
     // after the previous head.
     let is_closed = last == Shutdown::Clean && headless.is_empty() && newest.last == head.sequence;
     if !is_closed {
-        let is_hole = is_synced_behind(&newest_file, newest.end, missing).await;
+        let is_hole = has_later_synced_chunk(&newest_file, newest.end, missing).await;
         if is_hole.map_err(Error::io("read", &newest_file.path))? {
             return Err(damaged(shard, &newest_file, newest.end));
         }
@@ -151,9 +150,9 @@ pub(crate) async fn find_spare(
             Err(error) => return Err(error),
         }
     }
-    let is_past = |(head, _): &(Head, FoundFile)| head.sequence.counter < live_from;
-    let past = sorted.begun.into_iter().filter(is_past);
-    spare.extend(past.map(|(_, file)| file));
+    let is_obsolete = |(head, _): &(Head, FoundFile)| head.sequence.counter < live_from;
+    let obsolete = sorted.begun.into_iter().filter(is_obsolete);
+    spare.extend(obsolete.map(|(_, file)| file));
     Ok(spare)
 }
 
@@ -172,8 +171,8 @@ async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
             }
             // The file is from an earlier run, or has never been used.
             Ok(_) => sorted.unused.push(file),
-            Err(NoHead::Invalid) => sorted.headless.push(file),
-            Err(NoHead::NewerFormat { found }) => {
+            Err(HeadError::Invalid) => sorted.headless.push(file),
+            Err(HeadError::NewerFormat { found }) => {
                 return Err(Error::NewerFormat {
                     path: file.path,
                     found,
@@ -186,7 +185,7 @@ async fn sort(files: Vec<FoundFile>, run: Run) -> Result<Files, Error> {
     Ok(sorted)
 }
 
-async fn head_of(found: &FoundFile) -> io::Result<Result<Head, NoHead>> {
+async fn head_of(found: &FoundFile) -> io::Result<Result<Head, HeadError>> {
     let file = &found.file;
     let start = file.read_at(0, ByteCount(HEADERS_SIZE).as_usize()).await?;
     let announced = announced_head_size(&start).filter(|&size| size <= found.size);
@@ -218,7 +217,7 @@ async fn check_headless(
         return Ok(());
     }
     for file in files {
-        let is_damaged = is_synced_behind(file, 0, missing).await;
+        let is_damaged = has_later_synced_chunk(file, 0, missing).await;
         if is_damaged.map_err(Error::io("read", &file.path))? {
             return Err(damaged(shard, file, 0));
         }
@@ -264,7 +263,7 @@ async fn next_chunk(
     chunks: &FileChunks,
     window: &mut Window<'_>,
 ) -> io::Result<Option<(u64, ChunkHeader)>> {
-    for position in next_places(chunks.end) {
+    for position in next_positions(chunks.end) {
         let Some(bytes) = window.at(position, CHUNK_HEADER_SIZE as u64).await? else {
             continue;
         };
@@ -283,7 +282,11 @@ async fn next_chunk(
 ///
 /// Each chunk records the last counter that was synced when it was built. If that is at least
 /// `missing`, the missing data may have been acknowledged.
-async fn is_synced_behind(file: &FoundFile, from: u64, missing: Sequence) -> io::Result<bool> {
+async fn has_later_synced_chunk(
+    file: &FoundFile,
+    from: u64,
+    missing: Sequence,
+) -> io::Result<bool> {
     let mut window = Window::new(file);
     let run = missing.run;
     let alignment = chunk_alignment(run);
@@ -293,16 +296,16 @@ async fn is_synced_behind(file: &FoundFile, from: u64, missing: Sequence) -> io:
         let Some(bytes) = window.at(position, length).await? else {
             break;
         };
-        let places = bytes.chunks(ByteCount(alignment).as_usize());
-        for (place, bytes) in (position..)
+        let positions = bytes.chunks(ByteCount(alignment).as_usize());
+        for (at, bytes) in (position..)
             .step_by(ByteCount(alignment).as_usize())
-            .zip(places)
+            .zip(positions)
         {
             let header = read_chunk_header(run, bytes).filter(|header| {
                 header.sequence.counter > missing.counter
                     && header.durable_through >= missing.counter
             });
-            if header.is_some_and(|header| is_credible(&header, missing, place - from)) {
+            if header.is_some_and(|header| is_authentic(&header, missing, at - from)) {
                 return Ok(true);
             }
         }
@@ -316,9 +319,88 @@ async fn is_synced_behind(file: &FoundFile, from: u64, missing: Sequence) -> io:
 /// client.
 ///
 /// Version 1 has no secret, but each of its chunks takes at least one block.
-fn is_credible(header: &ChunkHeader, missing: Sequence, distance: u64) -> bool {
+fn is_authentic(header: &ChunkHeader, missing: Sequence, distance: u64) -> bool {
     missing.run.secret.is_some()
         || header.sequence.counter - missing.counter <= distance / BLOCK_SIZE
+}
+
+/// The size of one read, in bytes.
+const READ_SIZE: u64 = 256 * 1024;
+
+/// The maximum number of concurrent reads. Read-ahead starts with one, because most files have few
+/// chunks.
+const READS_MAX: u64 = 4;
+
+/// A sliding window over a file that is read sequentially, with read-ahead.
+struct Window<'a> {
+    found: &'a FoundFile,
+    /// The file position of `bytes`.
+    start: u64,
+    bytes: BytesMut,
+    /// The number of concurrent reads for the next refill.
+    reads: u64,
+}
+
+impl<'a> Window<'a> {
+    fn new(found: &'a FoundFile) -> Self {
+        Self {
+            found,
+            start: 0,
+            bytes: BytesMut::new(),
+            reads: 1,
+        }
+    }
+
+    /// Returns `length` bytes at `position`, or `None` if the file is too short, and discards
+    /// everything before `position`.
+    ///
+    /// Panics if `position` has already been discarded.
+    async fn at(&mut self, position: u64, length: u64) -> io::Result<Option<&[u8]>> {
+        let end = position.saturating_add(length);
+        if end > self.found.size {
+            return Ok(None);
+        }
+        assert!(self.start <= position, "a window only moves forward");
+        if position < self.end() {
+            self.bytes
+                .advance(ByteCount(position - self.start).as_usize());
+        } else {
+            self.bytes.clear();
+        }
+        self.start = position;
+        while self.end() < end {
+            self.refill().await?;
+        }
+        Ok(self.bytes.get(..ByteCount(length).as_usize()))
+    }
+
+    fn end(&self) -> u64 {
+        self.start + ByteCount::from(self.bytes.len()).0
+    }
+
+    /// Extends the window with several concurrent reads.
+    async fn refill(&mut self) -> io::Result<()> {
+        let (found, from) = (self.found, self.end());
+        let piece = |index: u64| {
+            let position = from + index * READ_SIZE;
+            let length = ByteCount(READ_SIZE.min(found.size - position)).as_usize();
+            async move {
+                let read = found.file.read_at(position, length).await?;
+                if read.len() == length {
+                    Ok(read)
+                } else {
+                    // The file has shrunk since it was opened.
+                    Err(io::Error::from(io::ErrorKind::UnexpectedEof))
+                }
+            }
+        };
+        let pieces = (found.size - from).div_ceil(READ_SIZE).min(self.reads);
+        self.reads = (self.reads * 2).min(READS_MAX);
+        for read in runtime::join_all((0..pieces).map(piece).collect()).await {
+            self.bytes.extend_from_slice(&read?);
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -333,7 +415,7 @@ mod tests {
 
     /// Builds a journal file with a head and with chunks at the given positions, each containing
     /// one epoch frame.
-    fn file(run: Run, places: &[usize]) -> Vec<u8> {
+    fn file(run: Run, positions: &[usize]) -> Vec<u8> {
         let mut bytes = vec![0; FILE_SIZE];
         let mut sequence = Sequence { run, counter: 1 };
         let head = Head {
@@ -342,9 +424,9 @@ mod tests {
             ends: Vec::new(),
         };
         head.write(&mut bytes);
-        for &place in places {
+        for &at in positions {
             sequence = sequence.next();
-            let chunk = &mut bytes[place..];
+            let chunk = &mut bytes[at..];
             let frame = Frame {
                 incarnation: Incarnation(sequence.counter),
                 entry: Entry::Epoch {
@@ -352,12 +434,12 @@ mod tests {
                     first: Offset::ZERO,
                 },
             };
-            let behind = frame.write(
+            let after = frame.write(
                 sequence,
                 std::iter::empty(),
                 &mut chunk[CHUNK_HEADER_SIZE..],
             );
-            let length = FILE_SIZE - place - behind.len();
+            let length = FILE_SIZE - at - after.len();
             let header = ChunkHeader {
                 sequence,
                 length: u32::try_from(length).unwrap(),
@@ -391,18 +473,18 @@ mod tests {
         read_chain(ShardId(0), vec![found], run, last).await
     }
 
-    fn whose(chain: Result<Option<Chain>, Error>) -> Vec<u64> {
+    fn incarnations(chain: Result<Option<Chain>, Error>) -> Vec<u64> {
         let frames = chain.unwrap().unwrap().newest;
         frames.iter().map(|read| read.frame.incarnation.0).collect()
     }
 
-    runtime::both_arms!(
-        a_chunk_follows_at_once_or_at_the_next_block,
+    runtime::both_backends!(
+        a_chunk_follows_directly_or_at_the_next_block,
         |dir| async move {
             let path = dir.join("journal-0");
             let run = Run::begin(1);
             // Each chunk takes 144 bytes.
-            let places = [
+            let positions = [
                 8_192,
                 8_192 + 192,
                 8_192 + 384,
@@ -410,21 +492,27 @@ mod tests {
                 16_384,
                 16_384 + 192,
             ];
-            let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
-            assert_eq!(whose(chain), [2, 3, 4, 5, 6, 7]);
+            let chain = read(&path, run, Shutdown::Unclean, &file(run, &positions)).await;
+            assert_eq!(incarnations(chain), [2, 3, 4, 5, 6, 7]);
             // The last chunk is at neither valid position, and records that the previous one was
             // synced.
-            let places = [8_192, 12_288, 12_288 + 256];
-            let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
-            assert_eq!(whose(chain), [2, 3]);
-            let places = [8_192, 12_288 + 64, 12_288 + 256];
-            let chain = read(&path, run, Shutdown::Unclean, &file(run, &places)).await;
+            let positions = [8_192, 12_288, 12_288 + 256];
+            let chain = read(&path, run, Shutdown::Unclean, &file(run, &positions)).await;
+            assert_eq!(incarnations(chain), [2, 3]);
+            let positions = [8_192, 12_288 + 64, 12_288 + 256];
+            let chain = read(&path, run, Shutdown::Unclean, &file(run, &positions)).await;
             assert!(matches!(chain, Err(Error::JournalDamaged { .. })));
             // The same holds after a clean shutdown, because a closed journal ends with a head.
-            let chain = read(&path, run, Shutdown::Clean, &file(run, &places)).await;
+            let chain = read(&path, run, Shutdown::Clean, &file(run, &positions)).await;
             assert!(matches!(chain, Err(Error::JournalDamaged { .. })));
             assert!(matches!(
-                read(&path, Run::begin(1), Shutdown::Unclean, &file(run, &places)).await,
+                read(
+                    &path,
+                    Run::begin(1),
+                    Shutdown::Unclean,
+                    &file(run, &positions)
+                )
+                .await,
                 Ok(None)
             ));
         }

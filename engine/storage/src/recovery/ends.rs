@@ -14,7 +14,7 @@ use types::ByteCount;
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
 use crate::error::Error;
-use crate::journal::{Head, JOURNAL_VERSION, NoHead, Run, Sequence, head_size, read_head};
+use crate::journal::{Head, HeadError, JOURNAL_VERSION, Run, Sequence, head_size, read_head};
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
 
@@ -65,8 +65,8 @@ pub(super) async fn read(layout: &Layout) -> Result<Option<Ends>, Error> {
             run: head.sequence.run,
             ends: head.ends,
         })),
-        Err(NoHead::Invalid) => Err(Error::Damaged { path, position: 0 }),
-        Err(NoHead::NewerFormat { found }) => Err(Error::NewerFormat {
+        Err(HeadError::Invalid) => Err(Error::Damaged { path, position: 0 }),
+        Err(HeadError::NewerFormat { found }) => Err(Error::NewerFormat {
             path,
             found,
             supported: JOURNAL_VERSION,

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use runtime::{File, OpenMode};
 use types::ShardId;
 
+use super::chain;
+use super::ends;
 use crate::error::Error;
 use crate::journal::FoundFile;
 use crate::layout::{Layout, journal_index};
@@ -51,4 +53,17 @@ async fn open(index: u64, path: PathBuf) -> Result<FoundFile, Error> {
         file,
         size,
     })
+}
+
+/// Returns the files of a shard's journal that no replay needs, which can be deleted when the disk
+/// is full.
+pub(crate) async fn find_spare_files(
+    layout: &Layout,
+    shard: ShardId,
+) -> Result<Vec<FoundFile>, Error> {
+    let Some(written) = ends::read(layout).await? else {
+        return Ok(Vec::new());
+    };
+    let files = find_files(layout, shard).await?;
+    chain::find_spare(shard, files, written.run).await
 }

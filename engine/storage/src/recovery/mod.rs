@@ -16,16 +16,12 @@
 mod chain;
 mod ends;
 mod files;
-mod overlay;
 mod redo;
 mod replay;
-mod spare;
-mod window;
 
 pub(crate) use ends::write as write_ends;
-pub(crate) use files::{find_files, list_journals};
+pub(crate) use files::{find_files, find_spare_files, list_journals};
 pub use replay::{Replayed, replay_journals};
-pub(crate) use spare::find_spare_files;
 
 /// The way in which the last run on a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,21 +5,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use runtime::{File, OpenMode};
+use runtime::{AlignedBuffer, File, OpenMode};
 use types::size::{block_ceil, block_floor};
-use types::{ByteCount, Offset};
+use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::chain::ReadFrame;
-use super::overlay::overlay;
-use crate::cut::cut_file;
 use crate::error::Error;
+use crate::fs_util::{sync_if_there, truncate_file};
 use crate::index::{ENTRY_SIZE, IndexKey};
 use crate::journal::{Entry, Extent};
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
-use crate::names::sync_if_there;
-use crate::segment::{Marker, put_in_place, remove_segments};
+use crate::segment::{Marker, remove_segments, swap_in};
 
 /// The size of one read when verifying a direct write.
 const CHECKED_PIECE_SIZE: u64 = 1024 * 1024;
@@ -46,9 +44,9 @@ impl Run {
             let Some(last) = self.payload.last_mut() else {
                 return;
             };
-            let cut = excess.min(ByteCount::of(last).0);
-            last.truncate(last.len() - ByteCount(cut).as_usize());
-            self.size -= cut;
+            let removed = excess.min(ByteCount::of(last).0);
+            last.truncate(last.len() - ByteCount(removed).as_usize());
+            self.size -= removed;
             if last.is_empty() {
                 self.payload.pop();
             }
@@ -89,13 +87,13 @@ pub(crate) struct Redo {
     /// The length and end offset of each segment that the frames mention.
     lengths: BTreeMap<Offset, (u64, Offset)>,
     /// Whether the log was truncated, so that there may be files after its last segment.
-    is_cut: bool,
+    is_truncated: bool,
     /// The last compaction. A later truncation or deletion clears it, because the compaction had
     /// been applied by then.
     compacted: Option<Compacted>,
     /// Whether the log was reset and nothing was stored since, so that its old files may still
     /// exist.
-    is_emptied: bool,
+    is_reset: bool,
 }
 
 /// Whether directory entries have changed, so that the directory must be synced.
@@ -107,20 +105,20 @@ enum Names {
 
 impl Redo {
     /// Adds the log's next frame. `before` is the log's end before that frame.
-    pub(crate) fn note(&mut self, read: &ReadFrame, before: &LogEnd, check: Check) {
+    pub(crate) fn record(&mut self, read: &ReadFrame, before: &LogEnd, check: Check) {
         // Any other entry after a reset was staged when the old files were already gone.
-        let is_remark = matches!(
+        let is_metadata_only = matches!(
             read.frame.entry,
             Entry::Epoch { .. } | Entry::Tombstones { .. }
         );
-        self.is_emptied &= is_remark;
+        self.is_reset &= is_metadata_only;
         match read.frame.entry {
             Entry::Data(extent) => {
-                self.note_extent(&extent, before);
-                self.note_data(&extent, &read.payload);
+                self.record_extent(&extent, before);
+                self.record_data(&extent, &read.payload);
             }
             Entry::Direct { extent, crc } => {
-                self.note_extent(&extent, before);
+                self.record_extent(&extent, before);
                 self.direct.push(Direct { extent, crc, check });
             }
             Entry::Truncate {
@@ -130,11 +128,11 @@ impl Redo {
                 ..
             } => {
                 // Clip earlier frames at the truncation point.
-                self.is_cut = true;
+                self.is_truncated = true;
                 self.compacted = None;
-                let cut = (segment, position);
+                let point = (segment, position);
                 self.direct
-                    .retain(|direct| (direct.extent.segment, direct.extent.end()) <= cut);
+                    .retain(|direct| (direct.extent.segment, direct.extent.end()) <= point);
                 self.runs.retain(|&base, _| base <= segment);
                 self.lengths.retain(|&base, _| base < segment);
                 self.lengths.insert(segment, (position, next));
@@ -152,7 +150,7 @@ impl Redo {
                 self.runs.retain(|&base, _| base >= segment);
                 self.lengths.retain(|&base, _| base >= segment);
             }
-            Entry::Segment { first } => self.note_roll(first, before),
+            Entry::Segment { first } => self.record_roll(first, before),
             Entry::Compact {
                 segment,
                 next,
@@ -160,10 +158,11 @@ impl Redo {
                 ..
             } => {
                 // Earlier frames for these segments do not apply to the new file.
-                let stays = |base: Offset| base < segment || next <= base;
-                self.direct.retain(|direct| stays(direct.extent.segment));
-                self.runs.retain(|&base, _| stays(base));
-                self.lengths.retain(|&base, _| stays(base));
+                let is_unaffected = |base: Offset| base < segment || next <= base;
+                self.direct
+                    .retain(|direct| is_unaffected(direct.extent.segment));
+                self.runs.retain(|&base, _| is_unaffected(base));
+                self.lengths.retain(|&base, _| is_unaffected(base));
                 self.compacted = Some(Compacted {
                     segment,
                     next,
@@ -172,7 +171,7 @@ impl Redo {
             }
             Entry::Begin { .. } => {
                 *self = Self {
-                    is_emptied: true,
+                    is_reset: true,
                     ..Self::default()
                 }
             }
@@ -181,21 +180,21 @@ impl Redo {
     }
 
     /// Records the segment's length including this extent.
-    fn note_extent(&mut self, extent: &Extent, before: &LogEnd) {
-        self.note_roll(extent.segment, before);
+    fn record_extent(&mut self, extent: &Extent, before: &LogEnd) {
+        self.record_roll(extent.segment, before);
         self.lengths
             .insert(extent.segment, (extent.end(), extent.next));
     }
 
     /// If `segment` is new, records the final length of the previous segment.
-    fn note_roll(&mut self, segment: Offset, before: &LogEnd) {
+    fn record_roll(&mut self, segment: Offset, before: &LogEnd) {
         if segment > before.segment && before.position > 0 {
             self.lengths
                 .insert(before.segment, (before.position, segment));
         }
     }
 
-    fn note_data(&mut self, extent: &Extent, payload: &Bytes) {
+    fn record_data(&mut self, extent: &Extent, payload: &Bytes) {
         let runs = self.runs.entry(extent.segment).or_default();
         let size = u64::from(extent.size);
         match runs.last_mut() {
@@ -214,7 +213,7 @@ impl Redo {
 
     /// Returns whether the log's files need no changes.
     pub(crate) fn is_empty(&self) -> bool {
-        self.lengths.is_empty() && self.compacted.is_none() && !self.is_emptied
+        self.lengths.is_empty() && self.compacted.is_none() && !self.is_reset
     }
 
     /// Returns whether the log's directory is missing and the frames do not have all its records.
@@ -234,8 +233,8 @@ impl Redo {
     /// was deleted externally becomes a placeholder with the batches that the journal still has.
     ///
     /// This is idempotent, so it can be retried after an error.
-    pub(crate) async fn carry_out(self, directory: &Path, end: &LogEnd) -> Result<(), Error> {
-        if self.is_emptied {
+    pub(crate) async fn apply(self, directory: &Path, end: &LogEnd) -> Result<(), Error> {
+        if self.is_reset {
             let removed = remove_segments(directory).await;
             return removed.map_err(Error::io("removal", directory));
         }
@@ -245,13 +244,13 @@ impl Redo {
             number,
         }) = self.compacted
         {
-            let placed = put_in_place(directory, segment, next, number).await;
-            placed.map_err(Error::io("compaction", directory))?;
+            let renamed = swap_in(directory, segment, next, number).await;
+            renamed.map_err(Error::io("compaction", directory))?;
         }
         let mut names = Names::Unchanged;
-        if self.is_cut {
+        if self.is_truncated {
             let kept = (end.position > 0).then_some(end.segment);
-            names = remove_behind(directory, kept, end.segment).await?;
+            names = remove_truncated(directory, kept, end.segment).await?;
             remove_stale_index(directory, end).await?;
         }
         self.write(directory, end, &mut names).await?;
@@ -320,8 +319,8 @@ impl Redo {
             if segment == end.segment {
                 // Only the journal determines where a log ends. The bytes after that may be part of
                 // an interrupted direct write, whose content a client controls.
-                let cut = cut_file(&file, end.position).await;
-                cut.map_err(Error::io("cutting", &path))?;
+                let truncated = truncate_file(&file, end.position).await;
+                truncated.map_err(Error::io("truncation", &path))?;
             } else {
                 close(&file, length)
                     .await
@@ -401,7 +400,7 @@ async fn close(file: &File, length: u64) -> io::Result<()> {
 }
 
 /// Removes the truncated segments, which are those from `last` on except for `kept`.
-async fn remove_behind(
+async fn remove_truncated(
     directory: &Path,
     kept: Option<Offset>,
     last: Offset,
@@ -411,8 +410,8 @@ async fn remove_behind(
         other => other.map_err(Error::io("listing", directory))?,
     };
     for entry in listed {
-        let is_cut = |segment| segment >= last && Some(segment) != kept;
-        if any_segment_of(&entry.name).is_some_and(is_cut) {
+        let is_truncated = |segment| segment >= last && Some(segment) != kept;
+        if any_segment_of(&entry.name).is_some_and(is_truncated) {
             remove_if_there(directory.join(entry.name)).await?;
         }
     }
@@ -446,4 +445,64 @@ async fn remove_if_there(path: PathBuf) -> Result<(), Error> {
         }
         Ok(()) | Err(_) => Ok(()),
     }
+}
+
+/// The size of one write, in bytes.
+const PIECE_SIZE: u64 = 1024 * 1024;
+
+/// Writes the concatenated pieces of `payload` at an unaligned position.
+///
+/// The first and last block are read beforehand, so that the surrounding bytes are preserved.
+async fn overlay(file: &File, position: u64, payload: &[Bytes]) -> io::Result<()> {
+    let size: u64 = payload.iter().map(|bytes| ByteCount::of(bytes).0).sum();
+    let end = position + size;
+    let mut pieces = payload.iter();
+    let mut current: &[u8] = &[];
+    let mut at = position;
+    while at < end {
+        let floor = block_floor(at);
+        let until = end.min(floor + PIECE_SIZE);
+        let length = block_ceil(until) - floor;
+        let mut buffer = AlignedBuffer::zeroed(ByteCount(length).as_usize());
+        if !mutants::is_on(Mutant::PaddedRedo) {
+            read_block(file, floor, &mut buffer, 0).await?;
+            if length > BLOCK_SIZE {
+                read_block(file, floor, &mut buffer, length - BLOCK_SIZE).await?;
+            }
+        }
+        let used = ByteCount(at - floor).as_usize()..ByteCount(until - floor).as_usize();
+        let mut target = buffer.get_mut(used).ok_or(io::ErrorKind::InvalidInput)?;
+        while !target.is_empty() {
+            if current.is_empty() {
+                current = pieces.next().ok_or(io::ErrorKind::InvalidInput)?;
+                continue;
+            }
+            let count = current.len().min(target.len());
+            let (now, later) = current.split_at(count);
+            let (dest, rest) = target.split_at_mut(count);
+            dest.copy_from_slice(now);
+            (current, target) = (later, rest);
+        }
+        file.write_at(buffer, floor).await?;
+        at = until;
+    }
+    Ok(())
+}
+
+/// Copies the file's block at `floor + offset` into the buffer. Bytes beyond the end of the file
+/// stay zero.
+async fn read_block(
+    file: &File,
+    floor: u64,
+    buffer: &mut AlignedBuffer,
+    offset: u64,
+) -> io::Result<()> {
+    let block = file
+        .read_at(floor + offset, ByteCount(BLOCK_SIZE).as_usize())
+        .await?;
+    let start = ByteCount(offset).as_usize();
+    let dest = buffer.get_mut(start..start + block.len());
+    dest.ok_or(io::ErrorKind::InvalidInput)?
+        .copy_from_slice(&block);
+    Ok(())
 }

@@ -17,7 +17,7 @@ use crate::journal::Entry;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
-use crate::start_room::with_reserves;
+use crate::reclaim::with_reserves;
 
 /// The number of logs that are redone concurrently.
 const CONCURRENCY: u64 = 16;
@@ -29,8 +29,8 @@ const CHECKED_SIZE_MAX: u64 = 128 * 1024 * 1024;
 
 /// The source of a log's end. The journal wins, because it is written later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Witness {
-    Ends,
+enum EndSource {
+    EndsFile,
     Journal,
 }
 
@@ -39,30 +39,28 @@ enum Witness {
 #[derive(Clone, Debug, Default)]
 pub struct Replayed {
     /// The end of each log, with its source.
-    ends: BTreeMap<Incarnation, (Witness, LogEnd)>,
+    ends: BTreeMap<Incarnation, (EndSource, LogEnd)>,
     /// The logs whose files are missing.
     lost: BTreeSet<Incarnation>,
-    redone: usize,
 }
 
 impl Replayed {
     /// Merges in another shard's result.
     pub fn merge(&mut self, other: Self) {
-        self.redone += other.redone;
         self.lost.extend(other.lost);
         for (incarnation, found) in other.ends {
-            self.note(incarnation, found);
+            self.record(incarnation, found);
         }
     }
 
     /// Adds the ends from the `ends` file, except for those of deleted logs.
-    fn note_written(&mut self, written: &WrittenEnds, known: &KnownLogs) {
+    fn record_ends_file(&mut self, written: &WrittenEnds, known: &KnownLogs) {
         let ends = written
             .ends
             .iter()
             .filter(|end| known.find(end.incarnation).is_some());
         for end in ends {
-            self.note(end.incarnation, (Witness::Ends, *end));
+            self.record(end.incarnation, (EndSource::EndsFile, *end));
         }
     }
 
@@ -79,7 +77,7 @@ impl Replayed {
 
     /// Marks the logs that should have files, but are not among the directories in `found`, as
     /// lost.
-    pub(crate) fn look_for_lost(&mut self, found: &BTreeSet<Incarnation>) {
+    pub(crate) fn find_lost(&mut self, found: &BTreeSet<Incarnation>) {
         let ends = self.ends.values().map(|(_, end)| end);
         let with_files = ends.filter(|end| end.has_files());
         let lost = with_files.map(|end| end.incarnation);
@@ -91,16 +89,11 @@ impl Replayed {
         self.ends.last_key_value().map(|(&newest, _)| newest)
     }
 
-    /// Returns how many logs had to be written to.
-    pub fn redone(&self) -> usize {
-        self.redone
-    }
-
     pub(crate) fn all(&self) -> impl Iterator<Item = LogEnd> {
         self.ends.values().map(|&(_, end)| end)
     }
 
-    fn note(&mut self, incarnation: Incarnation, found: (Witness, LogEnd)) {
+    fn record(&mut self, incarnation: Incarnation, found: (EndSource, LogEnd)) {
         let known = self.ends.entry(incarnation).or_insert(found);
         if known.0 < found.0 {
             *known = found;
@@ -137,7 +130,7 @@ async fn replay(
         check_unused(layout, journals).await?;
         return Ok(replayed);
     };
-    replayed.note_written(&written, known);
+    replayed.record_ends_file(&written, known);
     for &shard in journals {
         let files = find_files(layout, shard).await?;
         let Some(chain) = chain::read_chain(shard, files, written.run, last).await? else {
@@ -153,11 +146,10 @@ async fn replay(
                 position: 0,
             });
         };
-        replayed.redone += redos.len();
         let lost = redo_all(layout, known, &ends, redos).await?;
         replayed.lost.extend(lost.into_iter().flatten());
         for (incarnation, end) in ends {
-            replayed.note(incarnation, (Witness::Journal, end));
+            replayed.record(incarnation, (EndSource::Journal, end));
         }
     }
     Ok(replayed)
@@ -186,7 +178,7 @@ fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
     let mut ends = by_incarnation(&chain.oldest_ends, in_table);
     let mut redos = Redos::new();
     let mut unchecked = direct_size(chain).saturating_sub(CHECKED_SIZE_MAX);
-    let mut note = |ends: &mut Ends, read: &ReadFrame| {
+    let mut add_frame = |ends: &mut Ends, read: &ReadFrame| {
         let check = if unchecked == 0 {
             Check::Now
         } else {
@@ -196,26 +188,29 @@ fn collect(chain: &Chain, known: &KnownLogs) -> Option<(Ends, Redos)> {
         let incarnation = read.frame.incarnation;
         let end = ends.entry(incarnation);
         let end = end.or_insert_with(|| LogEnd::empty(incarnation));
-        redos.entry(incarnation).or_default().note(read, end, check);
+        redos
+            .entry(incarnation)
+            .or_default()
+            .record(read, end, check);
         end.apply(&read.frame.entry);
     };
     for read in &chain.older {
         if in_table(&read.frame.incarnation) {
-            note(&mut ends, read);
+            add_frame(&mut ends, read);
         }
     }
     for (incarnation, end) in &table {
         // A log without frames may have been created after the oldest head.
         let walked = ends.entry(*incarnation).or_insert(*end);
         // The high watermark also advances without frames.
-        walked.told_watermark = end.told_watermark;
+        walked.replicated_watermark = end.replicated_watermark;
         if walked != end {
             return None;
         }
     }
     for read in &chain.newest {
         if is_wanted(&read.frame.incarnation) {
-            note(&mut ends, read);
+            add_frame(&mut ends, read);
         }
     }
     redos.retain(|_, redo| !redo.is_empty());
@@ -260,7 +255,7 @@ async fn redo_all(
         tasks.spawn(Queue::Throughput, async move {
             let redone = async {
                 let is_lost = redo.is_lost(&directory, &end).await?;
-                redo.carry_out(&directory, &end).await?;
+                redo.apply(&directory, &end).await?;
                 Ok(is_lost.then_some(incarnation))
             };
             let result = redone.await;

@@ -20,7 +20,7 @@ use types::{ByteCount, Offset};
 use super::write::{PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_out};
 use crate::error::Offline;
 use crate::journal::{Entry, journalled_size_max};
-use crate::log_core::{DirectRun, LogCore, Place};
+use crate::log_core::{DirectRun, LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
 use crate::tail::TailBatch;
@@ -58,14 +58,14 @@ async fn write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offli
 async fn try_write_next(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Stop> {
     loop {
         core.check_online()?;
-        let (batch, before) = core.next_to_place();
+        let (batch, before) = core.next_to_stage();
         core.wait(|progress| progress.durable >= before).await?;
         write_out(shared, core, batch.first).await?;
         begin_segment(shared, core, batch.segment).await?;
         // Only one write per log may be in flight, on any path.
         let permit = core.io.acquire(1).await;
         core.check_online()?;
-        if core.next_to_place().0.segment != batch.segment {
+        if core.next_to_stage().0.segment != batch.segment {
             // A deletion has moved the batch to a new segment.
             continue;
         }
@@ -85,14 +85,14 @@ async fn begin_segment(
 ) -> Result<(), Stop> {
     let is_begun = {
         let state = core.state.borrow();
-        state.placed_end.segment == segment && state.written_at.segment == segment
+        state.staged_end.segment == segment && state.written_at.segment == segment
     };
     if is_begun {
         return Ok(());
     }
     let permit = core.io.acquire(1).await;
     core.check_online()?;
-    if core.next_to_place().0.segment != segment {
+    if core.next_to_stage().0.segment != segment {
         return Ok(());
     }
     if core.state.borrow().written_at.segment != segment {
@@ -100,7 +100,7 @@ async fn begin_segment(
     }
     // The round may wait for a checkpoint, which needs the permit.
     drop(permit);
-    let synced = shared.enlist_entry(core, Entry::Segment { first: segment });
+    let synced = shared.enqueue_entry(core, Entry::Segment { first: segment });
     match synced.await {
         Ok(()) => Ok(()),
         Err(_) => Err(core.check_online().err().unwrap_or(Offline::Closed).into()),
@@ -115,7 +115,7 @@ fn next_run(shared: &Shared, core: &LogCore) -> Vec<TailBatch> {
         size += batch.size();
         size <= size_max.max(batch.size())
     };
-    state.unplaced_run().take_while(fits).cloned().collect()
+    state.unstaged_run().take_while(fits).cloned().collect()
 }
 
 /// Writes a run in pieces, so that only one piece is in memory besides the batches themselves.
@@ -124,18 +124,18 @@ async fn write_run(
     core: &Rc<LogCore>,
     batches: Vec<TailBatch>,
 ) -> Result<DirectRun, Stop> {
-    let first = batches.first().expect("something is to be placed");
-    let place = Place {
+    let first = batches.first().expect("a run has a batch");
+    let at = SegmentPosition {
         segment: first.segment,
         position: first.position,
     };
     let size = batches.iter().map(TailBatch::size).sum();
-    let (file, before) = prepare(shared, core, place, size).await?;
+    let (file, before) = prepare(shared, core, at, size).await?;
     // Until the run is journaled, the log's last block is still the old one.
     core.state.borrow_mut().partial = Some(before.clone());
     let bodies = || batches.iter().map(|batch| &batch.bytes[..]);
     let mut rest: VecDeque<&[u8]> = std::iter::once(&before[..]).chain(bodies()).collect();
-    let (mut position, end) = (block_floor(place.position), place.position + size);
+    let (mut position, end) = (block_floor(at.position), at.position + size);
     let mut partial = Vec::new();
     while position < end {
         core.check_online()?;
@@ -145,7 +145,7 @@ async fn write_run(
         let last_block = buffer.get(whole.as_usize()..used.as_usize());
         partial = last_block.map_or_else(Vec::new, <[u8]>::to_vec);
         shared.write(core, &file.file, buffer, position).await?;
-        shared.note_direct_progress();
+        shared.record_direct_progress();
         shared
             .counters
             .count(|counters| counters.segment_written_bytes += padded.0);

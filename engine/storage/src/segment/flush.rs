@@ -14,10 +14,10 @@ use types::size::{block_ceil, block_floor};
 use types::{BLOCK_SIZE, ByteCount, Monotonic, Offset};
 
 use crate::error::Offline;
-use crate::failure::is_dispensable;
+use crate::health::is_dispensable;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
 use crate::layout::index_name;
-use crate::log_core::{LogCore, LogState, Past, Place, WaitingSnapshot};
+use crate::log_core::{LoadState, LogCore, LogState, SegmentPosition, WaitingSnapshot};
 use crate::shared::Shared;
 use crate::snapshot::{self, Snapshot};
 
@@ -55,20 +55,22 @@ pub(super) async fn close_segment(
 ) -> Result<(), Offline> {
     let (segment, length, is_known) = {
         let mut state = core.state.borrow_mut();
-        let place = state.written_at;
+        let at = state.written_at;
         // All batches of this segment have been written.
         let next = state.tail.from(state.written).next();
         assert!(next.is_none_or(|batch| batch.segment >= next_segment));
-        let is_known = state.past == Past::Loaded || place.segment > state.opened.segment;
-        if let Some(index) = state.indexes.get_mut(&place.segment) {
-            index.close(next_segment, place.position);
+        let is_known = state.load_state == LoadState::Loaded || at.segment > state.opened.segment;
+        if let Some(index) = state.indexes.get_mut(&at.segment) {
+            index.close(next_segment, at.position);
         }
-        (place.segment, place.position, is_known)
+        (at.segment, at.position, is_known)
     };
     let opened = shared.files.open(&shared.layout, &core.id, segment).await;
     let file = opened.map_err(|error| shared.fail_log(core, "opening a segment", &error))?;
-    let cut = async || file.file.set_len(length).await;
-    shared.find_room(core, "closing a segment", cut).await?;
+    let set_length = async || file.file.set_len(length).await;
+    shared
+        .retry_while_full(core, "closing a segment", set_length)
+        .await?;
     file.allocated.set(length);
     let synced = file.file.sync_data().await;
     synced.map_err(|error| shared.fail("closing a segment", &error))?;
@@ -110,14 +112,14 @@ pub(super) async fn flush_due(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result
 }
 
 /// Returns whether index entries are due, but cannot be written until the log is loaded.
-pub(crate) fn is_waiting_for_past(core: &LogCore) -> bool {
+pub(crate) fn needs_load_to_flush(core: &LogCore) -> bool {
     let state = core.state.borrow();
     is_flush_due(&state) && !is_known(&state, state.written_at.segment)
 }
 
 /// Returns whether the segment being written has accumulated enough index entries.
 fn is_flush_due(state: &LogState) -> bool {
-    let Place { segment, position } = state.written_at;
+    let SegmentPosition { segment, position } = state.written_at;
     let Some(index) = state.indexes.get(&segment) else {
         return false;
     };
@@ -136,7 +138,7 @@ fn is_long_ago(last: Monotonic) -> bool {
 
 /// Returns whether the content of the segment's index file is known.
 fn is_known(state: &LogState, segment: Offset) -> bool {
-    state.past == Past::Loaded || segment > state.opened.segment
+    state.load_state == LoadState::Loaded || segment > state.opened.segment
 }
 
 /// Writes the index entries of the batches that are already in the segment.
@@ -241,10 +243,10 @@ pub(crate) async fn write_index(
 async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> {
     let size = ByteCount(block_ceil(ByteCount::of(bytes).0)).as_usize();
     let mut buffer = AlignedBuffer::zeroed(size);
-    let (place, _) = buffer
+    let (dest, _) = buffer
         .split_at_mut_checked(bytes.len())
-        .expect("the buffer was made for these bytes");
-    place.copy_from_slice(bytes);
+        .expect("the buffer was sized for these bytes");
+    dest.copy_from_slice(bytes);
     file.write_at(buffer, position).await
 }
 
@@ -254,34 +256,34 @@ async fn write_padded(file: &File, position: u64, bytes: &[u8]) -> io::Result<()
 /// more to write out, which writes their snapshots too.
 fn take_snapshot(shared: &Shared, core: &LogCore) {
     let state = &mut *core.state.borrow_mut();
-    let active = state.active.place;
+    let active = state.active.at;
     let snapshots = &state.snapshots;
     let count = ByteCount::from(state.producers.count()).0;
     let is_worth_it =
         snapshots.distance >= SNAPSHOT_DISTANCE_FACTOR * SNAPSHOT_PRODUCER_SIZE * count;
-    let is_behind = snapshots.distance >= DISTANCE_MAX
+    let is_lagging = snapshots.distance >= DISTANCE_MAX
         || (snapshots.distance >= SNAPSHOT_DISTANCE_MIN && is_long_ago(snapshots.taken_at));
     let is_due = snapshots.segment != active.segment
         || snapshots.is_expired
-        || (state.has_producers && is_behind && is_worth_it);
-    if !knows_past(state) || !is_due || snapshots.waiting.is_some() {
+        || (state.has_producers && is_lagging && is_worth_it);
+    if !is_fully_loaded(state) || !is_due || snapshots.waiting.is_some() {
         return;
     }
 
-    if let Some(room) = shared.snapshot_room.try_acquire(count) {
+    if let Some(permit) = shared.snapshot_budget.try_acquire(count) {
         let snapshot = snapshot_of(state);
-        state.snapshots.waiting = Some(WaitingSnapshot { snapshot, room });
+        state.snapshots.waiting = Some(WaitingSnapshot { snapshot, permit });
     }
 }
 
 /// Returns whether the log is loaded and has no holes. A snapshot would hide holes from the next
 /// start.
-fn knows_past(state: &LogState) -> bool {
-    state.past == Past::Loaded && state.open_holes().next().is_none()
+fn is_fully_loaded(state: &LogState) -> bool {
+    state.load_state == LoadState::Loaded && state.open_holes().next().is_none()
 }
 
 fn snapshot_of(state: &mut LogState) -> Snapshot {
-    let active = state.active.place;
+    let active = state.active.at;
     state.snapshots.sequence += 1;
     state.snapshots.segment = active.segment;
     state.snapshots.distance = 0;
@@ -306,11 +308,11 @@ async fn write_waiting_snapshot(shared: &Shared, core: &LogCore) -> Result<(), O
         let is_due = |waiting: &mut WaitingSnapshot| waiting.snapshot.next <= durable;
         state.snapshots.waiting.take_if(is_due)
     };
-    let Some(WaitingSnapshot { snapshot, room }) = waiting else {
+    let Some(WaitingSnapshot { snapshot, permit }) = waiting else {
         return Ok(());
     };
     write_snapshot(shared, core, &snapshot).await?;
-    drop(room);
+    drop(permit);
     Ok(())
 }
 
@@ -323,7 +325,7 @@ pub(crate) async fn close_snapshot(shared: &Shared, core: &LogCore) -> Result<()
         let state = &mut *core.state.borrow_mut();
         let is_new = state.snapshots.distance > 0;
         let has_files = state.written_at.position > 0 || !state.closed.is_empty();
-        if !knows_past(state) || !is_new || !has_files {
+        if !is_fully_loaded(state) || !is_new || !has_files {
             return Ok(());
         }
         assert_eq!(state.durable, state.end);
@@ -377,7 +379,7 @@ mod tests {
             layout,
             ShardId(0),
             options,
-            runtime::LongWork::new(),
+            runtime::BlockingWork::new(),
         ))
     }
 
@@ -395,11 +397,11 @@ mod tests {
         let directory = shared.layout.log(&id);
         runtime::create_dir_all(&directory).await.unwrap();
         let core = LogCore::new(id, LogConfig::default(), LogEnd::empty(id.incarnation));
-        note_producers(&mut core.state.borrow_mut(), 0..3);
+        add_producers(&mut core.state.borrow_mut(), 0..3);
         Rc::new(core)
     }
 
-    fn note_producers(state: &mut LogState, ids: std::ops::Range<i64>) {
+    fn add_producers(state: &mut LogState, ids: std::ops::Range<i64>) {
         for number in ids {
             let producer = Producer {
                 id: ProducerId(number),
@@ -413,7 +415,7 @@ mod tests {
                 next: state.end.advance(1),
                 timestamp: TimestampMs(0),
             };
-            state.producers.note(&producer, batch, TimestampMs(0));
+            state.producers.record(&producer, batch, TimestampMs(0));
             state.end = batch.next;
         }
         state.has_producers = true;
@@ -423,7 +425,7 @@ mod tests {
     fn sync(core: &LogCore) {
         let state = &mut *core.state.borrow_mut();
         for mark in [
-            &mut state.placed,
+            &mut state.staged,
             &mut state.acknowledged,
             &mut state.durable,
         ] {
@@ -436,8 +438,8 @@ mod tests {
         runtime::exists(&path).await.unwrap()
     }
 
-    runtime::both_arms!(
-        snapshots_that_wait_hold_no_more_producers_than_the_logs_may,
+    runtime::both_backends!(
+        pending_snapshots_stay_within_the_producer_limit,
         |dir| async move {
             let shared = shared(&dir, 7);
             let mut logs = Vec::new();
@@ -445,7 +447,7 @@ mod tests {
                 logs.push(log(&shared, number).await);
             }
             let [first, second, third] = &logs[..] else {
-                unreachable!("three were made");
+                unreachable!("three logs were created");
             };
             for core in &logs {
                 flush_due(&shared, core).await.unwrap();
@@ -461,30 +463,30 @@ mod tests {
             assert!(has_snapshot(&shared, first).await);
             flush_due(&shared, third).await.unwrap();
             assert!(waits(third));
-            assert_eq!(shared.snapshot_room.available(), 1);
+            assert_eq!(shared.snapshot_budget.available(), 1);
             second.take_offline(Offline::Removed);
-            assert_eq!(shared.snapshot_room.available(), 4);
+            assert_eq!(shared.snapshot_budget.available(), 4);
         }
     );
 
-    runtime::both_arms!(
-        a_snapshot_of_what_is_durable_does_not_wait,
+    runtime::both_backends!(
+        a_snapshot_of_a_durable_log_is_written_immediately,
         |dir| async move {
             let shared = shared(&dir, 7);
             let core = log(&shared, 1).await;
             sync(&core);
             flush_due(&shared, &core).await.unwrap();
             assert!(has_snapshot(&shared, &core).await);
-            assert_eq!(shared.snapshot_room.available(), 7);
+            assert_eq!(shared.snapshot_budget.available(), 7);
         }
     );
 
-    runtime::both_arms!(
+    runtime::both_backends!(
         a_large_snapshot_is_taken_after_many_times_its_size,
         |dir| async move {
             let shared = shared(&dir, 10_000);
             let core = log(&shared, 1).await;
-            note_producers(&mut core.state.borrow_mut(), 3..5_000);
+            add_producers(&mut core.state.borrow_mut(), 3..5_000);
             sync(&core);
             flush_due(&shared, &core).await.unwrap();
             assert!(!has_snapshot(&shared, &core).await);

@@ -10,17 +10,17 @@ use runtime::{File, OpenMode};
 use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, LeaderEpoch, Offset};
 
+use super::continuity::Continuity;
 use super::missing::put_placeholder;
 use super::placeholder::Marker;
 use super::scan::{ScanError, Scanner};
-use super::succession::Succession;
+use crate::fs_util::{list_if_there, remove_if_there};
 use crate::health;
 use crate::index::{ENTRY_SIZE, Entry, IndexKey};
 use crate::layout::{any_segment_of, index_name, is_compacted_name, segment_of};
 use crate::log_core::LogCore;
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
-use crate::names::{list_if_there, remove_if_there};
 use crate::shared::Shared;
 
 /// Lists the segments before the last one with their lengths, and creates a placeholder for each
@@ -53,7 +53,7 @@ pub(crate) async fn list_closed(
         if first < next {
             let marker = Marker::alone(next);
             put_placeholder(shared, core, first, marker).await?;
-            health::note_missing(shared, core, first, next);
+            health::record_missing(shared, core, first, next);
             health::count_missing(shared, core, first, next);
             closed.retain(|&(base, _)| base != first);
             closed.push((first, marker.length));
@@ -70,7 +70,7 @@ pub(crate) async fn list_closed(
         let length = file.file.size().await?;
         closed.push((base, length));
         if let Some(marker) = Marker::read(&file.file).await? {
-            health::note_missing(shared, core, base, marker.next.min(next));
+            health::record_missing(shared, core, base, marker.next.min(next));
         }
         let last = last_entry(&directory, base).await;
         let found = match last.filter(|last| last.position == length) {
@@ -79,8 +79,8 @@ pub(crate) async fn list_closed(
                 .await?
                 .filter(|found| {
                     // In a log with gaps, a truncation or a repair can leave a segment that ends early.
-                    let is_exact =
-                        !end.has_gaps || (end.truncations == 0 && end.told_watermark.is_none());
+                    let is_exact = !end.has_gaps
+                        || (end.truncations == 0 && end.replicated_watermark.is_none());
                     is_exact
                         || indexed.contains(found)
                         || last.is_some_and(|it| it.position > length)
@@ -113,7 +113,7 @@ async fn end_of_batches(
     end: &LogEnd,
 ) -> io::Result<Option<Offset>> {
     let mut scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO)
-        .with_succession(Succession::below(next, end.has_gaps));
+        .with_continuity(Continuity::below(next, end.has_gaps));
     if let Some(marker) = Marker::read(file).await? {
         scanner.skip_to((marker.next, marker.length));
     }

@@ -17,15 +17,15 @@ use types::size::block_ceil;
 use super::placeholder::Marker;
 use crate::error::ReadError;
 use crate::files::SegmentFile;
+use crate::fs_util::remove_if_there;
 use crate::health;
 use crate::index::IndexTail;
 use crate::layout::{index_name, segment_name};
-use crate::log_core::{LogCore, LogState, Place};
-use crate::names::remove_if_there;
+use crate::log_core::{LogCore, LogState, SegmentPosition};
 use crate::shared::Shared;
 
 /// Opens a segment. Returns `None` if its file is missing or shorter than `length`.
-async fn open_whole(
+async fn open_intact(
     shared: &Shared,
     core: &LogCore,
     segment: Offset,
@@ -49,15 +49,15 @@ pub(crate) async fn open_written(
     shared: &Shared,
     core: &LogCore,
 ) -> io::Result<Option<Rc<SegmentFile>>> {
-    let Place { segment, position } = core.state.borrow().written_at;
+    let SegmentPosition { segment, position } = core.state.borrow().written_at;
     if position == 0 {
         if shared.files.is_shortened(core.id.incarnation, segment, 0) {
             core.state.borrow_mut().direct.written = None;
-            shared.files.forget(core.id.incarnation, Some(segment));
+            shared.files.evict(core.id.incarnation, Some(segment));
         }
         return Ok(None);
     }
-    if let Some(file) = open_whole(shared, core, segment, position).await? {
+    if let Some(file) = open_intact(shared, core, segment, position).await? {
         return Ok(Some(file));
     }
     restore_written(shared, core).await?;
@@ -69,20 +69,24 @@ pub(crate) async fn open_written(
 ///
 /// The caller must hold the log's `io` permit.
 pub(crate) async fn restore_written(shared: &Shared, core: &LogCore) -> io::Result<()> {
-    let (Place { segment, position }, next) = {
+    let (SegmentPosition { segment, position }, next) = {
         let state = &mut *core.state.borrow_mut();
         // The tail still has these batches.
         state.direct.written = None;
         state.partial = None;
         (state.written_at, state.written)
     };
-    forget(shared, core, segment);
-    if position == 0 || open_whole(shared, core, segment, position).await?.is_some() {
+    invalidate(shared, core, segment);
+    if position == 0
+        || open_intact(shared, core, segment, position)
+            .await?
+            .is_some()
+    {
         return Ok(());
     }
     {
         let state = &mut *core.state.borrow_mut();
-        state.active.is_damaged |= state.active.place.segment == segment;
+        state.active.is_damaged |= state.active.at.segment == segment;
         restart_index(state, segment);
     }
     let marker = Marker {
@@ -100,7 +104,7 @@ fn restart_index(state: &mut LogState, segment: Offset) {
     }
     let unwritten = state.tail.from(state.written);
     for batch in unwritten.take_while(|batch| batch.segment == segment) {
-        index.note(&batch.indexed(), state.config.index_interval.0);
+        index.record(&batch.indexed(), state.config.index_interval.0);
     }
     state.indexes.insert(segment, index);
 }
@@ -118,7 +122,7 @@ pub(crate) async fn restore_closed(
     let mut absent = Vec::new();
     for &segment in segments {
         // Do this first, because an open descriptor pins the space of a deleted file.
-        forget(shared, core, segment);
+        invalidate(shared, core, segment);
         if !runtime::exists(&directory.join(segment_name(segment))).await? {
             absent.push(segment);
         }
@@ -127,7 +131,7 @@ pub(crate) async fn restore_closed(
         let Some(length) = core.state.borrow().closed.get(&segment).copied() else {
             continue;
         };
-        if open_whole(shared, core, segment, length).await?.is_some() {
+        if open_intact(shared, core, segment, length).await?.is_some() {
             continue;
         }
         let is_absent = |segment: &Offset| absent.binary_search(segment).is_ok();
@@ -149,7 +153,7 @@ pub(crate) async fn restore_closed(
             state.missing.remove(&segment);
             state.holes.fill(segment);
         }
-        health::note_rewritten(shared, core, segment..next);
+        health::clear_rewritten(shared, core, segment..next);
         for segment in merged {
             remove_if_there(&directory.join(index_name(segment))).await?;
         }
@@ -181,17 +185,17 @@ async fn restore(
         }
     };
     if size > 0 {
-        forget(shared, core, segment);
+        invalidate(shared, core, segment);
         let position = size;
-        health::note_read(shared, core, &ReadError::Corrupt { segment, position });
+        health::record_read_error(shared, core, &ReadError::Corrupt { segment, position });
         return Ok(());
     }
     put_placeholder(shared, core, segment, marker).await?;
     if let Some(length) = core.state.borrow_mut().closed.get_mut(&segment) {
         *length = marker.length;
     }
-    forget(shared, core, segment);
-    health::note_missing(shared, core, segment, marker.next);
+    invalidate(shared, core, segment);
+    health::record_missing(shared, core, segment, marker.next);
     health::count_missing(shared, core, segment, marker.next);
     Ok(())
 }
@@ -212,16 +216,16 @@ pub(crate) async fn put_placeholder(
     let directory = shared.layout.log(&core.id);
     let put = async || marker.put(&directory, segment).await;
     let put = shared.space.try_with_reserve(put).await;
-    shared.files.forget(core.id.incarnation, Some(segment));
+    shared.files.evict(core.id.incarnation, Some(segment));
     put
 }
 
 /// Drops all cached state of a segment's file, because the path may now refer to a different file.
-fn forget(shared: &Shared, core: &LogCore, segment: Offset) {
+fn invalidate(shared: &Shared, core: &LogCore, segment: Offset) {
     let state = &mut *core.state.borrow_mut();
     state.verified.remove(&segment);
     state.cursors.clear();
-    state.edition += 1;
-    shared.files.forget(core.id.incarnation, Some(segment));
+    state.revision += 1;
+    shared.files.evict(core.id.incarnation, Some(segment));
     shared.indexes.remove(core.id.incarnation, segment);
 }

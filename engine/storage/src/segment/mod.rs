@@ -11,7 +11,7 @@
 //! Checkpoints call [`sync`]. Only direct writes reach a segment before the journal. Bytes at or
 //! after the written end are never read or sent.
 
-mod beginning;
+mod continuity;
 mod direct;
 mod flush;
 mod gaps;
@@ -19,27 +19,22 @@ mod missing;
 mod open;
 mod placeholder;
 mod read;
-mod remove;
 mod replace;
 mod scan;
-mod succession;
-mod sync;
-mod take_over;
 mod write;
 
-pub(crate) use beginning::{find_beginning, first_timestamp};
+pub(crate) use continuity::Continuity;
 pub(crate) use direct::run_direct_writes;
-pub(crate) use flush::{close_snapshot, flush_index, is_waiting_for_past, write_index};
+pub(crate) use flush::{close_snapshot, flush_index, needs_load_to_flush, write_index};
 pub(crate) use gaps::list_closed;
 pub(crate) use missing::{open_written, put_placeholder, restore_closed, restore_written};
 pub(crate) use open::{OpenSegment, index_at, is_on_disk, length_at, open_at, version};
 pub(crate) use placeholder::Marker;
 pub use read::FirstBatch;
-pub(crate) use read::{RangeLimits, RangeRead, WALK_PIECE_SIZE, place_of, read_range};
-pub(crate) use remove::remove_segments;
-pub(crate) use replace::put_in_place;
+pub(crate) use read::{
+    RangeLimits, RangeRead, WALK_PIECE_SIZE, first_timestamp, load_roll_base, read_range,
+    truncation_point,
+};
+pub(crate) use replace::{remove_segments, swap_in};
 pub(crate) use scan::{Found, ScanError, Scanner};
-pub(crate) use succession::Succession;
-pub(crate) use sync::sync;
-pub(crate) use take_over::take_over as take_over_direct;
-pub(crate) use write::write_out;
+pub(crate) use write::{complete_direct_write, sync, write_out};

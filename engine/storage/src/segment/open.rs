@@ -12,11 +12,11 @@ use std::rc::Rc;
 
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
+use super::continuity::Continuity;
 use super::scan::{ScanError, Scanner};
-use super::succession::Succession;
 use crate::error::ReadError;
-use crate::failure::is_dispensable;
 use crate::files::SegmentFile;
+use crate::health::is_dispensable;
 use crate::index::{Around, ENTRY_SIZE, Entries, Entry, IndexFile, IndexKey, IndexTail, Miss};
 use crate::layout::index_name;
 use crate::log_core::{LogCore, LogState};
@@ -30,7 +30,7 @@ pub(crate) struct OpenSegment<'a> {
     pub(crate) file: Rc<SegmentFile>,
     pub(crate) index: IndexedSegment<'a>,
     /// The log's revision when the segment was opened.
-    pub(crate) edition: u64,
+    pub(crate) revision: u64,
 }
 
 impl OpenSegment<'_> {
@@ -39,7 +39,7 @@ impl OpenSegment<'_> {
         let end = self.index.end.1;
         let scanner = Scanner::new(&self.file.file, position, end, next, epoch);
         scanner
-            .with_succession(self.index.succession)
+            .with_continuity(self.index.continuity)
             .with_epoch_max(self.index.epoch_max)
     }
 }
@@ -60,7 +60,7 @@ pub(crate) async fn open_at<'a>(
     offset: Offset,
 ) -> Result<OpenSegment<'a>, ReadError> {
     loop {
-        let (segment, before) = holding(core, offset);
+        let (segment, before) = locate(core, offset);
         let opened = open(shared, core, segment, before.0).await;
         // If the segment was replaced meanwhile, the file and the index may not match.
         if version(core) == before {
@@ -76,7 +76,7 @@ pub(crate) async fn index_at<'a>(
     offset: Offset,
 ) -> Result<IndexedSegment<'a>, ReadError> {
     loop {
-        let (segment, before) = holding(core, offset);
+        let (segment, before) = locate(core, offset);
         let index = index_of(shared, core, segment).await;
         if version(core) == before {
             return index;
@@ -84,28 +84,28 @@ pub(crate) async fn index_at<'a>(
     }
 }
 
-fn holding(core: &LogCore, offset: Offset) -> (Offset, (u64, u32)) {
+fn locate(core: &LogCore, offset: Offset) -> (Offset, (u64, u32)) {
     (segment_of(&core.state.borrow(), offset), version(core))
 }
 
 /// Returns a value that changes with every compaction and truncation of the log.
 pub(crate) fn version(core: &LogCore) -> (u64, u32) {
     let state = core.state.borrow();
-    (state.edition, state.truncations)
+    (state.revision, state.truncations)
 }
 
 async fn open<'a>(
     shared: &'a Shared,
     core: &'a LogCore,
     segment: Offset,
-    edition: u64,
+    revision: u64,
 ) -> Result<OpenSegment<'a>, ReadError> {
     let index = index_of(shared, core, segment).await?;
     let file = shared.files.open(&shared.layout, &core.id, segment).await?;
     Ok(OpenSegment {
         file,
         index,
-        edition,
+        revision,
     })
 }
 
@@ -114,8 +114,8 @@ pub(crate) fn segment_of(state: &LogState, offset: Offset) -> Offset {
     if offset >= state.written_at.segment {
         return state.written_at.segment;
     }
-    let holding = state.closed.range(..=offset).next_back();
-    holding.map_or(state.first_segment, |(&segment, _)| segment)
+    let containing = state.closed.range(..=offset).next_back();
+    containing.map_or(state.first_segment, |(&segment, _)| segment)
 }
 
 /// A segment's index and its end on disk.
@@ -125,7 +125,7 @@ pub(crate) struct IndexedSegment<'a> {
     /// The offset and position after the last batch on disk. For a closed segment, the offset is
     /// the next segment's base.
     pub(crate) end: (Offset, u64),
-    pub(crate) succession: Succession,
+    pub(crate) continuity: Continuity,
     /// No valid batch in the segment has a later epoch.
     pub(crate) epoch_max: LeaderEpoch,
     shared: &'a Shared,
@@ -159,7 +159,7 @@ impl IndexedSegment<'_> {
 
     /// Returns the first known batch boundary after `position`: the next entry, or the end of the
     /// segment.
-    pub(super) async fn first_behind(&self, position: u64) -> Result<(Offset, u64), ReadError> {
+    pub(super) async fn first_after(&self, position: u64) -> Result<(Offset, u64), ReadError> {
         let next = self.around(|entry| entry.position <= position).await?.next;
         Ok(next.map_or(self.end, |entry| (entry.offset, entry.position)))
     }
@@ -225,7 +225,7 @@ impl IndexedSegment<'_> {
 
     fn is_current(&self) -> bool {
         let state = self.core.state.borrow();
-        (state.truncations, state.edition) == (self.wanted.truncations, self.wanted.edition)
+        (state.truncations, state.revision) == (self.wanted.truncations, self.wanted.revision)
     }
 
     /// Returns all entries of the file. An incomplete index of a closed segment is rebuilt first.
@@ -234,7 +234,7 @@ impl IndexedSegment<'_> {
             return Ok(whole);
         }
         let (shared, incarnation) = (self.shared, self.core.id.incarnation);
-        let _turn = shared.reads.oversize.acquire(1).await;
+        let _permit = shared.reads.oversize.acquire(1).await;
         if !self.is_current() {
             return Err(replaced());
         }
@@ -303,10 +303,10 @@ async fn index_of<'a>(
             },
             end,
             is_closed: state.closed.contains_key(&segment),
-            succession: Succession::below(end.0, state.placed_end.has_gaps),
+            continuity: Continuity::below(end.0, state.staged_end.has_gaps),
             epoch_max: state.epochs.latest().0,
             truncations: state.truncations,
-            edition: state.edition,
+            revision: state.revision,
         };
         let pending = tail.map_or_else(Vec::new, |tail| tail.pending.clone());
         (wanted, pending, flushed)
@@ -315,7 +315,7 @@ async fn index_of<'a>(
     let mut index = IndexedSegment {
         segment,
         end: wanted.end,
-        succession: wanted.succession,
+        continuity: wanted.continuity,
         epoch_max: wanted.epoch_max,
         shared,
         core,
@@ -346,11 +346,11 @@ async fn index_of<'a>(
 fn end_on_disk(state: &LogState, segment: Offset) -> (Offset, u64) {
     match state.closed.get(&segment) {
         Some(&length) => {
-            let behind = (
+            let after = (
                 std::ops::Bound::Excluded(segment),
                 std::ops::Bound::Unbounded,
             );
-            let next = state.closed.range(behind).next().map(|(&next, _)| next);
+            let next = state.closed.range(after).next().map(|(&next, _)| next);
             (next.unwrap_or(state.written_at.segment), length)
         }
         None => (state.written, state.written_at.position),
@@ -363,11 +363,11 @@ struct Segment {
     key: IndexKey,
     end: (Offset, u64),
     is_closed: bool,
-    succession: Succession,
+    continuity: Continuity,
     epoch_max: LeaderEpoch,
     /// The log's truncation count and revision at that time.
     truncations: u32,
-    edition: u64,
+    revision: u64,
 }
 
 async fn read_or_rebuild(
@@ -423,14 +423,14 @@ async fn read_or_rebuild(
         .await?;
     let entries = rebuild(&file, core, &segment).await?;
     if !is_stale {
-        keep_index(shared, core, segment, &entries).await?;
+        write_rebuilt_index(shared, core, segment, &entries).await?;
     }
     Ok(entries)
 }
 
 /// Writes the index of a closed segment, unless the segment was replaced or the log truncated
 /// meanwhile.
-async fn keep_index(
+async fn write_rebuilt_index(
     shared: &Shared,
     core: &LogCore,
     segment: Segment,
@@ -439,7 +439,7 @@ async fn keep_index(
     let permit = core.indexing.acquire(1).await;
     {
         let state = core.state.borrow();
-        if (state.truncations, state.edition) != (segment.truncations, segment.edition) {
+        if (state.truncations, state.revision) != (segment.truncations, segment.revision) {
             return Ok(());
         }
     }
@@ -476,24 +476,24 @@ async fn rebuild(
     let &Segment {
         key,
         end,
-        succession,
+        continuity,
         ..
     } = segment;
     let interval = core.state.borrow().config.index_interval.0;
     let mut tail = IndexTail::default();
     let scanner = Scanner::new(&file.file, 0, end.1, key.segment, LeaderEpoch::ZERO);
     let mut scanner = scanner
-        .with_succession(succession)
+        .with_continuity(continuity)
         .with_epoch_max(segment.epoch_max);
     loop {
         match scanner.next().await {
-            Ok(Some(found)) => tail.note(&found.indexed(), interval),
+            Ok(Some(found)) => tail.record(&found.indexed(), interval),
             Ok(None) => break,
             Err(ScanError::Io(error)) => return Err(error.into()),
             Err(ScanError::Damaged { position }) => {
                 let segment = key.segment;
                 tracing::error!(log = %core.id, %segment, position, "segment is damaged");
-                match scanner.pass_damage(end).await {
+                match scanner.skip_damage(end).await {
                     Ok(Some(_)) => {}
                     Ok(None) => return Ok(tail.pending),
                     Err(error) => return Err(error.in_segment(segment)),
@@ -501,7 +501,7 @@ async fn rebuild(
             }
         }
     }
-    if succession.reaches(scanner.next_offset(), end.0) {
+    if continuity.reaches(scanner.next_offset(), end.0) {
         tail.close(end.0, end.1);
     }
     Ok(tail.pending)

@@ -20,8 +20,8 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::fs_util::remove_if_there;
 use crate::layout::{index_name, segment_name};
-use crate::names::remove_if_there;
 
 const MAGIC: [u8; 8] = *b"rrlost\n\0";
 const VERSION: u32 = 1;
@@ -71,8 +71,8 @@ impl Marker {
     }
 
     pub(crate) async fn read(file: &File) -> io::Result<Option<Self>> {
-        let beginning = file.read_at(0, size_of::<RawMarker>()).await?;
-        Ok(Self::parse(&beginning))
+        let prefix = file.read_at(0, size_of::<RawMarker>()).await?;
+        Ok(Self::parse(&prefix))
     }
 
     /// Durably turns a segment's file into a placeholder, creating the file and the log's directory
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_is_read_back_and_no_change_to_it_goes_unnoticed() {
+    fn a_marker_round_trips_and_corruption_is_rejected() {
         let marker = Marker {
             next: Offset::new(4711).unwrap(),
             length: 1 << 20,

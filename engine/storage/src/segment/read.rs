@@ -10,13 +10,13 @@
 
 use record::{BATCH_HEADER_SIZE, Batches};
 use runtime::{Chunk, FileReader};
-use types::{ByteCount, Offset};
+use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
+use super::continuity::{Continuity, Jump};
 use super::open::{IndexedSegment, OpenSegment, is_on_disk, length_at, open_at, version};
-use super::scan::ScanError;
-use super::succession::Leap;
+use super::scan::{ScanError, Scanner};
 use crate::error::ReadError;
-use crate::log_core::{LogCore, LogState, Place};
+use crate::log_core::{LogCore, LogState, RollBase, SegmentPosition};
 use crate::read_buffers::ReadKind;
 use crate::shared::Shared;
 
@@ -72,7 +72,7 @@ pub(crate) enum RangeRead {
     Checked(Chunk, Offset),
     /// The segment has nothing from the requested offset on. The read continues at this offset, in
     /// the next segment.
-    GoOn(Offset),
+    Continue(Offset),
     /// No batch is within the limits.
     Nothing,
     /// The next batches cannot be returned as a file range, and need this much memory.
@@ -102,7 +102,7 @@ pub(crate) async fn read_range(
     };
     let before = version(core);
     let _buffers = shared.reads.reserve(kind, length).await;
-    let mut edition = before.0;
+    let mut revision = before.0;
     loop {
         let written = {
             let state = core.state.borrow();
@@ -112,11 +112,11 @@ pub(crate) async fn read_range(
             (!is_on_disk(&state, from)).then_some(state.written)
         };
         if let Some(written) = written {
-            return Ok(RangeRead::GoOn(written));
+            return Ok(RangeRead::Continue(written));
         }
         let read = read_segment(shared, core, from, limits).await;
-        let edition_before = std::mem::replace(&mut edition, version(core).0);
-        if read.is_ok() || edition == edition_before {
+        let revision_before = std::mem::replace(&mut revision, version(core).0);
+        if read.is_ok() || revision == revision_before {
             return read;
         }
     }
@@ -126,7 +126,7 @@ pub(crate) async fn read_range(
 fn continues_verified(state: &LogState, from: Offset) -> bool {
     state
         .cursor(from)
-        .is_some_and(|Place { segment, position }| {
+        .is_some_and(|SegmentPosition { segment, position }| {
             let ranges = state.verified.get(&segment);
             ranges.is_some_and(|ranges| ranges.end_from(position) > position)
         })
@@ -142,13 +142,13 @@ async fn read_segment(
     let (segment, file_end) = (open.index.segment, open.index.end);
     let start = match cursor(core, &open, from) {
         Some(position) => (from, position),
-        None => find(&open, from).await?.sound(segment)?,
+        None => find(&open, from).await?.valid(segment)?,
     };
     let stop = find_stop(&open, start.1, limits.until).await?;
     if stop.1 <= start.1 {
-        let is_behind_all = start.1 == file_end.1 && file_end.0 > from;
-        return Ok(if is_behind_all {
-            RangeRead::GoOn(file_end.0)
+        let is_past_last = start.1 == file_end.1 && file_end.0 > from;
+        return Ok(if is_past_last {
+            RangeRead::Continue(file_end.0)
         } else {
             RangeRead::Nothing
         });
@@ -174,7 +174,7 @@ async fn read_segment(
     // the search for its end.
     let is_large = length > CHECKED_READ_SIZE_MAX && end.1 > verified;
     if is_large {
-        note_verified(core, &open, start.1, length);
+        mark_verified(core, &open, start.1, length);
     }
     let by_file = |reader, end| (file_chunk(reader, start.1, end), end);
     let is_checked = end.1 > verified || reader.is_none();
@@ -191,9 +191,9 @@ async fn read_segment(
         let position = start.1;
         return Err(ReadError::Corrupt { segment, position });
     }
-    note(core, &open, |state| {
+    update_if_current(core, &open, |state| {
         let position = end.1;
-        state.note_cursor(end.0, Place { segment, position });
+        state.save_cursor(end.0, SegmentPosition { segment, position });
     });
     Ok(if is_checked {
         RangeRead::Checked(chunk, end.0)
@@ -223,42 +223,42 @@ async fn find_stop(
     }
     match find(open, until).await? {
         // Return the batches before the damage.
-        Reached::Damage(place) if place.1 > position => Ok(place),
-        reached => reached.sound(open.index.segment),
+        Reached::Damage(at) if at.1 > position => Ok(at),
+        reached => reached.valid(open.index.segment),
     }
 }
 
 /// Returns the position of `from` in this segment, if a recent read ended there.
 fn cursor(core: &LogCore, open: &OpenSegment<'_>, from: Offset) -> Option<u64> {
     let state = core.state.borrow();
-    let is_current = state.edition == open.edition;
-    let place = state.cursor(from).filter(|_| is_current)?;
-    (place.segment == open.index.segment).then_some(place.position)
+    let is_current = state.revision == open.revision;
+    let at = state.cursor(from).filter(|_| is_current)?;
+    (at.segment == open.index.segment).then_some(at.position)
 }
 
 /// Updates the log's state for a segment's file, unless the file has been replaced meanwhile.
-fn note(core: &LogCore, open: &OpenSegment<'_>, note: impl FnOnce(&mut LogState)) {
+fn update_if_current(core: &LogCore, open: &OpenSegment<'_>, update: impl FnOnce(&mut LogState)) {
     let state = &mut *core.state.borrow_mut();
-    if state.edition == open.edition {
-        note(state);
+    if state.revision == open.revision {
+        update(state);
     }
 }
 
-fn note_verified(core: &LogCore, open: &OpenSegment<'_>, position: u64, length: u64) {
+fn mark_verified(core: &LogCore, open: &OpenSegment<'_>, position: u64, length: u64) {
     let segment = open.index.segment;
-    note(core, open, |state| {
-        state.note_verified(Place { segment, position }, length);
+    update_if_current(core, open, |state| {
+        state.mark_verified(SegmentPosition { segment, position }, length);
     });
 }
 
 /// Returns the position and the new end offset for a truncation to an offset below `written`. The
 /// new end is the base offset of the batch that contains `offset`, or `offset` itself if it is in a
 /// gap.
-pub(crate) async fn place_of(
+pub(crate) async fn truncation_point(
     shared: &Shared,
     core: &LogCore,
     offset: Offset,
-) -> Result<(Place, Offset), ReadError> {
+) -> Result<(SegmentPosition, Offset), ReadError> {
     {
         let state = core.state.borrow();
         if !is_on_disk(&state, offset) {
@@ -268,23 +268,23 @@ pub(crate) async fn place_of(
     let open = open_at(shared, core, offset).await?;
     let segment = open.index.segment;
     let (end, position) = match find(&open, offset).await? {
-        Reached::Damage(place) if place.0 == offset => place,
-        reached => reached.sound(segment)?,
+        Reached::Damage(at) if at.0 == offset => at,
+        reached => reached.valid(segment)?,
     };
-    Ok((Place { segment, position }, end))
+    Ok((SegmentPosition { segment, position }, end))
 }
 
 /// The offset and position at which a scan for an offset ended.
 enum Reached {
-    Goal((Offset, u64)),
+    Target((Offset, u64)),
     /// The start of damage that contains the offset or cannot be skipped.
     Damage((Offset, u64)),
 }
 
 impl Reached {
-    fn sound(self, segment: Offset) -> Result<(Offset, u64), ReadError> {
+    fn valid(self, segment: Offset) -> Result<(Offset, u64), ReadError> {
         match self {
-            Self::Goal(place) => Ok(place),
+            Self::Target(at) => Ok(at),
             Self::Damage((_, position)) => Err(ReadError::Corrupt { segment, position }),
         }
     }
@@ -299,7 +299,7 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
     let index = &open.index;
     let entry = index.floor(offset).await?;
     if entry.offset == offset {
-        return Ok(Reached::Goal((offset, entry.position)));
+        return Ok(Reached::Target((offset, entry.position)));
     }
     let scanner = open.walk((entry.offset, entry.position), entry.epoch);
     let mut scanner = scanner.with_piece_size(WALK_PIECE_SIZE);
@@ -307,12 +307,12 @@ async fn find(open: &OpenSegment<'_>, offset: Offset) -> Result<Reached, ReadErr
         let position = scanner.position();
         match scanner.next().await {
             Ok(Some(found)) if found.next <= offset => {}
-            Ok(Some(found)) => return Ok(Reached::Goal((found.first.min(offset), position))),
-            Ok(None) => return Ok(Reached::Goal((offset, position))),
+            Ok(Some(found)) => return Ok(Reached::Target((found.first.min(offset), position))),
+            Ok(None) => return Ok(Reached::Target((offset, position))),
             Err(ScanError::Damaged { .. }) => {
                 let first = scanner.next_offset();
-                let known = index.first_behind(scanner.position()).await?;
-                let passed = scanner.pass_damage(known).await;
+                let known = index.first_after(scanner.position()).await?;
+                let passed = scanner.skip_damage(known).await;
                 let passed = passed.map_err(|error| corrupt(index, error))?;
                 if passed.is_none() || scanner.next_offset() > offset {
                     return Ok(Reached::Damage((first, position)));
@@ -395,14 +395,14 @@ async fn read_checked(
         let (first, end) = (checked.base_offset(), checked.end_offset());
         let of_batch = checked.header().leader_epoch().filter(|of_batch| {
             (epoch..=open.index.epoch_max).contains(of_batch)
-                && open.index.succession.allows(next, first, end)
+                && open.index.continuity.allows(next, first, end)
         });
         let Some(of_batch) = of_batch else {
             break;
         };
-        let leap = Leap::of((next, epoch), (first, end), of_batch);
-        let behind = bytes.get(batches.position()..).unwrap_or_default();
-        if leap.is_some_and(|leap| leap.is_refuted_by(behind)) {
+        let jump = Jump::of((next, epoch), (first, end), of_batch);
+        let after = bytes.get(batches.position()..).unwrap_or_default();
+        if jump.is_some_and(|jump| jump.is_refuted_by(after)) {
             break;
         }
         (next, epoch) = (end, of_batch);
@@ -416,6 +416,56 @@ async fn read_checked(
     }
     bytes.truncate(size);
     let size = ByteCount::from(size).0;
-    note_verified(core, open, start.1, size);
+    mark_verified(core, open, start.1, size);
     Ok((Chunk::Memory(bytes), (next, start.1 + size)))
+}
+
+/// Reads the roll base of an active segment from its first batch. This happens at most once per
+/// run.
+///
+/// If the batch is unreadable, the segment's age is measured from now.
+pub(crate) async fn load_roll_base(shared: &Shared, core: &LogCore) {
+    let (segment, in_tail) = {
+        let state = core.state.borrow();
+        let segment = state.active.at.segment;
+        let first = state.tail.from(segment).next();
+        let first = first.filter(|batch| (batch.segment, batch.position) == (segment, 0));
+        (segment, first.map(|batch| batch.max_timestamp))
+    };
+    let newest = match in_tail {
+        Some(newest) => newest,
+        None => match first_timestamp(shared, core, segment).await {
+            Ok(newest) => newest,
+            Err(error) => {
+                tracing::warn!(log = %core.id, %segment, %error, "cannot determine the age of a segment");
+                TimestampMs::NONE
+            }
+        },
+    };
+    let active = &mut core.state.borrow_mut().active;
+    if active.at.segment == segment && active.at.position > 0 {
+        active.roll_base = Some(RollBase::with(newest, runtime::wall_clock()));
+    }
+}
+
+/// Returns the largest timestamp of a segment's first batch, or [`TimestampMs::NONE`] if it has
+/// none.
+pub(crate) async fn first_timestamp(
+    shared: &Shared,
+    core: &LogCore,
+    segment: Offset,
+) -> Result<TimestampMs, ScanError> {
+    let file = shared.files.open(&shared.layout, &core.id, segment).await?;
+    let end = file.file.size().await?;
+    let scanner = Scanner::new(&file.file, 0, end, segment, LeaderEpoch::ZERO);
+    let continuity = {
+        let state = core.state.borrow();
+        Continuity::below(state.end, state.staged_end.has_gaps)
+    };
+    let first = scanner
+        .with_continuity(continuity)
+        .with_piece_size(WALK_PIECE_SIZE)
+        .next()
+        .await?;
+    Ok(first.map_or(TimestampMs::NONE, |found| found.max_timestamp))
 }

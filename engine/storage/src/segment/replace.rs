@@ -13,12 +13,12 @@ use std::path::Path;
 
 use types::Offset;
 
-use crate::layout::{any_segment_of, compacted_name, index_name, segment_name};
-use crate::names::{list_if_there, remove_if_there, sync_if_there, unless_missing};
+use crate::fs_util::{list_if_there, remove_if_there, sync_if_there, unless_missing};
+use crate::layout::{any_segment_of, compacted_name, index_name, is_compacted_name, segment_name};
 
 /// Renames the compacted file `number` to `segment`, removes the following segments up to `next`,
 /// and syncs the directory. This is idempotent.
-pub(crate) async fn put_in_place(
+pub(crate) async fn swap_in(
     directory: &Path,
     segment: Offset,
     next: Offset,
@@ -34,6 +34,22 @@ pub(crate) async fn put_in_place(
     }
     for entry in list_if_there(directory).await? {
         if any_segment_of(&entry.name).is_some_and(|base| segment < base && base < next) {
+            remove_if_there(&directory.join(&entry.name)).await?;
+        }
+    }
+    sync_if_there(directory).await
+}
+
+/// Removes all segments, indexes and compacted files from a log's directory, and syncs it. This is
+/// idempotent.
+pub(crate) async fn remove_segments(directory: &Path) -> io::Result<()> {
+    let listed = match runtime::list_dir(directory).await {
+        // The log was never written out.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        other => other?,
+    };
+    for entry in listed {
+        if any_segment_of(&entry.name).is_some() || is_compacted_name(&entry.name) {
             remove_if_there(&directory.join(&entry.name)).await?;
         }
     }

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use record::{
-    BATCH_HEADER_SIZE, Batch, BatchHeader, CheckedBatch, Malformed, PieceCheck, Producer,
+    BATCH_HEADER_SIZE, Batch, BatchHeader, CheckedBatch, Malformed, Producer, StreamingCheck,
     check_stored,
 };
 use runtime::{File, ReadBuffer};
@@ -12,8 +12,8 @@ use thiserror::Error;
 use types::limits::FRAME_SIZE_MAX;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
+use super::continuity::{Continuity, Jump};
 use super::placeholder::Marker;
-use super::succession::{Leap, Succession};
 use crate::error::ReadError;
 use crate::index::Indexed;
 
@@ -84,7 +84,7 @@ pub(crate) struct Scanner<'a> {
     next: Offset,
     epoch: LeaderEpoch,
     epoch_max: Option<LeaderEpoch>,
-    succession: Succession,
+    continuity: Continuity,
     piece: Option<(u64, ReadBuffer)>,
     piece_size: u64,
 }
@@ -108,15 +108,15 @@ impl<'a> Scanner<'a> {
             next,
             epoch,
             epoch_max: None,
-            succession: Succession::Gapless,
+            continuity: Continuity::Gapless,
             piece: None,
             piece_size: PIECE_SIZE,
         }
     }
 
     /// Sets whether offset gaps are allowed.
-    pub(crate) fn with_succession(mut self, succession: Succession) -> Self {
-        self.succession = succession;
+    pub(crate) fn with_continuity(mut self, continuity: Continuity) -> Self {
+        self.continuity = continuity;
         self
     }
 
@@ -153,7 +153,7 @@ impl<'a> Scanner<'a> {
     /// in memory.
     pub(crate) async fn next_with<T>(
         &mut self,
-        look: impl FnOnce(&CheckedBatch<'_>) -> T,
+        visit: impl FnOnce(&CheckedBatch<'_>) -> T,
     ) -> Result<Option<(Found, Option<T>)>, ScanError> {
         if self.position >= self.end {
             return Ok(None);
@@ -168,7 +168,7 @@ impl<'a> Scanner<'a> {
             let found = self.check_in_pieces(size).await?;
             return Ok(Some((found, None)));
         }
-        if !self.holds(size) {
+        if !self.is_buffered(size) {
             self.read(size.max(self.piece_size)).await?;
         }
         let Some(bytes) = self.bytes().get(..ByteCount(size).as_usize()) else {
@@ -180,13 +180,13 @@ impl<'a> Scanner<'a> {
         let Ok(checked) = check_stored(batch) else {
             return Err(damaged);
         };
-        let found = self.judge(checked.header(), checked.offset_count());
+        let found = self.accept(checked.header(), checked.offset_count());
         let found = found.ok_or(damaged)?;
-        self.check_leap(&found, size).await?;
-        let looked = look(&checked);
-        self.pass(&found, size);
+        self.check_jump(&found, size).await?;
+        let visited = visit(&checked);
+        self.advance(&found, size);
         runtime::yield_if_due().await;
-        Ok(Some((found, Some(looked))))
+        Ok(Some((found, Some(visited))))
     }
 
     /// Validates the batch of `size` bytes at the current position in pieces. Its header must
@@ -196,7 +196,7 @@ impl<'a> Scanner<'a> {
             position: self.position,
         };
         let header = *BatchHeader::read(self.bytes()).map_err(|_| damaged())?;
-        let mut check = PieceCheck::new(&header);
+        let mut check = StreamingCheck::new(&header);
         let mut checked = 0;
         while checked < size {
             let piece_size = ByteCount(HELD_SIZE_MAX.min(size - checked));
@@ -210,9 +210,9 @@ impl<'a> Scanner<'a> {
             runtime::yield_if_due().await;
         }
         let offset_count = check.finish().map_err(|_| damaged())?;
-        let found = self.judge(&header, offset_count).ok_or_else(damaged)?;
-        self.check_leap(&found, size).await?;
-        self.pass(&found, size);
+        let found = self.accept(&header, offset_count).ok_or_else(damaged)?;
+        self.check_jump(&found, size).await?;
+        self.advance(&found, size);
         Ok(found)
     }
 
@@ -229,10 +229,10 @@ impl<'a> Scanner<'a> {
 
     /// Describes the valid batch at the current position. Returns `None` if its offset or epoch
     /// does not continue the log.
-    fn judge(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
+    fn accept(&self, header: &BatchHeader, offset_count: u32) -> Option<Found> {
         let (first, epoch) = (header.base_offset(), header.leader_epoch()?);
         let next = first.advance(offset_count);
-        let continues = self.succession.allows(self.next, first, next) && self.allows_epoch(epoch);
+        let continues = self.continuity.allows(self.next, first, next) && self.allows_epoch(epoch);
         continues.then(|| Found {
             position: self.position,
             first,
@@ -250,16 +250,16 @@ impl<'a> Scanner<'a> {
 
     /// If the batch of `size` bytes at the current position makes a [`Jump`], checks it against the
     /// next batch.
-    async fn check_leap(&self, found: &Found, size: u64) -> Result<(), ScanError> {
+    async fn check_jump(&self, found: &Found, size: u64) -> Result<(), ScanError> {
         let (position, before) = (self.position, (self.next, self.epoch));
-        let leap = Leap::of(before, (found.first, found.next), found.epoch);
-        let Some(leap) = leap.filter(|_| position + size < self.end) else {
+        let jump = Jump::of(before, (found.first, found.next), found.epoch);
+        let Some(jump) = jump.filter(|_| position + size < self.end) else {
             return Ok(());
         };
         let held = self.bytes().get(ByteCount(size).as_usize()..);
         let is_damaged = match held.filter(|held| held.len() >= BATCH_HEADER_SIZE) {
-            Some(behind) => leap.is_refuted_by(behind),
-            None => leap.is_refuted_by(
+            Some(after) => jump.is_refuted_by(after),
+            None => jump.is_refuted_by(
                 &self
                     .file
                     .read_at(position + size, BATCH_HEADER_SIZE)
@@ -273,7 +273,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Advances past a batch.
-    fn pass(&mut self, found: &Found, size: u64) {
+    fn advance(&mut self, found: &Found, size: u64) {
         self.position += size;
         self.next = found.next;
         self.epoch = found.epoch;
@@ -291,7 +291,7 @@ impl<'a> Scanner<'a> {
     /// `known` is a later batch boundary or the end of the segment, and the scan must arrive
     /// exactly there. Otherwise a corrupt size could lead into a record in which a client has
     /// embedded batches.
-    pub(crate) async fn pass_damage(
+    pub(crate) async fn skip_damage(
         &mut self,
         known: (Offset, u64),
     ) -> Result<Option<u64>, ScanError> {
@@ -306,12 +306,12 @@ impl<'a> Scanner<'a> {
         let claimed = claimed.filter(|&epoch| self.allows_epoch(epoch));
         let epoch = claimed.unwrap_or(self.epoch);
         let ahead = Scanner::new(self.file, end.1, known.1, end.0, epoch);
-        let mut ahead = ahead.with_succession(self.succession);
+        let mut ahead = ahead.with_continuity(self.continuity);
         ahead.epoch_max = self.epoch_max;
-        let mut sound = None;
+        let mut valid = None;
         loop {
             match ahead.next().await {
-                Ok(Some(found)) => sound = sound.or(Some((found.first, found.position))),
+                Ok(Some(found)) => valid = valid.or(Some((found.first, found.position))),
                 Ok(None) => break,
                 Err(ScanError::Damaged { .. }) => match ahead.announced_end().await? {
                     Some(end) => (ahead.next, ahead.position) = end,
@@ -320,10 +320,10 @@ impl<'a> Scanner<'a> {
                 Err(error) => return Err(error),
             }
         }
-        if ahead.position != known.1 || !self.succession.reaches(ahead.next, known.0) {
+        if ahead.position != known.1 || !self.continuity.reaches(ahead.next, known.0) {
             return Ok(None);
         }
-        self.skip_to(sound.unwrap_or(known));
+        self.skip_to(valid.unwrap_or(known));
         Ok(Some(self.position - start))
     }
 
@@ -345,7 +345,7 @@ impl<'a> Scanner<'a> {
         let end_from = |first: Offset| Offset::new(first.get().checked_add(count?.into())?);
         // After a gap, only the header gives the batch's base offset.
         let announced = Some(header.base_offset()).filter(|&first| {
-            end_from(first).is_some_and(|next| self.succession.allows(self.next, first, next))
+            end_from(first).is_some_and(|next| self.continuity.allows(self.next, first, next))
         });
         let next = end_from(announced.unwrap_or(self.next));
         Ok(next.map(|next| (next, self.position + size)))
@@ -354,7 +354,7 @@ impl<'a> Scanner<'a> {
     /// Returns the size of the batch at the current position according to its header, or `None` if
     /// the header is invalid.
     async fn batch_size(&mut self) -> Result<Option<u64>, ScanError> {
-        if !self.holds(ByteCount::from(BATCH_HEADER_SIZE).0) {
+        if !self.is_buffered(ByteCount::from(BATCH_HEADER_SIZE).0) {
             self.read(self.piece_size).await?;
         }
         let size = match BatchHeader::read(self.bytes()) {
@@ -366,7 +366,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns whether `size` bytes are buffered at the current position.
-    fn holds(&self, size: u64) -> bool {
+    fn is_buffered(&self, size: u64) -> bool {
         ByteCount::of(self.bytes()).0 >= size
     }
 

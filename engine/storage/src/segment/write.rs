@@ -12,11 +12,12 @@ use types::{BLOCK_SIZE, ByteCount, Offset};
 
 use super::flush;
 use super::missing::open_written;
-use super::take_over::take_over;
 use crate::error::Offline;
 use crate::files::SegmentFile;
-use crate::log_core::{LogCore, Place};
+use crate::log_core::{LogCore, SegmentPosition};
+use crate::mutants::{self, Mutant};
 use crate::shared::Shared;
+use crate::tail::TailBatch;
 
 /// The maximum size of one write, in bytes.
 pub(super) const PIECE_SIZE_MAX: u64 = 1024 * 1024;
@@ -31,7 +32,7 @@ const REOPENINGS_MAX: usize = 8;
 
 /// Consecutive batches in one segment.
 struct Piece {
-    place: Place,
+    at: SegmentPosition,
     batches: Vec<Bytes>,
     size: u64,
     next: Offset,
@@ -49,7 +50,7 @@ pub(crate) async fn write_out(
         write_below(shared, core, until).await
     })
     .await?;
-    shared.relist_oldest(core);
+    shared.requeue_oldest(core);
     Ok(())
 }
 
@@ -79,7 +80,7 @@ pub(super) async fn while_full(
         Err(Stop::Full(error)) => Err(error),
     };
     shared
-        .find_room(core, "segment allocation", attempt)
+        .retry_while_full(core, "segment allocation", attempt)
         .await?
 }
 
@@ -88,17 +89,17 @@ async fn write_below(shared: &Rc<Shared>, core: &Rc<LogCore>, until: Offset) -> 
     let permit = core.io.acquire(1).await;
     loop {
         core.check_online()?;
-        take_over(shared, core);
+        complete_direct_write(shared, core);
         let Some(piece) = take_piece(core, until) else {
             break;
         };
         let written_in = core.state.borrow().written_at.segment;
-        if piece.place.segment != written_in {
-            close_written(shared, core, piece.place.segment).await?;
+        if piece.at.segment != written_in {
+            close_written(shared, core, piece.at.segment).await?;
         }
         write_piece(shared, core, piece).await?;
     }
-    if let Some(next_segment) = segment_behind(core) {
+    if let Some(next_segment) = following_segment(core) {
         close_written(shared, core, next_segment).await?;
     }
     flush::flush_due(shared, core).await?;
@@ -129,7 +130,7 @@ async fn open_segment(shared: &Shared, core: &LogCore) -> Result<Rc<SegmentFile>
         let created = shared.files.create(&shared.layout, &core.id, segment).await;
         if created.is_err() {
             // The directory entry may not be durable.
-            shared.files.forget(core.id.incarnation, Some(segment));
+            shared.files.evict(core.id.incarnation, Some(segment));
         }
         created
     };
@@ -157,7 +158,7 @@ fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
     let mut batches = state.tail.from(state.written);
     let first = batches.next().filter(|batch| batch.next <= until)?;
     let mut piece = Piece {
-        place: Place {
+        at: SegmentPosition {
             segment: first.segment,
             position: first.position,
         },
@@ -179,10 +180,10 @@ fn take_piece(core: &LogCore, until: Offset) -> Option<Piece> {
 }
 
 /// Returns the next segment, if all batches of the current one have been written.
-fn segment_behind(core: &LogCore) -> Option<Offset> {
+fn following_segment(core: &LogCore) -> Option<Offset> {
     let state = core.state.borrow();
-    let behind = (Bound::Excluded(state.written_at.segment), Bound::Unbounded);
-    let (&next, _) = state.indexes.range(behind).next()?;
+    let after = (Bound::Excluded(state.written_at.segment), Bound::Unbounded);
+    let (&next, _) = state.indexes.range(after).next()?;
     (state.written >= next && state.written_at.position > 0).then_some(next)
 }
 
@@ -193,10 +194,13 @@ fn segment_behind(core: &LogCore) -> Option<Offset> {
 pub(super) async fn prepare(
     shared: &Rc<Shared>,
     core: &Rc<LogCore>,
-    Place { segment, position }: Place,
+    SegmentPosition { segment, position }: SegmentPosition,
     size: u64,
 ) -> Result<(Rc<SegmentFile>, Vec<u8>), Stop> {
-    assert_eq!(core.state.borrow().written_at, Place { segment, position });
+    assert_eq!(
+        core.state.borrow().written_at,
+        SegmentPosition { segment, position }
+    );
     let file = open_segment(shared, core).await?;
     let allocated = allocate(shared, core, &file, position + size).await;
     allocated.map_err(|error| stop(shared, core, "segment allocation", error))?;
@@ -207,8 +211,8 @@ pub(super) async fn prepare(
 }
 
 async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> Result<(), Stop> {
-    let Place { segment, position } = piece.place;
-    let (file, partial) = prepare(shared, core, piece.place, piece.size).await?;
+    let SegmentPosition { segment, position } = piece.at;
+    let (file, partial) = prepare(shared, core, piece.at, piece.size).await?;
     let end = position + piece.size;
     let floor = block_floor(position);
     let size = block_ceil(end) - floor;
@@ -217,10 +221,10 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
         let mut target = buffer;
         let batches = piece.batches.iter().map(|bytes| &bytes[..]);
         for bytes in std::iter::once(&partial[..]).chain(batches) {
-            let (place, rest) = target
+            let (dest, rest) = target
                 .split_at_mut_checked(bytes.len())
-                .expect("the buffer was made for all of them");
-            place.copy_from_slice(bytes);
+                .expect("the buffer was sized for all batches");
+            dest.copy_from_slice(bytes);
             target = rest;
         }
         used
@@ -236,7 +240,7 @@ async fn write_piece(shared: &Rc<Shared>, core: &Rc<LogCore>, piece: Piece) -> R
         state.written_at.position = end;
         state.partial = rest;
         state.unsynced.insert(segment);
-        state.note_verified(piece.place, piece.size);
+        state.mark_verified(piece.at, piece.size);
         state.release_written(piece.next)
     };
     shared.release_tail(released);
@@ -283,4 +287,86 @@ async fn allocate(shared: &Shared, core: &LogCore, file: &SegmentFile, end: u64)
     }
     file.allocated.set(to);
     Ok(())
+}
+
+/// Advances `written` past directly written batches once their frame is durable.
+///
+/// The caller must hold the log's `io` permit.
+pub(crate) fn complete_direct_write(shared: &Shared, core: &LogCore) {
+    let released = {
+        let state = &mut *core.state.borrow_mut();
+        let durable = state.durable;
+        let written = &mut state.direct.written;
+        let Some(direct) = written.take_if(|direct| direct.first < durable) else {
+            return;
+        };
+        // No other write can have happened before the frame became durable.
+        assert!(state.written <= direct.first);
+        let ends = direct.batches.first().zip(direct.batches.last());
+        let (batch, last) = ends.expect("a run has a batch");
+        let size = direct.batches.iter().map(TailBatch::size).sum();
+        let next = last.next;
+        let at = state.written_at;
+        assert_eq!((at.segment, at.position), (batch.segment, batch.position));
+        state.written_at.position += size;
+        state.partial = Some(direct.partial);
+        state.mark_verified(at, size);
+        shared.keep_recent(state.content(), direct.batches);
+        state.release_written(next)
+    };
+    shared.release_tail(released);
+}
+
+/// Syncs every segment with unsynced writes, for a checkpoint, and advances `synced` to the value
+/// that `written` had at the start. Fails if the log is offline.
+pub(crate) async fn sync(shared: &Rc<Shared>, core: &Rc<LogCore>) -> Result<(), Offline> {
+    // Serialize syncs, so that a second one cannot return before the first has finished.
+    let permit = core.syncing.acquire(1).await;
+    core.check_online()?;
+    let (segments, written, truncations) = {
+        let mut state = core.state.borrow_mut();
+        let segments = std::mem::take(&mut state.unsynced);
+        (segments, state.written, state.truncations)
+    };
+    for segment in segments {
+        let opened = shared.files.open(&shared.layout, &core.id, segment).await;
+        let file = match opened {
+            Ok(file) => file,
+            // Retention and truncation sync the files that they keep.
+            Err(_) if is_gone(core, segment, truncations) => continue,
+            // The file was deleted externally, along with the data to sync. The next write or
+            // inspection reports that.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(shared.fail_log(core, "opening a segment", &error)),
+        };
+        file.file
+            .sync_data()
+            .await
+            .map_err(|error| shared.fail("segment sync", &error))?;
+    }
+    let moved = {
+        let mut state = core.state.borrow_mut();
+        // A sync that began before a truncation does not cover the records now at those offsets.
+        let is_stale = state.truncations != truncations;
+        if is_stale && !mutants::is_on(Mutant::StaleSyncMovesDurable) {
+            return Ok(());
+        }
+        if !is_stale {
+            state.synced = state.synced.max(written);
+        }
+        state.durable = state.durable.max(written);
+        state.acknowledged = state.acknowledged.max(written);
+        state.check();
+        state.progress()
+    };
+    core.publish(moved);
+    drop(permit);
+    Ok(())
+}
+
+/// Returns whether a segment may have been deleted or truncated meanwhile.
+fn is_gone(core: &LogCore, segment: Offset, truncations: u32) -> bool {
+    let state = core.state.borrow();
+    let is_removed = core.progress.get().offline.is_some();
+    is_removed || segment < state.first_segment || truncations != state.truncations
 }

@@ -16,7 +16,7 @@ use crate::epochs::Epochs;
 use crate::index::{IndexTail, Indexed};
 use crate::log_core::LogState;
 use crate::producers::{ProducerBatch, Producers};
-use crate::segment::{ScanError, Scanner, Succession};
+use crate::segment::{Continuity, ScanError, Scanner};
 
 /// Missing segments of a compacted log are restored in files of up to this size. Whether another
 /// replica's version may be used is decided per file, and is more often allowed for the first one.
@@ -73,7 +73,7 @@ struct Origin {
 }
 
 /// Writes the new file for a segment.
-pub(super) struct Rewriting {
+pub(super) struct Rewriter {
     pub(super) segment: Segment,
     pub(super) scope: Scope,
     origin: Origin,
@@ -96,9 +96,9 @@ pub(super) struct Rewriting {
     pub(super) producers: Producers,
 }
 
-impl Rewriting {
+impl Rewriter {
     pub(super) fn new(state: &LogState, segment: Segment, output: Output, scope: Scope) -> Self {
-        let has_gaps = state.placed_end.has_gaps;
+        let has_gaps = state.staged_end.has_gaps;
         let size_max = match state.config.compaction {
             Some(_) => COMPACTED_SIZE_MAX,
             None => state.config.segment_size_max,
@@ -107,13 +107,13 @@ impl Rewriting {
         let origin = Origin {
             start: state.start,
             has_gaps,
-            tombstones_removed: state.placed_end.tombstones_removed,
+            tombstones_removed: state.staged_end.tombstones_removed,
             epochs: state.epochs.clone(),
             interval: state.config.index_interval.0.max(1),
             size_max: missing
                 .filter(|it| it.next >= segment.next)
                 .map(|_| size_max.0),
-            is_loss_accepted: state.given_up.contains(&segment.base),
+            is_loss_accepted: state.loss_accepted.contains(&segment.base),
         };
         Self {
             segment,
@@ -145,7 +145,7 @@ impl Rewriting {
         }
         let scanner = Scanner::new(file, 0, length, base, LeaderEpoch::ZERO);
         let mut scanner = scanner
-            .with_succession(Succession::below(next, self.origin.has_gaps))
+            .with_continuity(Continuity::below(next, self.origin.has_gaps))
             .with_epoch_max(self.origin.epochs.latest().0);
         loop {
             let copy = |batch: &CheckedBatch<'_>| Bytes::copy_from_slice(batch.bytes());
@@ -163,7 +163,7 @@ impl Rewriting {
                     self.first_damage.get_or_insert(position);
                     let from = scanner.next_offset();
                     let former = checksum_at(file, position).await?;
-                    let size = scanner.pass_damage((next, length)).await?;
+                    let size = scanner.skip_damage((next, length)).await?;
                     let until = size.map_or(next, |_| scanner.next_offset());
                     let former = former.filter(|_| size.is_some());
                     self.replace(from, until, former, find).await?;
@@ -174,7 +174,7 @@ impl Rewriting {
                 }
             }
         }
-        if !Succession::below(self.end, self.may_have_gaps).reaches(self.next, self.end) {
+        if !Continuity::below(self.end, self.may_have_gaps).reaches(self.next, self.end) {
             // The file was truncated at a batch boundary.
             self.replace(self.next, self.end, None, find).await?;
         }
@@ -196,7 +196,7 @@ impl Rewriting {
     {
         // The other replicas no longer have records below the log start offset.
         let mut wanted = from.max(self.origin.start);
-        let mut is_behind_gap = wanted > from;
+        let mut is_after_gap = wanted > from;
         while wanted < until {
             let may_end = self
                 .origin
@@ -209,21 +209,21 @@ impl Rewriting {
                     .filter(|found| found.next > wanted),
             };
             if let Some(found) = found {
-                self.take(&found, (from, wanted, until), former, is_behind_gap)
+                self.take(&found, (from, wanted, until), former, is_after_gap)
                     .await?;
-                (wanted, is_behind_gap) = (found.next, false);
+                (wanted, is_after_gap) = (found.next, false);
             } else if may_end.is_some() {
                 self.end = wanted;
                 return Ok(());
             } else if self.origin.is_loss_accepted {
                 let available = first_available(wanted, until, find).await;
                 self.lost += available.since(wanted).unwrap_or(0);
-                (wanted, is_behind_gap) = (available, true);
+                (wanted, is_after_gap) = (available, true);
             } else {
                 return Err(Stop::NotFound(wanted));
             }
         }
-        if is_behind_gap {
+        if is_after_gap {
             self.fill(until).await?;
         }
         Ok(())
@@ -236,9 +236,9 @@ impl Rewriting {
         found: &FoundBatches,
         (from, wanted, until): (Offset, Offset, Offset),
         former: Option<u32>,
-        is_behind_gap: bool,
+        is_after_gap: bool,
     ) -> Result<(), Stop> {
-        let succession = Succession::below(until, self.may_have_gaps);
+        let continuity = Continuity::below(until, self.may_have_gaps);
         let is_usable = self.may_use(found.tombstones_removed, from, until);
         if let Scope::Whole { cleared } = &mut self.scope {
             let theirs = found.tombstones_removed;
@@ -246,17 +246,17 @@ impl Rewriting {
         }
         // An earlier response may have contained the batch.
         let mut is_same = former.is_some() && self.next > from;
-        let mut is_behind_gap = is_behind_gap;
+        let mut is_after_gap = is_after_gap;
         for batch in Batches::new(&found.batches) {
             let checked = batch.ok().and_then(|batch| check_stored(batch).ok());
             let checked = checked.ok_or(Stop::NotFound(wanted))?;
             let header = checked.header();
             let (first, next) = (checked.base_offset(), checked.end_offset());
-            if std::mem::take(&mut is_behind_gap) && first <= until {
+            if std::mem::take(&mut is_after_gap) && first <= until {
                 self.fill(first).await?;
             }
             let epoch = header.leader_epoch().filter(|&epoch| epoch >= self.epoch);
-            let follows = succession.allows(self.next, first, next) && next <= until;
+            let follows = continuity.allows(self.next, first, next) && next <= until;
             let epoch = epoch.filter(|_| follows).ok_or(Stop::NotFound(wanted))?;
             is_same = former == Some(header.crc());
             if !is_usable && !is_same {
@@ -281,7 +281,7 @@ impl Rewriting {
         if !is_same && found.tombstones_removed > from {
             self.tombstones = self.tombstones.max(found.tombstones_removed.min(until));
         }
-        if succession.reaches(self.next, found.next.min(until)) {
+        if continuity.reaches(self.next, found.next.min(until)) {
             Ok(())
         } else {
             Err(Stop::NotFound(self.next))
@@ -332,7 +332,7 @@ impl Rewriting {
     async fn put(&mut self, bytes: &[u8], batch: Indexed, next: Offset) -> Result<(), Stop> {
         let position = self.length;
         self.index
-            .note(&Indexed { position, ..batch }, self.origin.interval);
+            .record(&Indexed { position, ..batch }, self.origin.interval);
         self.output.write(bytes).await.map_err(Stop::Write)?;
         self.length += ByteCount::of(bytes).0;
         self.leaves_gaps |= batch.offset > self.next;
@@ -342,7 +342,7 @@ impl Rewriting {
         {
             let newest = header.max_timestamp();
             let batch = ProducerBatch::of(&producer, batch.offset, next, newest);
-            self.producers.note(&producer, batch, newest);
+            self.producers.record(&producer, batch, newest);
         }
         Ok(())
     }

@@ -8,9 +8,9 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::{Error, Offline};
-use crate::health::note_emptied;
+use crate::health::clear_after_reset;
 use crate::journal::Entry;
-use crate::log_core::{Appends, LogState, Past, RESHAPING_MAX};
+use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState};
 use crate::segment::remove_segments;
 
 impl Log {
@@ -21,10 +21,10 @@ impl Log {
     ///
     /// The leader's log start offset may be inside a batch, and batches are copied whole. In that
     /// case, reset the log to the batch's base offset and then call [`Log::delete_prefix`].
-    pub async fn begin_at(&self, first: Offset) -> Result<(), Error> {
+    pub async fn truncate_fully_and_start_at(&self, first: Offset) -> Result<(), Error> {
         // Wait for deletion, truncation and compaction, which must not touch the new log's files.
-        let reshaping = self.core.reshaping.acquire(RESHAPING_MAX).await;
-        let mut hold = self.hold().await?;
+        let segments_lock = self.core.segments_lock.acquire(EXCLUSIVE_PERMITS).await;
+        let mut guard = self.block_appends().await?;
         let (end, truncations) = {
             let state = self.core.state.borrow();
             if state.is_blank_at(first) {
@@ -34,16 +34,17 @@ impl Log {
         };
         // Drain the log, so that no round or pending batch refers to the old content.
         self.durable_to(end).await?;
-        hold.commit();
-        self.place(Entry::Begin { first, truncations }).await?;
-        self.empty().await?;
-        hold.finish();
-        drop(reshaping);
+        guard.commit();
+        self.commit_entry(Entry::Begin { first, truncations })
+            .await?;
+        self.apply_reset().await?;
+        guard.finish();
+        drop(segments_lock);
         Ok(())
     }
 
     /// Applies the committed reset to memory and files.
-    async fn empty(&self) -> Result<(), Offline> {
+    async fn apply_reset(&self) -> Result<(), Offline> {
         let (shared, core) = (&self.shared, &self.core);
         // A concurrent load would install the old log's state.
         let loading = core.loading.acquire(1).await;
@@ -51,8 +52,8 @@ impl Log {
         core.check_online()?;
         let released = {
             let state = &mut *core.state.borrow_mut();
-            let released = state.tail.cut_from(Offset::ZERO);
-            begin_anew(state);
+            let released = state.tail.truncate(Offset::ZERO);
+            reset_state(state);
             released
         };
         shared.release_tail(released);
@@ -62,25 +63,25 @@ impl Log {
         let directory = shared.layout.log(&core.id);
         let remove = async || remove_segments(&directory).await;
         shared
-            .find_room(core, "removal of segments", remove)
+            .retry_while_full(core, "removal of segments", remove)
             .await?;
         // Evict only after the removal. Otherwise an old file could be reopened and then mistaken
         // for a new one.
-        shared.files.forget(core.id.incarnation, None);
+        shared.files.evict(core.id.incarnation, None);
         shared.indexes.remove_all(core.id.incarnation);
-        note_emptied(core);
+        clear_after_reset(core);
         drop((io, loading));
-        core.state.borrow_mut().change_due = false;
+        core.state.borrow_mut().has_unapplied_change = false;
         let moved = core.state.borrow().progress();
         core.publish(moved);
-        shared.note_room();
+        shared.notify_unblocked();
         Ok(())
     }
 }
 
 /// Replaces the state with that of the empty log in the journal.
-fn begin_anew(state: &mut LogState) {
-    let end = state.placed_end;
+fn reset_state(state: &mut LogState) {
+    let end = state.staged_end;
     let new = LogState::new(state.config, end);
     // The old log's frames no longer need a checkpoint.
     let files = state.journal_files.iter();
@@ -88,14 +89,14 @@ fn begin_anew(state: &mut LogState) {
     *state = LogState {
         controls: std::mem::take(&mut state.controls),
         journal_files,
-        edition: state.edition + 1,
-        listed: state.listed,
-        told_watermark: state.told_watermark.map(|_| end.next),
+        revision: state.revision + 1,
+        queued: state.queued,
+        replicated_watermark: state.replicated_watermark.map(|_| end.next),
         is_accessible: state.is_accessible,
         // There is nothing to load.
-        past: Past::Loaded,
-        appends: Appends::Held,
-        change_due: true,
+        load_state: LoadState::Loaded,
+        appends: Appends::Blocked,
+        has_unapplied_change: true,
         ..new
     };
 }

@@ -14,61 +14,66 @@ use runtime::is_disk_full;
 use crate::error::Error;
 use crate::layout::{Layout, RESERVE_NAME};
 use crate::recovery::{find_spare_files, list_journals};
-use crate::space::empty;
+use crate::space::release_file;
 
 /// The kinds of space that can be reclaimed, in order.
 #[derive(Clone, Copy, Debug)]
-enum Room {
+enum Reclaimable {
     Reserves,
     SpareJournals,
 }
 
 /// Runs one step of startup, and on a full disk reclaims space and retries. Only the first shard
 /// may call this, and only while no journal is open.
-pub(crate) async fn with_room<T>(
+pub(crate) async fn with_reclaim<T>(
     root: &Path,
-    part: impl AsyncFn() -> Result<T, Error>,
+    step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    give_back_for(root, &[Room::Reserves, Room::SpareJournals], part).await
+    run_with_reclaim(
+        root,
+        &[Reclaimable::Reserves, Reclaimable::SpareJournals],
+        step,
+    )
+    .await
 }
 
 /// Like [`with_reclaim`], but releases only the reserves, so any shard may call it at any point
 /// during startup.
 pub(crate) async fn with_reserves<T>(
     root: &Path,
-    part: impl AsyncFn() -> Result<T, Error>,
+    step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    give_back_for(root, &[Room::Reserves], part).await
+    run_with_reclaim(root, &[Reclaimable::Reserves], step).await
 }
 
-async fn give_back_for<T>(
+async fn run_with_reclaim<T>(
     root: &Path,
-    rooms: &[Room],
-    part: impl AsyncFn() -> Result<T, Error>,
+    kinds: &[Reclaimable],
+    step: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    for room in rooms {
-        match part().await {
+    for kind in kinds {
+        match step().await {
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(directory = %root.display(), %error, ?room, "the disk is full: releasing reserved space");
-                match room {
-                    Room::Reserves => give_reserves_back(root).await?,
-                    Room::SpareJournals => remove_spare_journals(root).await?,
+                tracing::warn!(directory = %root.display(), %error, room = ?kind, "the disk is full: releasing reserved space");
+                match kind {
+                    Reclaimable::Reserves => release_reserves(root).await?,
+                    Reclaimable::SpareJournals => remove_spare_journals(root).await?,
                 }
             }
             done => return done,
         }
     }
-    part().await
+    step().await
 }
 
-async fn give_reserves_back(root: &Path) -> Result<(), Error> {
+async fn release_reserves(root: &Path) -> Result<(), Error> {
     let listed = runtime::list_dir(root).await;
     for entry in listed.map_err(Error::io("listing", root))? {
         if entry.is_dir() {
             let reserve = root.join(entry.name).join(RESERVE_NAME);
-            match empty(&reserve).await {
+            match release_file(&reserve).await {
                 Err(error) if !is_disk_full(&error) => {
-                    return Err(Error::io("giving back", reserve)(error));
+                    return Err(Error::io("release", reserve)(error));
                 }
                 Ok(()) | Err(_) => {}
             }

@@ -15,7 +15,7 @@ const WORK_MAX: Duration = Duration::from_millis(50);
 
 /// The compaction throttle of one shard.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     /// The rate limit in bytes per second. With `None`, only the sleeps limit the rate.
     per_second: Option<u64>,
     /// The time until which past I/O has used up the rate.
@@ -24,7 +24,7 @@ pub(crate) struct Pace {
     rested_at: Cell<Monotonic>,
 }
 
-impl Pace {
+impl Throttle {
     pub(crate) fn new(per_second: Option<u64>) -> Self {
         Self {
             per_second: per_second.map(|rate| rate.max(1)),
@@ -67,20 +67,24 @@ mod tests {
     }
 
     #[test]
-    fn most_of_the_time_is_left_to_others() {
-        let pace = Pace::new(None);
-        pace.rested_at.set(at(100));
-        assert_eq!(pace.charge(at(103), 1 << 40), at(115));
-        assert_eq!(pace.charge(at(9_000), 1), at(9_200), "whatever held it up");
+    fn a_pass_sleeps_longer_than_it_works() {
+        let throttle = Throttle::new(None);
+        throttle.rested_at.set(at(100));
+        assert_eq!(throttle.charge(at(103), 1 << 40), at(115));
+        assert_eq!(
+            throttle.charge(at(9_000), 1),
+            at(9_200),
+            "a stall is capped"
+        );
     }
 
     #[test]
-    fn bytes_take_the_time_that_their_rate_gives_them() {
-        let pace = Pace::new(Some(1_000));
-        assert_eq!(pace.charge(at(0), 500), at(500));
-        pace.rested_at.set(at(500));
-        assert_eq!(pace.charge(at(500), 500), at(1_000));
-        pace.rested_at.set(at(5_000));
-        assert_eq!(pace.charge(at(5_000), 100), at(5_100));
+    fn the_byte_rate_is_limited() {
+        let throttle = Throttle::new(Some(1_000));
+        assert_eq!(throttle.charge(at(0), 500), at(500));
+        throttle.rested_at.set(at(500));
+        assert_eq!(throttle.charge(at(500), 500), at(1_000));
+        throttle.rested_at.set(at(5_000));
+        assert_eq!(throttle.charge(at(5_000), 100), at(5_100));
     }
 }

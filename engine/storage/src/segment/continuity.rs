@@ -6,7 +6,7 @@ use types::{LeaderEpoch, Offset};
 
 /// The base offsets that may follow a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Succession {
+pub(crate) enum Continuity {
     /// Each batch starts where the previous one ends.
     Gapless,
     /// Batches may be missing.
@@ -16,7 +16,7 @@ pub(crate) enum Succession {
     },
 }
 
-impl Succession {
+impl Continuity {
     /// Returns the rule for batches below `end`.
     pub(crate) fn below(end: Offset, has_gaps: bool) -> Self {
         if has_gaps {
@@ -50,13 +50,13 @@ impl Succession {
 /// The checksum covers neither field, so corruption of either looks the same. Only the next batch
 /// can reveal it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Leap {
+pub(crate) struct Jump {
     /// The batch's end offset and epoch without the jump.
     least: (Offset, LeaderEpoch),
     claimed: (Offset, LeaderEpoch),
 }
 
-impl Leap {
+impl Jump {
     /// Returns the jump that the batch from `first` to `next` makes, if any. `before` is the end
     /// offset and epoch of the previous batch.
     pub(crate) fn of(
@@ -72,12 +72,12 @@ impl Leap {
     /// Returns whether the next batch, which starts with these bytes, contradicts the jump.
     ///
     /// Either batch may be the damaged one, so neither is trusted.
-    pub(crate) fn is_refuted_by(self, behind: &[u8]) -> bool {
+    pub(crate) fn is_refuted_by(self, after: &[u8]) -> bool {
         let Self { least, claimed } = self;
-        BatchHeader::read(behind).is_ok_and(|behind| {
+        BatchHeader::read(after).is_ok_and(|after| {
             let is_older = |epoch| (least.1..claimed.1).contains(&epoch);
-            (least.0..claimed.0).contains(&behind.base_offset())
-                || behind.leader_epoch().is_some_and(is_older)
+            (least.0..claimed.0).contains(&after.base_offset())
+                || after.leader_epoch().is_some_and(is_older)
         })
     }
 }
