@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use client::Error;
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster, ClusterOptions, Peer};
 use types::{ErrorCode, NodeId};
 
@@ -122,11 +122,11 @@ fn reach(
     look: impl Fn(&mut Cluster) -> Result<(), Error>,
 ) -> Result<(), Failure> {
     let mut lost = None;
-    let reached = cluster.despite_lost_nodes(|cluster| {
+    let reached = cluster.with_failover(|cluster| {
         look(cluster)?;
         for node in leaders(cluster, name) {
             if let Err(error) = cluster.version(Peer::Node(node), wire::api::ApiKey::Produce) {
-                return if error.is_of_lost_node() {
+                return if error.is_node_unreachable() {
                     lost = Some(node);
                     Err(error)
                 } else {
@@ -139,7 +139,7 @@ fn reach(
     match reached {
         Ok(reached) => Ok(reached?),
         Err(error) => Err(match lost {
-            Some(node) if error.is_of_lost_node() => {
+            Some(node) if error.is_node_unreachable() => {
                 let trouble = trouble(&error);
                 format!("{trouble}, the address that the cluster returns for node {node}").into()
             }
@@ -160,7 +160,7 @@ pub(super) struct Faulty {
 /// Asks the brokers that keep partitions whether something is wrong with them.
 ///
 /// *Errors*: the first of which they say so.
-pub(super) fn check_faults(cluster: &mut Cluster, places: &[Place]) -> Result<(), Faulty> {
+pub(super) fn check_faults(cluster: &mut Cluster, places: &[PartitionKey]) -> Result<(), Faulty> {
     let faults = Admin::new(cluster).partition_faults(places);
     match faults.into_iter().next() {
         Some(((topic, partition), reason)) => Err(Faulty {
@@ -204,7 +204,7 @@ pub(super) fn missing(name: &str, error: Error) -> Failure {
 }
 
 /// Returns the partitions of a topic, as far as the metadata is known.
-pub(super) fn places_of(cluster: &Cluster, topic: &str) -> Vec<Place> {
+pub(super) fn places_of(cluster: &Cluster, topic: &str) -> Vec<PartitionKey> {
     let known = cluster.metadata().topics.get(topic);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     partitions

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use client::admin::{Election, Place, Reassignment, Targets};
+use client::admin::{Election, PartitionKey, Reassignment, Targets};
 use client::blocking::{Admin, Cluster};
 use controller::image::DRAINED;
 use serde_json::{Value, json};
@@ -81,7 +81,7 @@ fn note_targets(
         .iter()
         .filter(|(place, nodes)| earlier.get(*place) == Some(nodes));
     targets.extend(unchanged.map(|(place, nodes)| (place.clone(), nodes.clone())));
-    targets.extend(moves.iter().map(|it| (it.place.clone(), it.target())));
+    targets.extend(moves.iter().map(|it| (it.partition.clone(), it.target())));
     targets.retain(|place, _| later.contains_key(place));
     // A partition that has only just been created is left out.
     let mut known = later.keys().filter(|place| earlier.contains_key(*place));
@@ -116,8 +116,9 @@ pub(super) fn carry_out(
     is_awaited: bool,
     is_related: impl Fn(&Reassignment) -> bool,
 ) -> Result<Answer, Failure> {
-    let is_changed = |(place, nodes): &(&Place, &Vec<NodeId>)| before.get(place) != Some(nodes);
-    let changed: Vec<(&Place, &Vec<NodeId>)> = after.iter().filter(is_changed).collect();
+    let is_changed =
+        |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| before.get(place) != Some(nodes);
+    let changed: Vec<(&PartitionKey, &Vec<NodeId>)> = after.iter().filter(is_changed).collect();
     let targets: Targets = changed
         .iter()
         .map(|(place, nodes)| ((*place).clone(), Some((*nodes).clone())))
@@ -126,7 +127,7 @@ pub(super) fn carry_out(
         order(cluster, &targets)?;
     }
     let mut led = 0;
-    let is_ours = |it: &Reassignment| targets.contains_key(&it.place) || is_related(it);
+    let is_ours = |it: &Reassignment| targets.contains_key(&it.partition) || is_related(it);
     let moves = Admin::new(cluster).reassignments()?;
     let moving = moves.iter().filter(|it| is_ours(it)).count();
     if is_awaited {
@@ -171,7 +172,7 @@ pub(super) fn carry_out(
 /// Gives up all moves of these partitions.
 pub(super) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
     let moves = Admin::new(cluster).reassignments()?;
-    let moving = moves.into_iter().map(|it| it.place);
+    let moving = moves.into_iter().map(|it| it.partition);
     let targets: Targets = moving
         .filter(|place| places.contains_key(place))
         .map(|place| (place, None))
@@ -245,11 +246,11 @@ fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> 
     let names: BTreeSet<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
     cluster.refresh(Some(&Vec::from_iter(names)), false)?;
     let metadata = cluster.metadata();
-    let is_led_by_another = |(place, nodes): &(&Place, &Vec<NodeId>)| {
+    let is_led_by_another = |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| {
         metadata.leader(&place.0, place.1) != nodes.first().copied()
     };
     let led = replicas.iter().filter(is_led_by_another);
-    let places: Vec<Place> = led.map(|(place, _)| place.clone()).collect();
+    let places: Vec<PartitionKey> = led.map(|(place, _)| place.clone()).collect();
     let mut elected = 0;
     for places in places.chunks(REQUEST_PARTITIONS_MAX) {
         let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(places))?;
@@ -283,7 +284,7 @@ mod tests {
     #[test]
     fn a_moving_partition_counts_with_its_target_replicas() {
         let moves = [Reassignment {
-            place: ("t".to_owned(), 0),
+            partition: ("t".to_owned(), 0),
             replicas: nodes(&[4, 2, 1]),
             adding: nodes(&[4]),
             removing: nodes(&[1]),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::BrokerError;
-use client::admin::{OffsetQuery, Place, PlaceResults};
+use client::admin::{OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster};
 use types::{ErrorCode, Offset, OffsetRange};
 
@@ -37,7 +37,7 @@ struct Unknown {
 /// *Errors*: that of a partition whose leader does not tell.
 pub(super) fn log_ends(
     cluster: &mut Cluster,
-    places: &[Place],
+    places: &[PartitionKey],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
     by_partition(all_log_ends(cluster, places)?)
 }
@@ -45,15 +45,17 @@ pub(super) fn log_ends(
 /// As [`log_ends`], but leaves out partitions whose leader does not know its high watermark.
 pub(super) fn known_log_ends(
     cluster: &mut Cluster,
-    places: &[Place],
+    places: &[PartitionKey],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
     let mut ends = reported_log_ends(cluster, places)?;
     ends.retain(|_, range| !range.as_ref().is_err_and(is_not_known_yet));
     by_partition(ends)
 }
 
-fn by_partition(ends: PlaceResults<OffsetRange>) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
-    let range = |((topic, partition), range): (Place, Result<OffsetRange, BrokerError>)| {
+fn by_partition(
+    ends: PartitionResults<OffsetRange>,
+) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
+    let range = |((topic, partition), range): (PartitionKey, Result<OffsetRange, BrokerError>)| {
         let range = range.map_err(|refusal| unknown((topic, partition), refusal))?;
         Ok((partition, range))
     };
@@ -65,30 +67,30 @@ fn by_partition(ends: PlaceResults<OffsetRange>) -> Result<BTreeMap<i32, OffsetR
 /// *Units*: as [`log_ends`].
 pub(super) fn all_log_ends(
     cluster: &mut Cluster,
-    places: &[Place],
-) -> Result<PlaceResults<OffsetRange>, Failure> {
+    places: &[PartitionKey],
+) -> Result<PartitionResults<OffsetRange>, Failure> {
     ranges(cluster, places, LEADERS_WAIT_MAX)
 }
 
 /// As [`all_log_ends`], for what only shows them: it is needed most while a partition is in trouble.
 pub(super) fn reported_log_ends(
     cluster: &mut Cluster,
-    places: &[Place],
-) -> Result<PlaceResults<OffsetRange>, Failure> {
+    places: &[PartitionKey],
+) -> Result<PartitionResults<OffsetRange>, Failure> {
     ranges(cluster, places, REPORT_WAIT_MAX)
 }
 
 fn ranges(
     cluster: &mut Cluster,
-    places: &[Place],
+    places: &[PartitionKey],
     patience: Duration,
-) -> Result<PlaceResults<OffsetRange>, Failure> {
+) -> Result<PartitionResults<OffsetRange>, Failure> {
     // The ends first: what is deleted meanwhile moves the beginning, not the end.
     let ends = ask(cluster, places, OffsetQuery::End, patience)?;
     let told = ends.iter().filter(|(_, end)| end.is_ok());
-    let told: Vec<Place> = told.map(|(place, _)| place.clone()).collect();
+    let told: Vec<PartitionKey> = told.map(|(place, _)| place.clone()).collect();
     let mut starts = offsets(cluster, &told, OffsetQuery::Beginning)?;
-    let mut range = |place: &Place, end: Option<Offset>| {
+    let mut range = |place: &PartitionKey, end: Option<Offset>| {
         let start = starts.remove(place).transpose()?.flatten();
         let end = end.unwrap_or(Offset::ZERO);
         let start = start.unwrap_or(end);
@@ -104,19 +106,19 @@ fn ranges(
 /// Asks the leaders, until all have answered, for an offset of each of their partitions.
 pub(super) fn offsets(
     cluster: &mut Cluster,
-    places: &[Place],
+    places: &[PartitionKey],
     query: OffsetQuery,
-) -> Result<PlaceResults<Option<Offset>>, Failure> {
+) -> Result<PartitionResults<Option<Offset>>, Failure> {
     ask(cluster, places, query, LEADERS_WAIT_MAX)
 }
 
 /// `patience` is for leaders that do not know their high watermark.
 fn ask(
     cluster: &mut Cluster,
-    places: &[Place],
+    places: &[PartitionKey],
     query: OffsetQuery,
     patience: Duration,
-) -> Result<PlaceResults<Option<Offset>>, Failure> {
+) -> Result<PartitionResults<Option<Offset>>, Failure> {
     let began = cluster.now();
     loop {
         let mut found = Admin::new(cluster).offsets(places, query)?;
@@ -138,12 +140,12 @@ fn ask(
 
 /// Adds what is wrong with partitions to their refusals, where a broker says it: no leader is to be waited
 /// for then.
-fn tell_faults(cluster: &mut Cluster, found: &mut PlaceResults<Option<Offset>>) {
+fn tell_faults(cluster: &mut Cluster, found: &mut PartitionResults<Option<Offset>>) {
     let refused = found.iter().filter(|(_, result)| {
         let refusal = result.as_ref().err();
         refusal.is_some_and(|refusal| !is_final(refusal))
     });
-    let refused: Vec<Place> = refused.map(|(place, _)| place.clone()).collect();
+    let refused: Vec<PartitionKey> = refused.map(|(place, _)| place.clone()).collect();
     if refused.is_empty() {
         return;
     }
@@ -164,7 +166,7 @@ pub(super) fn is_final(refusal: &BrokerError) -> bool {
 }
 
 /// Says why the offsets of a partition are not known.
-pub(super) fn unknown((topic, partition): Place, refusal: BrokerError) -> Failure {
+pub(super) fn unknown((topic, partition): PartitionKey, refusal: BrokerError) -> Failure {
     if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) {
         let subject = topic.clone();
         return missing(&topic, client::Error::Refused { subject, refusal });

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use types::NodeId;
 
 /// The replicas of partitions, the preferred leader first.
-pub(super) type Replicas = BTreeMap<Place, Vec<NodeId>>;
+pub(super) type Replicas = BTreeMap<PartitionKey, Vec<NodeId>>;
 
 /// Brokers, and what they hold.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl Placement {
     /// nothing, if the brokers are too few.
     pub(super) fn place(
         &mut self,
-        place: &Place,
+        place: &PartitionKey,
         allowed: &BTreeSet<NodeId>,
         count: usize,
     ) -> bool {
@@ -71,7 +71,7 @@ impl Placement {
         true
     }
 
-    fn set(&mut self, place: Place, nodes: Vec<NodeId>) {
+    fn set(&mut self, place: PartitionKey, nodes: Vec<NodeId>) {
         for node in &nodes {
             self.counts.entry(*node).and_modify(|count| *count += 1);
         }
@@ -103,7 +103,7 @@ impl Placement {
 
     /// Moves one replica at a time from a broker to one that has at least two fewer.
     fn balance_replicas(&mut self) {
-        let places: Vec<Place> = self.replicas.keys().cloned().collect();
+        let places: Vec<PartitionKey> = self.replicas.keys().cloned().collect();
         loop {
             let mut is_even = true;
             for place in &places {
@@ -121,7 +121,11 @@ impl Placement {
     }
 
     /// Finds a move of one replica that makes the brokers more even and the racks no fewer.
-    fn better(&self, place: &Place, counts: &BTreeMap<NodeId, usize>) -> Option<(NodeId, NodeId)> {
+    fn better(
+        &self,
+        place: &PartitionKey,
+        counts: &BTreeMap<NodeId, usize>,
+    ) -> Option<(NodeId, NodeId)> {
         let nodes = self.replicas.get(place)?;
         let mut from = nodes.clone();
         from.retain(|node| counts.contains_key(node));
@@ -180,7 +184,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn place(partition: i32) -> Place {
+    fn place(partition: i32) -> PartitionKey {
         ("t".to_owned(), partition)
     }
 

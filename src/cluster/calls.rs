@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use peer::{Caller, Purpose};
 use types::{NodeId, ShardId};
-use wire::cluster::calls::{NodeCall, NotDone, decode_response, encode_call};
+use wire::cluster::calls::{CallRejection, NodeCall, decode_response, encode_call};
 
 use super::dialer::Dialer;
 
@@ -30,11 +30,11 @@ pub enum CallError {
     Malformed,
 }
 
-impl From<NotDone> for CallError {
-    fn from(not_done: NotDone) -> Self {
+impl From<CallRejection> for CallError {
+    fn from(not_done: CallRejection) -> Self {
         match not_done {
-            NotDone::NotController => Self::NotController,
-            NotDone::Refused(reason) => Self::Refused { reason },
+            CallRejection::NotController => Self::NotController,
+            CallRejection::Refused(reason) => Self::Refused { reason },
         }
     }
 }

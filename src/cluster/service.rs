@@ -10,7 +10,9 @@ use peer::Identity;
 use runtime::Chunk;
 use types::{LeaderEpoch, NodeId, TopicPartition, VoterId};
 use wire::Malformed;
-use wire::cluster::calls::{self, Forward, Forwarded, NodeCall, NotDone, encode_response, kind_of};
+use wire::cluster::calls::{
+    self, CallRejection, Forward, Forwarded, NodeCall, encode_response, kind_of,
+};
 use wire::cluster::{VERSION_MAX, decode};
 
 use super::dialer::Dialer;
@@ -76,12 +78,12 @@ impl NodeService {
         assert!(self.worker.set(worker).is_ok(), "a node starts once");
     }
 
-    pub(super) fn office(&self) -> Result<&Rc<Office>, NotDone> {
-        self.office.get().ok_or(NotDone::NotController)
+    pub(super) fn office(&self) -> Result<&Rc<Office>, CallRejection> {
+        self.office.get().ok_or(CallRejection::NotController)
     }
 
-    pub(super) fn worker(&self) -> Result<&dyn NodeWork, NotDone> {
-        let worker = self.worker.get().ok_or(NotDone::NotController)?;
+    pub(super) fn worker(&self) -> Result<&dyn NodeWork, CallRejection> {
+        let worker = self.worker.get().ok_or(CallRejection::NotController)?;
         Ok(worker.as_ref())
     }
 
@@ -137,16 +139,24 @@ impl NodeService {
                 self.served::<calls::ReadTimestamps>(node, version, &body)
                     .await
             }
-            calls::TellLeader::KIND => self.served::<calls::TellLeader>(node, version, &body).await,
-            calls::TellLogEnds::KIND => {
-                self.served::<calls::TellLogEnds>(node, version, &body)
+            calls::QueryLeader::KIND => {
+                self.served::<calls::QueryLeader>(node, version, &body)
+                    .await
+            }
+            calls::ReportLogEnds::KIND => {
+                self.served::<calls::ReportLogEnds>(node, version, &body)
                     .await
             }
             calls::Resign::KIND => self.served::<calls::Resign>(node, version, &body).await,
-            calls::PassOn::KIND => self.served::<calls::PassOn>(node, version, &body).await,
+            calls::ForwardToLeader::KIND => {
+                self.served::<calls::ForwardToLeader>(node, version, &body)
+                    .await
+            }
             calls::NodeStatus::KIND => self.served::<calls::NodeStatus>(node, version, &body).await,
             _ => Ok(written::<calls::Applied>(
-                &Err(NotDone::Refused("this node is too old for that".to_owned())),
+                &Err(CallRejection::Refused(
+                    "this node is too old for that".to_owned(),
+                )),
                 version,
             )),
         }
@@ -163,10 +173,10 @@ impl NodeService {
     }
 }
 
-fn written<M: wire::schema::Structure>(response: &Result<M, NotDone>, version: i16) -> Bytes {
+fn written<M: wire::schema::Structure>(response: &Result<M, CallRejection>, version: i16) -> Bytes {
     let written = encode_response(response, version);
     written.unwrap_or_else(|error| {
-        let refused: Result<calls::Applied, _> = Err(NotDone::Refused(error.to_string()));
+        let refused: Result<calls::Applied, _> = Err(CallRejection::Refused(error.to_string()));
         encode_response(&refused, VERSION_MAX).expect("a short text can always be written")
     })
 }
@@ -175,7 +185,8 @@ impl peer::Service for NodeService {
     async fn call(&self, from: &Identity, version: i16, request: Bytes) -> Vec<Chunk> {
         let answered = self.answer(from.node, version, &request).await;
         let answer = answered.unwrap_or_else(|malformed| {
-            let refused: Result<calls::Applied, _> = Err(NotDone::Refused(malformed.to_string()));
+            let refused: Result<calls::Applied, _> =
+                Err(CallRejection::Refused(malformed.to_string()));
             written(&refused, version)
         });
         vec![Chunk::Memory(answer)]
@@ -188,13 +199,18 @@ pub(super) trait Served: NodeCall {
         self,
         service: &NodeService,
         from: NodeId,
-    ) -> impl Future<Output = Result<Self::Response, NotDone>>;
+    ) -> impl Future<Output = Result<Self::Response, CallRejection>>;
 }
 
 impl Served for calls::Introduction {
-    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Welcome, NotDone> {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::Welcome, CallRejection> {
         let member = VoterId::from_number(self.member.cast_unsigned());
-        let member = member.ok_or_else(|| NotDone::Refused("not a member's number".to_owned()))?;
+        let member =
+            member.ok_or_else(|| CallRejection::Refused("not a member's number".to_owned()))?;
         // It differs from the sender if a voter has passed the introduction on.
         let node = member.node();
         let voters = service.dialer.settings().voter_ids();
@@ -206,12 +222,12 @@ impl Served for calls::Introduction {
         let Some(office) = service.office.get() else {
             if let Some(difference) = difference {
                 // Two clusters might be founded.
-                return Err(NotDone::Refused(difference));
+                return Err(CallRejection::Refused(difference));
             }
             service.dialer.introduce(node, self.host, self.port);
             if service.is_founding.get() {
                 // Soon there is a cluster to join.
-                return Err(NotDone::NotController);
+                return Err(CallRejection::NotController);
             }
             return Ok(calls::Welcome {
                 is_blank: true,
@@ -221,7 +237,7 @@ impl Served for calls::Introduction {
         };
         if let Some(present) = another_with_its_id(&office.controller().image(), member) {
             service.refusals.tell(&node, present.clone());
-            return Err(NotDone::Refused(present));
+            return Err(CallRejection::Refused(present));
         }
         service.dialer.introduce(node, self.host.clone(), self.port);
         office.relay(from, member, self);

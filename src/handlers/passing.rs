@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
-use server::{Answer, Refusal, Reply, Request, Response, Session};
+use server::{DeferredReply, Refusal, Reply, Request, Response, Session};
 use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, ShardId, TopicId};
 use wire::Message as _;
 use wire::cluster::calls::Forward;
@@ -83,16 +83,16 @@ fn respond(
     session: &Session,
     view: &RequestView,
     mut response: produce::Response,
-) -> Answer {
+) -> DeferredReply {
     let topics = response.responses.iter_mut();
     let outcomes = topics.flat_map(|topic| &mut topic.partition_responses);
     gaps::explain(shard, session, view, outcomes);
     name_leaders(shard, session, view, &mut response);
     let Ok(body) = response.encode(view.version()) else {
-        return Answer::Close(Refusal::Unanswerable(ErrorCode::UnknownServerError));
+        return DeferredReply::Close(Refusal::NoResponse(ErrorCode::UnknownServerError));
     };
     let outcome = outcome(errors(&response));
-    Answer::Response(Response::from(body.into_bytes()).with_outcome(outcome))
+    DeferredReply::Response(Response::from(body.into_bytes()).with_outcome(outcome))
 }
 
 /// Waits until this node leads none of a request's partitions; returns who leads all of them. `None` if they
@@ -151,9 +151,9 @@ async fn ask(shard: &Shard, node: NodeId, request: &Request) -> Result<Bytes, Ca
         client_id: request.client_id.as_str().to_owned(),
         body: with_short_timeout(request).unwrap_or_else(|| request.body.clone()),
     };
-    let pass_on = ShardRequest::PassOn(node, Box::new(request));
+    let pass_on = ShardRequest::ForwardToLeader(node, Box::new(request));
     match shard.mesh.call(ShardId(0), pass_on).await.await {
-        Ok(ShardResponse::PassedOn(answered)) => answered,
+        Ok(ShardResponse::ForwardedToLeader(answered)) => answered,
         Ok(_) | Err(_) => Err(CallError::Lost),
     }
 }

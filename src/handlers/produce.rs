@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use controller::image::Topic;
 use runtime::{Either, race};
-use server::{Answer, Refusal, Reply, Request, Reservation, Response, Room, Session};
+use server::{
+    DeferredReply, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
+};
 use types::limits::CLUSTER_PARTITIONS_MAX;
 use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, ShardId, TopicPartition};
 use wire::messages::leader::NodeEndpoint;
@@ -62,7 +64,7 @@ pub(super) async fn produce(
         Ok(view) => view,
         Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
     };
-    let work = reserve_work(&view, size, &request.room).await;
+    let work = reserve_work(&view, size, &request.budget).await;
     let (mut outcomes, sorted) = match plan(shard, session, &view, request.received) {
         Ok(planned) => planned,
         Err(refusal) => return Reply::Close(refusal),
@@ -100,13 +102,13 @@ pub(super) async fn produce(
             AppendAnswer::Acknowledged(_) => {
                 let wait = wait.max(meter.time().await);
                 if outcomes.iter().any(|it| it.error_code != 0)
-                    || !session.refused_batches().is_empty()
+                    || !session.rejected_batches().is_empty()
                     || !session.first_batches().is_empty()
                 {
                     gaps::explain(&shard, &session, &view, outcomes.iter_mut());
                 }
                 let endpoints = name_leaders(&shard, &session, &view, &mut outcomes);
-                Answer::Response(respond(&view, &outcomes, wait, &endpoints))
+                DeferredReply::Response(respond(&view, &outcomes, wait, &endpoints))
             }
             AppendAnswer::Appended => unanswered(&outcomes),
         }
@@ -114,7 +116,11 @@ pub(super) async fn produce(
 }
 
 /// Reserves memory for a request that takes more of it than its frame of `size` bytes, which is charged already.
-async fn reserve_work(view: &RequestView, size: ByteCount, room: &Room) -> Option<Reservation> {
+async fn reserve_work(
+    view: &RequestView,
+    size: ByteCount,
+    room: &ResponseBudget,
+) -> Option<Reservation> {
     let count: usize = view.topics().map(|topic| topic.partitions.len()).sum();
     let work = ByteCount::from(count.min(CLUSTER_PARTITIONS_MAX) * PARTITION_WORK_SIZE);
     if count <= FEW_PARTITIONS || work <= size {
@@ -160,7 +166,7 @@ fn plan(
         for partition in topic.partitions {
             let slot = outcomes.len();
             if slot == CLUSTER_PARTITIONS_MAX {
-                return Err(Refusal::Unanswerable(ErrorCode::InvalidRequest));
+                return Err(Refusal::NoResponse(ErrorCode::InvalidRequest));
             }
             outcomes.push(PartitionResponse {
                 index: partition.index,
@@ -392,7 +398,7 @@ fn respond(
     endpoints: &[NodeEndpoint],
 ) -> Response {
     let outcome = outcome(outcomes.iter().map(|outcome| outcome.error_code));
-    let body = view.answer(outcomes, throttle_ms(wait), endpoints);
+    let body = view.encode_response(outcomes, throttle_ms(wait), endpoints);
     let body = body
         .expect("error texts are cut to what the protocol can say")
         .into_bytes();
@@ -400,10 +406,10 @@ fn respond(
 }
 
 /// Ends a request with acks=0: nothing is said, and a failure closes the connection.
-fn unanswered(outcomes: &[PartitionResponse]) -> Answer {
+fn unanswered(outcomes: &[PartitionResponse]) -> DeferredReply {
     let failed = outcomes.iter().find(|outcome| outcome.error_code != 0);
     match failed.and_then(|outcome| ErrorCode::from_wire(outcome.error_code)) {
-        Some(code) => Answer::Close(Refusal::Unanswerable(code)),
-        None => Answer::None,
+        Some(code) => DeferredReply::Close(Refusal::NoResponse(code)),
+        None => DeferredReply::None,
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use server::{Answer, Reply, Request, Response, Room, Session};
+use server::{DeferredReply, Reply, Request, Response, ResponseBudget, Session};
 use types::{ByteCount, ClientId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
@@ -47,12 +47,14 @@ impl NodeWork for ForOthers {
     fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps> {
         let worker = self.0.upgrade();
         Box::pin(async move {
-            let places: Vec<_> = request.places.iter().filter_map(place_of).collect();
+            let places: Vec<_> = request.offsets.iter().filter_map(place_of).collect();
             let found = timestamps_of_all(&worker?.shard, &places).await;
-            let found = found.into_iter().map(|(place, time)| calls::StampedPlace {
-                place: place_message(place),
-                timestamp: time.0,
-            });
+            let found = found
+                .into_iter()
+                .map(|(place, time)| calls::OffsetTimestamp {
+                    record: place_message(place),
+                    timestamp: time.0,
+                });
             Some(calls::FoundTimestamps {
                 found: found.collect(),
             })
@@ -103,14 +105,14 @@ async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
         client_id: ClientId::sanitised(&request.client_id),
         body: request.body,
         received: now,
-        alone: true,
-        room: Room::of(ANSWER_MEMORY),
+        is_only_in_flight: true,
+        budget: ResponseBudget::of(ANSWER_MEMORY),
     };
     let response = match carry_out_for_another(shard, &session, request).await? {
         Reply::Now(response) => response,
         Reply::Later(answer) => match answer.await {
-            Answer::Response(response) => response,
-            Answer::None | Answer::Close(_) => return None,
+            DeferredReply::Response(response) => response,
+            DeferredReply::None | DeferredReply::Close(_) => return None,
         },
         Reply::None | Reply::Close(_) => return None,
     };

@@ -21,7 +21,7 @@ use std::time::Duration;
 use controller::image::{self, Topic};
 use controller::{Image, Record};
 use coordinator::TopicDeleted;
-use runtime::{LongWork, Mesh, Queue, Semaphore, TaskGroup, Watch};
+use runtime::{BlockingWork, Mesh, Queue, Semaphore, TaskGroup, Watch};
 use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 
@@ -80,7 +80,7 @@ pub struct Shard {
     pub faults: FaultLog,
     /// Tasks that serve other shards.
     pub tasks: TaskGroup,
-    long_work: LongWork,
+    blocking_work: BlockingWork,
     /// Limits how many logs are deleted at a time.
     removals: Semaphore,
     image: Rc<RefCell<Image>>,
@@ -133,7 +133,7 @@ impl Shard {
             leader_changes,
             faults: FaultLog::default(),
             tasks: TaskGroup::new(),
-            long_work: LongWork::new(),
+            blocking_work: BlockingWork::new(),
             removals: Semaphore::new(REMOVALS_MAX),
             controller: OnceCell::new(),
             controller_node: Cell::new(None),
@@ -297,7 +297,7 @@ impl Shard {
             }
         }
         let options = self.config.store_options();
-        let work = &self.long_work;
+        let work = &self.blocking_work;
         let stores = Stores::open(self.id(), options, &directories, logs, work).await?;
         let opened = self.stores.set(stores);
         assert!(opened.is_ok(), "a shard opens once");
@@ -325,7 +325,7 @@ impl Shard {
             let (replicas, mesh) = (Rc::clone(&self.replicas), self.mesh.clone());
             self.tasks.spawn(Queue::Background, async move {
                 loop {
-                    let tell = ShardRequest::TellLogEnds(replicas.log_ends().await);
+                    let tell = ShardRequest::ReportLogEnds(replicas.log_ends().await);
                     // They are told again until there is a leader.
                     let _gone = mesh.call(ShardId(0), tell).await.await;
                 }
@@ -544,7 +544,7 @@ impl Shard {
         let log = stores
             .log(incarnation)
             .unwrap_or_else(|| stores.create_log(log_id, config.log()));
-        let made = Rc::new(Partition::new(log, config, self.long_work.clone()));
+        let made = Rc::new(Partition::new(log, config, self.blocking_work.clone()));
         self.give_role(&made, state);
         let is_lost = !made.is_in_service();
         self.partitions.insert(made);

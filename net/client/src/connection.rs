@@ -10,18 +10,17 @@
 //!    it.
 //! 2. Only ApiVersions requests are sent until the broker's versions are known.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use types::ErrorCode;
-use wire::api::{Api, ApiKey};
+use wire::api::{Api, ApiKey, VersionRange};
 use wire::header::ResponseHeader;
 use wire::messages::api_versions;
 use wire::primitive::Text;
 use wire::{Call, Message, frame};
 
 use crate::error::{BrokerError, Error};
-use crate::versions::Versions;
 
 /// The client software name sent in ApiVersions requests.
 const SOFTWARE_NAME: &str = "riverrun";
@@ -33,11 +32,11 @@ pub struct Connection {
     client_id: Option<Text>,
     versions: Option<Versions>,
     correlation_next: i32,
-    unanswered: VecDeque<Unanswered>,
+    in_flight: VecDeque<InFlightRequest>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Unanswered {
+struct InFlightRequest {
     correlation_id: i32,
     api: &'static Api,
     version: i16,
@@ -54,16 +53,16 @@ pub struct Outgoing {
 
 /// The next step after an ApiVersions response.
 #[derive(Clone, Debug)]
-pub enum Greeted {
+pub enum Negotiation {
     /// The broker does not support that version of ApiVersions. Send this older request instead.
-    Again(Outgoing),
+    Retry(Outgoing),
     /// The broker's versions are known, and the connection can be used.
     Ready,
 }
 
 /// A response whose body has not been decoded yet.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ClientResponse {
     pub correlation_id: i32,
     /// The API of the request.
     pub key: ApiKey,
@@ -72,12 +71,12 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl ClientResponse {
     /// Decodes the body as the response to a request of type `C`. Fails if the body is malformed or
     /// belongs to another API.
     pub fn decode<C: Call>(&self) -> Result<C::Response, Error> {
         if self.key != C::KEY {
-            return Err(Error::OtherApi {
+            return Err(Error::WrongApi {
                 got: self.key,
                 want: C::KEY,
             });
@@ -92,7 +91,7 @@ impl Connection {
             client_id: Text::new(Bytes::copy_from_slice(client_id.as_bytes())),
             versions: None,
             correlation_next: 0,
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
@@ -102,46 +101,46 @@ impl Connection {
     }
 
     /// Returns the number of requests that are waiting for a response.
-    pub fn unanswered(&self) -> usize {
-        self.unanswered.len()
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.len()
     }
 
     /// Encodes an ApiVersions request in the newest version that this client supports. Fails if the
     /// client ID is longer than 32,767 bytes.
-    pub fn greet(&mut self) -> Result<Outgoing, Error> {
-        self.greet_in(ApiKey::ApiVersions.api().served.max)
+    pub fn start_negotiation(&mut self) -> Result<Outgoing, Error> {
+        self.negotiate_in(ApiKey::ApiVersions.api().served.max)
     }
 
-    fn greet_in(&mut self, version: i16) -> Result<Outgoing, Error> {
+    fn negotiate_in(&mut self, version: i16) -> Result<Outgoing, Error> {
         let request = api_versions::Request {
             client_software_name: SOFTWARE_NAME.to_owned(),
             client_software_version: SOFTWARE_VERSION.to_owned(),
         };
-        self.send(&request, version, Answered::Yes)
+        self.send(&request, version, ExpectResponse::Yes)
     }
 
     /// Handles an ApiVersions response. Fails with [`Error::Refused`] if the broker supports none
     /// of this client's ApiVersions versions, and otherwise like [`Self::handle_response`].
-    pub fn greeted(&mut self, frame: &Bytes) -> Result<Greeted, Error> {
-        let answer = self.answered(frame)?;
+    pub fn continue_negotiation(&mut self, frame: &Bytes) -> Result<Negotiation, Error> {
+        let received = self.handle_response(frame)?;
         let unsupported = ErrorCode::UnsupportedVersion.code();
         // An `UNSUPPORTED_VERSION` response is always encoded in version 0.
-        let refused = answer.body.first_chunk() == Some(&unsupported.to_be_bytes());
-        let version = if refused { 0 } else { answer.version };
-        let response = api_versions::Response::decode(&answer.body, version)?;
+        let refused = received.body.first_chunk() == Some(&unsupported.to_be_bytes());
+        let version = if refused { 0 } else { received.version };
+        let response = api_versions::Response::decode(&received.body, version)?;
         let versions = Versions::of(&response);
         if refused {
             // Brokers that predate KIP-511 do not list their versions in this error response.
-            let next = versions.choose(ApiKey::ApiVersions, answer.version - 1);
+            let next = versions.choose(ApiKey::ApiVersions, received.version - 1);
             let next = next.unwrap_or(0);
-            if next < answer.version {
-                return Ok(Greeted::Again(self.greet_in(next)?));
+            if next < received.version {
+                return Ok(Negotiation::Retry(self.negotiate_in(next)?));
             }
         }
         BrokerError::check(response.error_code, None)
             .map_err(|refusal| Error::refused(ApiKey::ApiVersions.to_string(), refusal))?;
         self.versions = Some(versions);
-        Ok(Greeted::Ready)
+        Ok(Negotiation::Ready)
     }
 
     /// Encodes a request in the highest version that both sides support. Fails if there is no such
@@ -157,35 +156,35 @@ impl Connection {
         version_max: i16,
     ) -> Result<Outgoing, Error> {
         let version = self.choose(C::KEY, version_max)?;
-        self.send(message, version, Answered::Yes)
+        self.send(message, version, ExpectResponse::Yes)
     }
 
     /// Encodes a request that gets no response, which means a Produce request with `acks=0`.
-    pub fn request_unanswered<C: Call>(
+    pub fn request_without_response<C: Call>(
         &mut self,
         message: &C,
         version_max: i16,
     ) -> Result<Outgoing, Error> {
         let version = self.choose(C::KEY, version_max)?;
-        self.send(message, version, Answered::No)
+        self.send(message, version, ExpectResponse::No)
     }
 
     /// Matches an incoming frame with the oldest request in flight. Fails if the header is
     /// malformed or has the wrong correlation ID, after which the connection must be closed.
-    pub fn answered(&mut self, frame: &Bytes) -> Result<Answer, Error> {
-        let oldest = self.unanswered.pop_front();
+    pub fn handle_response(&mut self, frame: &Bytes) -> Result<ClientResponse, Error> {
+        let oldest = self.in_flight.pop_front();
         let Some(oldest) = oldest else {
             let got = frame.first_chunk().map_or(0, |id| i32::from_be_bytes(*id));
-            return Err(Error::UnexpectedAnswer { got, want: None });
+            return Err(Error::UnexpectedResponse { got, want: None });
         };
         let (header, body) = ResponseHeader::parse(frame, oldest.api, oldest.version)?;
         if header.correlation_id != oldest.correlation_id {
-            return Err(Error::UnexpectedAnswer {
+            return Err(Error::UnexpectedResponse {
                 got: header.correlation_id,
                 want: Some(oldest.correlation_id),
             });
         }
-        Ok(Answer {
+        Ok(ClientResponse {
             correlation_id: oldest.correlation_id,
             key: oldest.api.key,
             version: oldest.version,
@@ -196,20 +195,20 @@ impl Connection {
     fn choose(&self, key: ApiKey, version_max: i16) -> Result<i16, Error> {
         let versions = self.versions.as_ref(); // invariant 2
         let version = versions.and_then(|versions| versions.choose(key, version_max));
-        version.ok_or(Error::NotServed { key })
+        version.ok_or(Error::UnsupportedApi { key })
     }
 
     fn send<C: Call>(
         &mut self,
         message: &C,
         version: i16,
-        answered: Answered,
+        expect: ExpectResponse,
     ) -> Result<Outgoing, Error> {
         let correlation_id = self.correlation_next;
         let pieces = frame::request(message, version, correlation_id, self.client_id.as_ref())?;
         self.correlation_next = correlation_id.wrapping_add(1);
-        if answered == Answered::Yes {
-            self.unanswered.push_back(Unanswered {
+        if expect == ExpectResponse::Yes {
+            self.in_flight.push_back(InFlightRequest {
                 correlation_id,
                 api: C::KEY.api(),
                 version,
@@ -224,9 +223,39 @@ impl Connection {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Answered {
+enum ExpectResponse {
     Yes,
     No,
+}
+
+/// The API versions that one broker supports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Versions(BTreeMap<i16, VersionRange>);
+
+impl Versions {
+    pub fn of(response: &api_versions::Response) -> Self {
+        let ranges = response.api_keys.iter().map(|api| {
+            let range = VersionRange {
+                min: api.min_version,
+                max: api.max_version,
+            };
+            (api.api_key, range)
+        });
+        Self(ranges.collect())
+    }
+
+    /// Returns the highest version, no higher than `version_max`, that both sides support.
+    pub fn choose(&self, key: ApiKey, version_max: i16) -> Option<i16> {
+        let ours = key.api().served;
+        let ours = VersionRange {
+            min: ours.min,
+            max: ours.max.min(version_max),
+        };
+        if ours.min > ours.max {
+            return None;
+        }
+        ours.highest_common(*self.0.get(&key.wire())?)
+    }
 }
 
 #[cfg(test)]
@@ -236,7 +265,7 @@ mod tests {
     use super::*;
 
     /// Encodes a response frame without its length prefix, as the socket's owner would pass it in.
-    fn answer<M: Message>(correlation_id: i32, message: &M, version: i16) -> Bytes {
+    fn response_frame<M: Message>(correlation_id: i32, message: &M, version: i16) -> Bytes {
         let header = ResponseHeader { correlation_id };
         let whole = frame::response(header, message, version).unwrap().concat();
         Bytes::from(whole).slice(frame::LENGTH_SIZE..)
@@ -252,20 +281,23 @@ mod tests {
 
     fn ready(highest: i16) -> Connection {
         let mut connection = Connection::new("test");
-        let greeting = connection.greet().unwrap();
-        let frame = answer(
-            greeting.correlation_id,
+        let request = connection.start_negotiation().unwrap();
+        let frame = response_frame(
+            request.correlation_id,
             &advertising(highest),
-            greeting.version,
+            request.version,
         );
-        assert!(matches!(connection.greeted(&frame), Ok(Greeted::Ready)));
+        assert!(matches!(
+            connection.continue_negotiation(&frame),
+            Ok(Negotiation::Ready)
+        ));
         connection
     }
 
     #[test]
-    fn an_older_broker_is_greeted_again_in_its_own_version() {
+    fn negotiation_falls_back_to_the_version_of_an_older_broker() {
         let mut connection = Connection::new("test");
-        let first = connection.greet().unwrap();
+        let first = connection.start_negotiation().unwrap();
         assert_eq!(first.version, 4);
         let refusal = api_versions::Response {
             error_code: 35,
@@ -276,29 +308,34 @@ mod tests {
             }],
             ..Default::default()
         };
-        let Ok(Greeted::Again(second)) = connection.greeted(&answer(0, &refusal, 0)) else {
-            panic!("greet again")
+        let Ok(Negotiation::Retry(second)) =
+            connection.continue_negotiation(&response_frame(0, &refusal, 0))
+        else {
+            panic!("expected a retry in an older version")
         };
         assert_eq!((second.version, second.correlation_id), (2, 1));
-        let frame = answer(1, &advertising(2), 2);
-        assert!(matches!(connection.greeted(&frame), Ok(Greeted::Ready)));
+        let frame = response_frame(1, &advertising(2), 2);
+        assert!(matches!(
+            connection.continue_negotiation(&frame),
+            Ok(Negotiation::Ready)
+        ));
     }
 
     #[test]
-    fn a_broker_that_refuses_every_greeting_is_given_up() {
+    fn negotiation_fails_if_the_broker_rejects_every_version() {
         let mut connection = Connection::new("test");
-        connection.greet().unwrap();
+        connection.start_negotiation().unwrap();
         let refusal = api_versions::Response {
             error_code: 35,
             ..Default::default()
         };
-        let again = connection.greeted(&answer(0, &refusal, 0));
+        let again = connection.continue_negotiation(&response_frame(0, &refusal, 0));
         assert!(matches!(
             again,
-            Ok(Greeted::Again(Outgoing { version: 0, .. }))
+            Ok(Negotiation::Retry(Outgoing { version: 0, .. }))
         ));
-        let given_up = connection.greeted(&answer(1, &refusal, 0));
-        assert!(matches!(given_up, Err(Error::Refused { .. })));
+        let failed = connection.continue_negotiation(&response_frame(1, &refusal, 0));
+        assert!(matches!(failed, Err(Error::Refused { .. })));
     }
 
     #[test]
@@ -315,38 +352,38 @@ mod tests {
         let sent = connection.request(&metadata::Request::default());
         assert!(matches!(
             sent,
-            Err(Error::NotServed {
+            Err(Error::UnsupportedApi {
                 key: ApiKey::Metadata
             })
         ));
     }
 
     #[test]
-    fn answers_are_taken_in_the_order_of_their_requests() {
+    fn responses_are_matched_in_request_order() {
         let mut connection = ready(i16::MAX);
         let metadata = connection.request(&metadata::Request::default()).unwrap();
         let offsets = connection
             .request(&list_offsets::Request::default())
             .unwrap();
-        assert_eq!(connection.unanswered(), 2);
+        assert_eq!(connection.in_flight(), 2);
         let response = metadata::Response {
             controller_id: 7,
             ..Default::default()
         };
-        let frame = answer(metadata.correlation_id, &response, metadata.version);
-        let taken = connection.answered(&frame).unwrap();
-        assert_eq!(taken.decode::<metadata::Request>().unwrap(), response);
-        let other = taken.decode::<list_offsets::Request>();
-        assert!(matches!(other, Err(Error::OtherApi { .. })));
-        let frame = answer(99, &list_offsets::Response::default(), offsets.version);
+        let frame = response_frame(metadata.correlation_id, &response, metadata.version);
+        let received = connection.handle_response(&frame).unwrap();
+        assert_eq!(received.decode::<metadata::Request>().unwrap(), response);
+        let other = received.decode::<list_offsets::Request>();
+        assert!(matches!(other, Err(Error::WrongApi { .. })));
+        let frame = response_frame(99, &list_offsets::Response::default(), offsets.version);
         let (got, want) = (99, Some(offsets.correlation_id));
         assert!(matches!(
-            connection.answered(&frame),
-            Err(Error::UnexpectedAnswer { got: g, want: w }) if g == got && w == want
+            connection.handle_response(&frame),
+            Err(Error::UnexpectedResponse { got: g, want: w }) if g == got && w == want
         ));
         assert!(matches!(
-            connection.answered(&frame),
-            Err(Error::UnexpectedAnswer {
+            connection.handle_response(&frame),
+            Err(Error::UnexpectedResponse {
                 got: 99,
                 want: None
             })
@@ -354,10 +391,33 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_an_answer_holds_no_place_in_the_line() {
+    fn a_request_without_a_response_is_not_in_flight() {
         let mut connection = ready(i16::MAX);
         let request = wire::messages::produce::Request::default();
-        connection.request_unanswered(&request, 12).unwrap();
-        assert_eq!(connection.unanswered(), 0);
+        connection.request_without_response(&request, 12).unwrap();
+        assert_eq!(connection.in_flight(), 0);
+    }
+
+    fn versions(min_version: i16, max_version: i16) -> Versions {
+        let api = api_versions::ApiVersion {
+            api_key: ApiKey::Fetch.wire(),
+            min_version,
+            max_version,
+        };
+        Versions::of(&api_versions::Response {
+            api_keys: vec![api],
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn the_highest_common_version_is_chosen() {
+        assert_eq!(versions(0, 11).choose(ApiKey::Fetch, i16::MAX), Some(11));
+        assert_eq!(versions(0, 99).choose(ApiKey::Fetch, i16::MAX), Some(18));
+        assert_eq!(versions(0, 99).choose(ApiKey::Fetch, 12), Some(12));
+        assert_eq!(versions(13, 99).choose(ApiKey::Fetch, 12), None);
+        assert_eq!(versions(0, 3).choose(ApiKey::Fetch, i16::MAX), None);
+        assert_eq!(versions(0, 99).choose(ApiKey::Fetch, 1), None);
+        assert_eq!(versions(0, 99).choose(ApiKey::Produce, i16::MAX), None);
     }
 }

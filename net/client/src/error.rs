@@ -92,17 +92,17 @@ pub enum Error {
     Unencodable(#[from] Unencodable),
     /// The broker and this client have no version of the API in common.
     #[error("the broker does not support {key}")]
-    NotServed { key: ApiKey },
+    UnsupportedApi { key: ApiKey },
     /// A response does not match the oldest request in flight.
     #[error("a response has correlation ID {got} instead of {want:?}")]
-    UnexpectedAnswer {
+    UnexpectedResponse {
         got: i32,
         /// The correlation ID of the oldest request in flight, if there is one.
         want: Option<i32>,
     },
     /// A response was decoded with the message type of another API.
     #[error("a response to {got} cannot be read as one to {want}")]
-    OtherApi { got: ApiKey, want: ApiKey },
+    WrongApi { got: ApiKey, want: ApiKey },
     /// The broker returned an error code.
     #[error("{subject}")]
     Refused {
@@ -115,7 +115,7 @@ pub enum Error {
     NoPartition { topic: String, partition: i32 },
     /// The connection to a node closed just before it was used.
     #[error("the connection is closed")]
-    NotLinked,
+    NotConnected,
     /// The node is not in the cluster metadata.
     #[error("the address of node {node} is not known")]
     UnknownNode { node: NodeId },
@@ -135,10 +135,10 @@ pub enum Error {
 impl Error {
     /// Returns whether the node was unreachable. The request was then never sent, so it is safe to
     /// retry on another node.
-    pub fn is_of_lost_node(&self) -> bool {
+    pub fn is_node_unreachable(&self) -> bool {
         matches!(
             self,
-            Self::Unreachable { .. } | Self::UnknownNode { .. } | Self::NotLinked
+            Self::Unreachable { .. } | Self::UnknownNode { .. } | Self::NotConnected
         )
     }
 

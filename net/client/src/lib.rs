@@ -14,8 +14,7 @@ pub mod group;
 pub mod metadata;
 mod partitioner;
 pub mod producer;
-mod versions;
+pub mod request;
 
 pub use error::{BrokerError, Error, RecordsFault};
 pub use partitioner::{Partitioner, murmur2};
-pub use versions::Versions;

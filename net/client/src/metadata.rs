@@ -74,16 +74,16 @@ impl Metadata {
                 self.refused.insert(name, refusal);
             } else {
                 self.refused.remove(&name);
-                let told = Topic::of(topic.topic_id, topic.is_internal, topic.partitions);
-                self.topics.insert(name, told);
+                let known = Topic::of(topic.topic_id, topic.is_internal, topic.partitions);
+                self.topics.insert(name, known);
             }
         }
     }
 
     pub fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
         let partitions = &self.topics.get(topic)?.partitions;
-        let place = partitions.binary_search_by_key(&index, |partition| partition.index);
-        place.ok().and_then(|place| partitions.get(place))
+        let position = partitions.binary_search_by_key(&index, |partition| partition.index);
+        position.ok().and_then(|position| partitions.get(position))
     }
 
     /// Returns the leader of a partition, if it has one and its address is known.
@@ -101,9 +101,9 @@ impl Metadata {
 }
 
 impl Topic {
-    fn of(id: TopicId, internal: bool, told: Vec<metadata::Partition>) -> Self {
+    fn of(id: TopicId, internal: bool, entries: Vec<metadata::Partition>) -> Self {
         let nodes = |ids: Vec<i32>| ids.into_iter().map(NodeId).collect();
-        let mut partitions: Vec<_> = told
+        let mut partitions: Vec<_> = entries
             .into_iter()
             .map(|partition| Partition {
                 index: partition.partition_index,
@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    fn told(name: &str, error_code: i16, leaders: &[i32]) -> metadata::Topic {
+    fn topic(name: &str, error_code: i16, leaders: &[i32]) -> metadata::Topic {
         let partition = |(index, &leader_id)| metadata::Partition {
             partition_index: i32::try_from(index).unwrap(),
             leader_id,
@@ -165,31 +165,31 @@ mod tests {
     }
 
     #[test]
-    fn leaders_are_found_as_far_as_they_can_be_reached() {
+    fn only_reachable_leaders_are_returned() {
         let mut metadata = Metadata::default();
         metadata.update(metadata::Response {
             brokers: vec![broker(1, 9092), broker(2, 70_000)],
             controller_id: 1,
-            topics: vec![told("t", 0, &[1, 2, -1])],
+            topics: vec![topic("t", 0, &[1, 2, -1])],
             ..Default::default()
         });
         assert_eq!(metadata.leader("t", 0), Some(NodeId(1)));
-        assert_eq!(metadata.leader("t", 1), None, "its port is none");
-        assert_eq!(metadata.leader("t", 2), None, "it has no leader");
+        assert_eq!(metadata.leader("t", 1), None, "the port is invalid");
+        assert_eq!(metadata.leader("t", 2), None, "there is no leader");
         assert_eq!(metadata.leader("t", 3), None);
         assert_eq!(metadata.leader("u", 0), None);
         assert_eq!(metadata.name_of(TopicId([7; 16])), Some("t"));
     }
 
     #[test]
-    fn a_topic_that_is_gone_is_forgotten_with_its_reason() {
+    fn a_deleted_topic_is_removed_and_its_error_is_kept() {
         let mut metadata = Metadata::default();
         metadata.update(metadata::Response {
-            topics: vec![told("t", 0, &[1]), told("u", 0, &[1])],
+            topics: vec![topic("t", 0, &[1]), topic("u", 0, &[1])],
             ..Default::default()
         });
         metadata.update(metadata::Response {
-            topics: vec![told("t", 3, &[])],
+            topics: vec![topic("t", 3, &[])],
             ..Default::default()
         });
         assert_eq!(metadata.topics.keys().collect::<Vec<_>>(), ["u"]);

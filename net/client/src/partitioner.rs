@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_the_java_client() {
+    fn hashes_match_the_java_client() {
         for (text, hash) in [
             ("", 275_646_681_i32),
             ("a", -1_563_381_124),
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_keys_stay_until_the_batch_is_closed() {
+    fn unkeyed_records_stick_to_a_partition_until_the_batch_closes() {
         let mut partitioner = Partitioner::new(4);
         assert_eq!(partitioner.partition(None, 3), 1);
         assert_eq!(partitioner.partition(None, 3), 1);

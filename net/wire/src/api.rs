@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_ascend_and_are_found_by_number() {
+    fn the_table_is_sorted_and_indexed_by_key() {
         assert!(table().windows(2).all(|pair| pair[0].key < pair[1].key));
         for api in table() {
             assert_eq!(ApiKey::from_wire(api.key.wire()), Some(api.key));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn only_produce_advertises_what_it_does_not_serve() {
+    fn only_produce_advertises_unsupported_versions() {
         for api in table() {
             assert_eq!(api.advertised.max, api.served.max, "{}", api.name);
             let differs = api.advertised.min != api.served.min;

@@ -80,7 +80,7 @@ fn decode<T: Structure>(bytes: &Bytes) -> Result<T, Malformed> {
     let mut reader = Reader::new(bytes, limits::REQUEST_DECODED_SIZE_MAX);
     let version = reader.int16()?;
     if version < VERSIONS.min {
-        return Err(reader.malformed("a version of the consumer protocol"));
+        return Err(reader.malformed("a consumer protocol version"));
     }
     T::decode_fields(&mut reader, layout(version.min(VERSIONS.max)))
 }

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_has_the_codes_of_its_version_at_every_depth() {
+    fn nested_error_codes_are_downgraded() {
         let response = list_offsets::Response {
             topics: vec![list_offsets::TopicResponse {
                 name: "t".to_owned(),

@@ -26,7 +26,7 @@ pub(in crate::cli) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure>
     let quorum = match Admin::new(cluster).quorum() {
         Ok(quorum) => quorum,
         // Without a quorum that is told, the controller is the broker that says it is it.
-        Err(client::Error::NotServed { .. } | client::Error::Refused { .. }) => Quorum {
+        Err(client::Error::UnsupportedApi { .. } | client::Error::Refused { .. }) => Quorum {
             leader: described.controller,
             ..Quorum::default()
         },

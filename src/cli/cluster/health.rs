@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::{Config, ConfigResource, Place};
+use client::admin::{Config, ConfigResource, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::NodeId;
@@ -54,7 +54,7 @@ impl Health {
 
     fn look_at_controller(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         let leader = match Admin::new(cluster).quorum().map(|it| it.leader) {
-            Err(client::Error::NotServed { .. }) => cluster.metadata().controller,
+            Err(client::Error::UnsupportedApi { .. }) => cluster.metadata().controller,
             leader => leader?,
         };
         if leader.is_none() {
@@ -112,7 +112,8 @@ impl Health {
             .into_iter()
             .filter_map(|(topic, value)| Some((topic, value.ok()??.parse().ok()?)))
             .collect();
-        let places: Vec<Place> = names.iter().flat_map(|it| places_of(cluster, it)).collect();
+        let places: Vec<PartitionKey> =
+            names.iter().flat_map(|it| places_of(cluster, it)).collect();
         let mut faults = self.faults(cluster, &places);
         for (topic, known) in &cluster.metadata().topics {
             self.topics += 1;
@@ -140,7 +141,11 @@ impl Health {
     }
 
     /// Returns the fault of each partition: that of its leader, or else that of another replica.
-    fn faults(&self, cluster: &mut Cluster, places: &[Place]) -> BTreeMap<Place, String> {
+    fn faults(
+        &self,
+        cluster: &mut Cluster,
+        places: &[PartitionKey],
+    ) -> BTreeMap<PartitionKey, String> {
         let mut faults = BTreeMap::new();
         for &node in &self.responding {
             let found = Admin::new(cluster).replica_faults(node, places);

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Cluster, Consumer};
 use client::consumer::ConsumerOptions;
 
@@ -40,7 +40,7 @@ pub(in crate::cli) fn run(args: &Consume) -> Result<(), Failure> {
 }
 
 /// The one partition that is asked for, if the topic has it, or all.
-fn asked(args: &Consume, cluster: &Cluster) -> Vec<Place> {
+fn asked(args: &Consume, cluster: &Cluster) -> Vec<PartitionKey> {
     let all = places_of(cluster, &args.topic);
     let one = all.iter().find(|(_, index)| args.partition == Some(*index));
     match one {

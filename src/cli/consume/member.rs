@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Cluster, ClusterOptions, GroupConsumer, Peer};
 use client::consumer::{ConsumedRecord, ConsumerOptions, OutOfRange, Start};
 use client::group::MemberOptions;
@@ -123,8 +123,8 @@ impl<'a> Membership<'a> {
     /// Returns whether nothing is left to read now, or all is printed that there was of this
     /// member's partitions: others may be written to without end.
     fn is_through(&self) -> bool {
-        let places = self.consumer.places();
-        let is_printed = |(_, partition): &Place| self.past.contains(partition);
+        let places = self.consumer.assignment();
+        let is_printed = |(_, partition): &PartitionKey| self.past.contains(partition);
         let has_all = !places.is_empty() && places.iter().all(is_printed);
         has_all || self.consumer.is_at_end()
     }
@@ -133,7 +133,7 @@ impl<'a> Membership<'a> {
         let printed = self.printer.print(record);
         if let Err(failed) = printed.and_then(|()| self.printer.flush()) {
             // Nobody has seen it: it is left to the next member.
-            self.consumer.give_back();
+            self.consumer.discard_last_record();
             return Err(failed.into());
         }
         let now = self.consumer.cluster().now();

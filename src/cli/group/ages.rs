@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Cluster, Consumer, wall_clock};
 use client::consumer::{ConsumerOptions, OutOfRange, Start};
 use types::{ByteCount, Offset, TimestampMs};
@@ -25,8 +25,8 @@ const FETCH_SIZE: ByteCount = ByteCount::mib(4);
 /// is left out.
 pub(super) fn ages(
     cluster: Cluster,
-    unread: &BTreeMap<Place, Offset>,
-) -> Result<BTreeMap<Place, Duration>, client::Error> {
+    unread: &BTreeMap<PartitionKey, Offset>,
+) -> Result<BTreeMap<PartitionKey, Duration>, client::Error> {
     let options = ConsumerOptions {
         partition_size: PARTITION_SIZE,
         fetch_size: FETCH_SIZE,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use client::admin::{GroupMember, Place};
+use client::admin::{GroupMember, PartitionKey};
 use client::blocking::Cluster;
 use serde_json::json;
 
@@ -79,7 +79,7 @@ fn table(members: &[&GroupMember]) -> Table<5> {
 }
 
 /// Writes partitions by topic, neighbours as a range: `t:0-2,5 u:1`.
-fn listed(places: Vec<Place>) -> String {
+fn listed(places: Vec<PartitionKey>) -> String {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in places {
         topics.entry(topic).or_default().push(partition);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::admin::{Committed, GroupMember, Place};
+use client::admin::{Committed, GroupMember, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::{Offset, OffsetRange};
@@ -50,7 +50,7 @@ pub(in crate::cli) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Fa
     if matches!(standing, Standing::Absent) && committed.is_empty() {
         return Err(no_such_group(name));
     }
-    let mut rows: BTreeMap<Place, Row> = BTreeMap::new();
+    let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
     for (place, result) in committed {
         let refused = |refusal| format!("{} partition {}: {refusal}", place.0, place.1);
         let Committed { offset, .. } = result.map_err(refused)?;
@@ -61,7 +61,7 @@ pub(in crate::cli) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Fa
             rows.entry(place).or_default().member = Some(member.clone());
         }
     }
-    let places: Vec<Place> = rows.keys().cloned().collect();
+    let places: Vec<PartitionKey> = rows.keys().cloned().collect();
     for (place, range) in reported_log_ends(&mut cluster, &places)? {
         // A partition that is gone, or has no leader now, has no lag.
         rows.entry(place).or_default().log = range.ok();
@@ -77,7 +77,7 @@ pub(in crate::cli) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Fa
 fn answer(
     name: &str,
     standing: &Standing,
-    rows: &BTreeMap<Place, Row>,
+    rows: &BTreeMap<PartitionKey, Row>,
 ) -> Result<Answer, std::fmt::Error> {
     let state = standing.state();
     // Members whose parts are not told may read anything.
@@ -140,7 +140,7 @@ fn answer(
 }
 
 /// Says how much is left to read, and of how many partitions that is not known.
-fn to_read(total: Option<u64>, rows: &BTreeMap<Place, Row>) -> String {
+fn to_read(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
     let unknown = rows.values().filter(|row| row.lag().is_none()).count();
     match (total, unknown) {
         (Some(1), _) => "1 record to read".to_owned(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use client::admin::{Committed, OffsetQuery, Place, PlaceResults};
+use client::admin::{Committed, OffsetQuery, PartitionKey, PartitionResults};
 use client::blocking::{Admin, Cluster, wall_clock};
 use serde_json::json;
 use types::{Offset, TimestampMs};
@@ -50,7 +50,7 @@ pub(super) fn reset(cluster: &mut Cluster, args: &Reset) -> Result<Answer, Failu
 }
 
 /// Finds the partitions that were typed.
-fn places(cluster: &mut Cluster, parts: &[TopicPart]) -> Result<Vec<Place>, Failure> {
+fn places(cluster: &mut Cluster, parts: &[TopicPart]) -> Result<Vec<PartitionKey>, Failure> {
     let mut places = Vec::new();
     for TopicPart { topic, partitions } in parts {
         let found = cluster.await_topic(topic, false);
@@ -97,13 +97,13 @@ fn target(typed: &ResetTarget) -> Target {
 /// Asks how partitions lie.
 fn lies(
     cluster: &mut Cluster,
-    places: &[Place],
-    committed: &PlaceResults<Committed>,
+    places: &[PartitionKey],
+    committed: &PartitionResults<Committed>,
     target: Target,
-) -> Result<BTreeMap<Place, Lie>, Failure> {
+) -> Result<BTreeMap<PartitionKey, Lie>, Failure> {
     let mut since = match target {
         Target::Since(time) => offsets(cluster, places, OffsetQuery::Since(time))?,
-        _ => PlaceResults::new(),
+        _ => PartitionResults::new(),
     };
     let mut lies = BTreeMap::new();
     for (place, log) in all_log_ends(cluster, places)? {
@@ -127,9 +127,10 @@ fn lies(
 fn execute(
     cluster: &mut Cluster,
     name: &str,
-    moves: &BTreeMap<Place, Move>,
+    moves: &BTreeMap<PartitionKey, Move>,
 ) -> Result<(), Failure> {
-    let commit = |(place, planned): (&Place, &Move)| (place.clone(), Committed::at(planned.to));
+    let commit =
+        |(place, planned): (&PartitionKey, &Move)| (place.clone(), Committed::at(planned.to));
     let commits = moves.iter().map(commit).collect();
     let results = Admin::new(cluster).commit_offsets(name, &commits)?;
     let refused = results.into_iter().find_map(|(place, result)| {
@@ -144,7 +145,7 @@ fn execute(
     Err(format!("{name} is not reset, {topic} partition {partition}: {refusal}").into())
 }
 
-fn answer(args: &Reset, moves: &BTreeMap<Place, Move>) -> Result<Answer, Failure> {
+fn answer(args: &Reset, moves: &BTreeMap<PartitionKey, Move>) -> Result<Answer, Failure> {
     let name = &args.name;
     let mut table = Table::new([
         ("topic", Side::Left),

@@ -181,7 +181,7 @@ impl<'a> Session<'a> {
         if !self.silence_told && now.since(self.heard) >= SILENCE_MAX && settled < self.pushed {
             self.silence_told = true;
             self.check_partitions()?;
-            let trouble = trying(self.producer.trouble());
+            let trouble = trying(self.producer.last_error());
             self.progress.note(&trouble);
         }
         Ok(())
@@ -209,7 +209,7 @@ impl<'a> Session<'a> {
     /// full, that does not pass.
     fn check_partitions(&mut self) -> Result<(), Lost> {
         let refused = matches!(
-            self.producer.trouble(),
+            self.producer.last_error(),
             Some(Error::Refused { refusal, .. })
                 if refusal.known() == Some(ErrorCode::KafkaStorageError)
         );

@@ -147,7 +147,7 @@ fn alter(
         text.push_str(&told(name, changes));
     }
     if let Some(count) = partitions {
-        let widened = admin.widen_topic(name, count);
+        let widened = admin.create_partitions(name, count);
         widened.map_err(|error| missing(name, error))?;
         writeln!(text, "{name}: {count} partitions")?;
     }
@@ -191,7 +191,7 @@ fn reassign(
         placement.balance();
     }
     carry_out(cluster, &before, placement.replicas(), is_awaited, |it| {
-        it.place.0 == name
+        it.partition.0 == name
     })
 }
 

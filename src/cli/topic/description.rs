@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Map, Value, json};
 use types::{LeaderEpoch, NodeId};
@@ -15,14 +15,14 @@ use crate::cli::offsets::known_log_ends;
 use crate::cli::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
-fn led_places(cluster: &Cluster, name: &str) -> Vec<Place> {
+fn led_places(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
     let mut places = places_of(cluster, name);
     places.retain(|(topic, index)| cluster.metadata().leader(topic, *index).is_some());
     places
 }
 
 /// Makes sure that the leaders of a topic can be reached, and returns their partitions; there may be none.
-fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<Place>, Failure> {
+fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
     find_topic(cluster, name)?;
     reach_leaders(cluster, name)?;
     let places = led_places(cluster, name);

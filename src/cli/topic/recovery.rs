@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use client::admin::{Election, Place};
+use client::admin::{Election, PartitionKey};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
@@ -27,7 +27,7 @@ pub(super) fn recover(cluster: &mut Cluster, name: &str) -> Result<Answer, Failu
     let known = cluster.metadata().topics.get(name);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|it| it.leader.is_none());
-    let places: Vec<Place> = leaderless.map(|it| (name.to_owned(), it.index)).collect();
+    let places: Vec<PartitionKey> = leaderless.map(|it| (name.to_owned(), it.index)).collect();
     let mut left = places.clone();
     let give_up = cluster.now().after(LOG_ENDS_WAIT);
     while !left.is_empty() {
@@ -84,7 +84,7 @@ fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failu
     for (node, place) in faults.keys() {
         Admin::new(cluster).accept_loss(*node, place)?;
     }
-    let faulty: BTreeSet<Place> = faults.into_keys().map(|(_, place)| place).collect();
+    let faulty: BTreeSet<PartitionKey> = faults.into_keys().map(|(_, place)| place).collect();
     let faulty = Vec::from_iter(faulty);
     let give_up = cluster.now().after(REWRITE_WAIT);
     while let Some(((node, place), reason)) = self::faults(cluster, &faulty).0.pop_first() {
@@ -103,8 +103,8 @@ fn accept_loss(cluster: &mut Cluster, name: &str) -> Result<BTreeSet<i32>, Failu
 /// Returns the fault of each replica that has one, and the brokers that have responded.
 fn faults(
     cluster: &mut Cluster,
-    places: &[Place],
-) -> (BTreeMap<(NodeId, Place), String>, Vec<NodeId>) {
+    places: &[PartitionKey],
+) -> (BTreeMap<(NodeId, PartitionKey), String>, Vec<NodeId>) {
     let (mut faults, mut responding) = (BTreeMap::new(), Vec::new());
     let brokers: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
     for node in brokers {

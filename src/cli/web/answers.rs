@@ -68,7 +68,7 @@ fn answer(broker: SocketAddr, question: &Question) -> Result<Value, Failure> {
         request_timeout: PATIENCE,
         topic_timeout: PATIENCE,
         coordinator_timeout: PATIENCE,
-        takeover_timeout: PATIENCE,
+        failover_timeout: PATIENCE,
         ..ClusterOptions::default()
     };
     let broker = reachable(broker).to_string();

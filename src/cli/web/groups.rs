@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::Offset;
@@ -17,7 +17,7 @@ const ASKED_MAX: usize = 1_000;
 /// Lists all groups, each with the number of records that it has not read.
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     let groups = Admin::new(cluster).list_groups()?;
-    let mut committed: BTreeMap<&str, BTreeMap<Place, Offset>> = BTreeMap::new();
+    let mut committed: BTreeMap<&str, BTreeMap<PartitionKey, Offset>> = BTreeMap::new();
     for group in groups.iter().take(ASKED_MAX) {
         // Groups of other types have none, and one may be gone meanwhile.
         if let Ok(offsets) = Admin::new(cluster).committed_offsets(&group.id) {
@@ -27,14 +27,14 @@ pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
             committed.insert(&group.id, known.collect());
         }
     }
-    let places: BTreeSet<&Place> = committed.values().flat_map(BTreeMap::keys).collect();
-    let places: Vec<Place> = places.into_iter().cloned().collect();
+    let places: BTreeSet<&PartitionKey> = committed.values().flat_map(BTreeMap::keys).collect();
+    let places: Vec<PartitionKey> = places.into_iter().cloned().collect();
     let ends = if places.is_empty() {
         BTreeMap::new()
     } else {
         reported_log_ends(cluster, &places)?
     };
-    let lag = |offsets: &BTreeMap<Place, Offset>| {
+    let lag = |offsets: &BTreeMap<PartitionKey, Offset>| {
         let lags = offsets.iter().filter_map(|(place, &offset)| {
             let range = ends.get(place)?.as_ref().ok()?;
             Some(range.end.since(offset.max(range.start)).unwrap_or(0))

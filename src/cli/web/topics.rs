@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::Place;
+use client::admin::PartitionKey;
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
@@ -13,7 +13,7 @@ use crate::cli::offsets::reported_log_ends;
 use crate::cli::topic;
 
 /// What the logs of each broker take.
-type Sizes = BTreeMap<(NodeId, Place), ByteCount>;
+type Sizes = BTreeMap<(NodeId, PartitionKey), ByteCount>;
 
 fn sizes(cluster: &mut Cluster) -> Sizes {
     let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
@@ -31,7 +31,7 @@ fn sizes(cluster: &mut Cluster) -> Sizes {
 pub(super) fn list(cluster: &mut Cluster) -> Result<Value, Failure> {
     cluster.refresh(None, false)?;
     let names: Vec<String> = cluster.metadata().topics.keys().cloned().collect();
-    let places: Vec<Place> = names
+    let places: Vec<PartitionKey> = names
         .iter()
         .flat_map(|name| places_of(cluster, name))
         .filter(|(topic, index)| cluster.metadata().leader(topic, *index).is_some())

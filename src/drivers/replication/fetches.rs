@@ -31,7 +31,7 @@ pub(super) fn fetch_message(asked: &Asked) -> PartitionFetch {
         leader_epoch: fetch.leader_epoch.get(),
         offset: fetch.offset.get(),
         last_epoch: fetch.last_epoch.map_or(NO_EPOCH, LeaderEpoch::get),
-        promised_end: fetch.persisted_end.get(),
+        persisted_end: fetch.persisted_end.get(),
         log_start: fetch.log_start.get(),
         wants_records: fetch.wants_records,
     }
@@ -49,7 +49,7 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<Asked> {
             leader_epoch: LeaderEpoch::new(message.leader_epoch)?,
             offset: Offset::new(message.offset)?,
             last_epoch: LeaderEpoch::new(message.last_epoch),
-            persisted_end: Offset::new(message.promised_end)?,
+            persisted_end: Offset::new(message.persisted_end)?,
             log_start: Offset::new(message.log_start)?,
             wants_records: message.wants_records,
         },

@@ -285,7 +285,7 @@ mod tests {
 
     use super::*;
 
-    fn asked(number: u64, promised_end: i64, wants_records: bool) -> Asked {
+    fn asked(number: u64, persisted_end: i64, wants_records: bool) -> Asked {
         Asked {
             id: TopicPartition {
                 topic: TopicId([1; 16]),
@@ -297,7 +297,7 @@ mod tests {
                 leader_epoch: LeaderEpoch::ZERO,
                 offset: Offset::new(9).unwrap(),
                 last_epoch: None,
-                persisted_end: Offset::new(promised_end).unwrap(),
+                persisted_end: Offset::new(persisted_end).unwrap(),
                 log_start: Offset::ZERO,
                 wants_records,
             },

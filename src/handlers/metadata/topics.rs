@@ -8,7 +8,8 @@ use controller::image;
 use server::{Reply, Request, Session};
 use types::{ErrorCode, TopicId, TopicName};
 use wire::messages::metadata::{
-    Broker, OPERATIONS_NOT_ASKED, Partition, Request as Body, RequestTopic, Response, Topic,
+    AUTHORIZED_OPERATIONS_OMITTED, Broker, Partition, Request as Body, RequestTopic, Response,
+    Topic,
 };
 
 use crate::config::is_internal;
@@ -82,7 +83,7 @@ pub(crate) async fn metadata(shard: &Rc<Shard>, session: &Rc<Session>, request: 
         cluster_authorized_operations: if body.include_cluster_authorized_operations {
             CLUSTER_OPERATIONS
         } else {
-            OPERATIONS_NOT_ASKED
+            AUTHORIZED_OPERATIONS_OMITTED
         },
         ..Default::default()
     };
@@ -156,7 +157,7 @@ fn operations(include: bool) -> i32 {
     if include {
         TOPIC_OPERATIONS
     } else {
-        OPERATIONS_NOT_ASKED
+        AUTHORIZED_OPERATIONS_OMITTED
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn decode(
     let mut reader = Reader::new(body, MEMORY_MAX);
     let tree = decode_fields(&mut reader, fields, layout)?;
     if reader.remaining() > 0 {
-        return Err(reader.malformed("the end of the answer"));
+        return Err(reader.malformed("the end of the response"));
     }
     Ok(tree)
 }
@@ -39,7 +39,7 @@ fn decode_fields(
     let present = |field: &&'static Field| field.versions.contains(layout.version);
     let mut read = Vec::new();
     for field in fields.iter().filter(present) {
-        let value = if field.place.tag().is_none() {
+        let value = if field.location.tag().is_none() {
             decode_value(reader, field, field.kind, layout)?
         } else {
             default_of(field, layout)
@@ -51,13 +51,13 @@ fn decode_fields(
             let found = fields
                 .iter()
                 .filter(present)
-                .find(|f| f.place.tag() == Some(tag));
+                .find(|f| f.location.tag() == Some(tag));
             let Some(field) = found else {
                 return Ok(false);
             };
             let value = decode_value(reader, field, field.kind, layout)?;
-            if let Some(place) = read.iter_mut().find(|(name, _)| *name == field.name) {
-                place.1 = value;
+            if let Some(entry) = read.iter_mut().find(|(name, _)| *name == field.name) {
+                entry.1 = value;
             }
             Ok(true)
         })?;
@@ -86,7 +86,7 @@ fn decode_value(
             let Some(count) = reader.nullable_count(layout.flexible, 1)? else {
                 return Ok(Tree::Null);
             };
-            reader.book::<Tree>(count)?;
+            reader.reserve::<Tree>(count)?;
             let elements = (0..count).map(|_| decode_value(reader, field, *of, layout));
             Tree::List(elements.collect::<Result<_, _>>()?)
         }
@@ -119,7 +119,7 @@ fn encode_fields(
         .iter()
         .filter(|f| f.versions.contains(layout.version));
     // Generated requests never set tagged fields.
-    for field in present.filter(|field| field.place.tag().is_none()) {
+    for field in present.filter(|field| field.location.tag().is_none()) {
         match tree.at(field.name) {
             Some(value) => encode_value(writer, value, field, field.kind, layout)?,
             None => encode_value(
@@ -154,7 +154,7 @@ fn encode_value(
         },
         Kind::String => match tree {
             Tree::Text(text) if text.contains(char::REPLACEMENT_CHARACTER) => {
-                garbled(writer, text, layout.flexible);
+                write_invalid_utf8(writer, text, layout.flexible);
             }
             Tree::Text(text) => writer.nullable_string(Some(text), layout.flexible)?,
             _ => writer.nullable_string(none_or_empty(field, layout, ""), layout.flexible)?,
@@ -190,7 +190,7 @@ fn encode_value(
 }
 
 /// Writes a string with each U+FFFD replaced by an invalid UTF-8 byte.
-fn garbled(writer: &mut Writer, text: &str, flexible: bool) {
+fn write_invalid_utf8(writer: &mut Writer, text: &str, flexible: bool) {
     let parts: Vec<&[u8]> = text
         .split(char::REPLACEMENT_CHARACTER)
         .map(str::as_bytes)
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_written_as_the_wire_crate_writes_it() {
+    fn encoding_matches_the_wire_crate() {
         let tree = body! {
             group_id: "g", session_timeout_ms: 6_000, rebalance_timeout_ms: 7_000,
             member_id: "m", group_instance_id: None::<&str>, protocol_type: "consumer",
@@ -289,14 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_tree_does_not_name_has_its_default() {
+    fn missing_fields_get_their_defaults() {
         let written = encode(&body! {}, metadata::Request::FIELDS, layout(4, false)).unwrap();
         let read = metadata::Request::decode(&written.into_bytes(), 4);
         assert_eq!(read, Ok(metadata::Request::default()));
     }
 
     #[test]
-    fn a_replacement_character_is_written_as_a_byte_that_is_none() {
+    fn a_replacement_character_is_encoded_as_invalid_utf8() {
         for (version, flexible) in [(1, false), (9, true)] {
             let topics = vec![body! { name: "M\u{fffd}ller" }];
             let tree = body! { topics: topics };
@@ -311,19 +311,19 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_read_with_its_nulls_and_its_structures() {
-        let answer = pages::Response {
+    fn nulls_and_nested_structures_are_decoded() {
+        let response = pages::Response {
             topics: vec![pages::TopicResult {
                 name: Some("t".to_owned()),
                 ..Default::default()
             }],
             ..Default::default()
         };
-        let read = |answer: &pages::Response| {
-            let bytes = answer.encode(0).unwrap().into_bytes();
+        let read = |response: &pages::Response| {
+            let bytes = response.encode(0).unwrap().into_bytes();
             decode(&bytes, pages::Response::FIELDS, layout(0, true)).unwrap()
         };
-        let tree = read(&answer);
+        let tree = read(&response);
         assert_eq!(tree.at("topics.0.name"), Some(&Tree::from("t")));
         assert_eq!(tree.at("next_cursor"), Some(&Tree::Null));
         let cursor = pages::Cursor {
@@ -332,13 +332,13 @@ mod tests {
         };
         let tree = read(&pages::Response {
             next_cursor: Some(cursor),
-            ..answer
+            ..response
         });
         assert_eq!(tree.int_at("next_cursor.partition_index"), Some(3));
     }
 
     #[test]
-    fn a_cut_answer_is_refused() {
+    fn a_truncated_response_is_rejected() {
         let bytes = pages::Response::default().encode(0).unwrap().into_bytes();
         for end in 0..bytes.len() {
             let read = decode(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::{ByteCount, NodeId};
 use wire::messages::{api_versions, describe_cluster, describe_log_dirs};
 
-use super::results::Place;
+use super::results::PartitionKey;
 use crate::error::BrokerError;
 
 /// The result of DescribeCluster.
@@ -47,7 +47,7 @@ pub struct LogDirectory {
     /// The total size of all logs.
     pub logs_size: ByteCount,
     /// The size of each log.
-    pub logs: BTreeMap<Place, ByteCount>,
+    pub logs: BTreeMap<PartitionKey, ByteCount>,
     /// The size of the underlying volume, if known.
     pub volume_size: Option<ByteCount>,
     /// The free space on the volume, if known.
@@ -167,7 +167,7 @@ mod tests {
     use crate::admin::results::{in_all, in_versions};
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
+    fn requests_encode_in_every_supported_version() {
         for version in 0..=2 {
             in_versions(&describe_cluster(version), version..=version);
         }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feature_has_the_level_in_force_and_those_that_the_broker_can_do() {
+    fn features_combine_finalized_and_supported_levels() {
         let supported = |name: &str, min_version, max_version| api_versions::SupportedFeature {
             name: name.into(),
             min_version,
@@ -187,12 +187,12 @@ mod tests {
             max_version_level,
             min_version_level: 1,
         };
-        let told = features_described(api_versions::Response {
+        let described = features_described(api_versions::Response {
             supported_features: vec![supported("b", 0, 3), supported("a", 1, 2)],
             finalized_features: vec![finalized("b", 2), finalized("c", 9)],
             ..Default::default()
         });
-        let rows: Vec<_> = (told.unwrap().into_iter())
+        let rows: Vec<_> = (described.unwrap().into_iter())
             .map(|feature| (feature.name, feature.level, feature.supported))
             .collect();
         assert_eq!(
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_out_of_use_says_why() {
+    fn an_offline_directory_reports_its_error() {
         let directory = |error_code, partition_size| describe_log_dirs::LogDir {
             error_code,
             log_dir: "/data".into(),
@@ -221,16 +221,19 @@ mod tests {
             usable_bytes: -1,
             ..Default::default()
         };
-        let told = log_directories_described(describe_log_dirs::Response {
+        let described = log_directories_described(describe_log_dirs::Response {
             results: vec![directory(0, 7), directory(56, -1)],
             ..Default::default()
         });
-        let told = told.unwrap();
-        assert_eq!(told[0].fault, None);
-        assert_eq!((told[0].log_count, told[0].logs_size), (1, ByteCount(7)));
-        assert_eq!(told[0].volume_size, Some(ByteCount(100)));
-        assert_eq!(told[0].free_size, None);
-        assert_eq!(told[1].fault.as_ref().unwrap().code, 56);
-        assert_eq!(told[1].logs_size, ByteCount(0));
+        let described = described.unwrap();
+        assert_eq!(described[0].fault, None);
+        assert_eq!(
+            (described[0].log_count, described[0].logs_size),
+            (1, ByteCount(7))
+        );
+        assert_eq!(described[0].volume_size, Some(ByteCount(100)));
+        assert_eq!(described[0].free_size, None);
+        assert_eq!(described[1].fault.as_ref().unwrap().code, 56);
+        assert_eq!(described[1].logs_size, ByteCount(0));
     }
 }

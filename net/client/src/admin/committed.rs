@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::{LeaderEpoch, Offset};
 use wire::messages::{offset_commit, offset_delete, offset_fetch};
 
-use super::results::{Place, PlaceResults, by_topic};
+use super::results::{PartitionKey, PartitionResults, by_topic};
 use crate::error::BrokerError;
 
 /// The last version of OffsetCommit and OffsetFetch that identifies topics by name instead of ID.
@@ -64,23 +64,23 @@ pub fn offsets_of_group(group: &str, version: i16) -> offset_fetch::Request {
 /// Parses an OffsetFetch response for a single group. Partitions without an offset are omitted.
 pub fn committed_offsets(
     response: offset_fetch::Response,
-) -> Result<PlaceResults<Committed>, BrokerError> {
+) -> Result<PartitionResults<Committed>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
-    let mut results = PlaceResults::new();
-    let mut take = |place: Place, code, committed: Option<Committed>| {
+    let mut results = PartitionResults::new();
+    let mut take = |key: PartitionKey, code, committed: Option<Committed>| {
         let result = match (BrokerError::check(code, None), committed) {
             (Err(refusal), _) => Err(refusal),
             (Ok(()), Some(committed)) => Ok(committed),
             (Ok(()), None) => return,
         };
-        results.insert(place, result);
+        results.insert(key, result);
     };
     for topic in response.topics {
         for it in topic.partitions {
-            let place = (topic.name.clone(), it.partition_index);
+            let key = (topic.name.clone(), it.partition_index);
             let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
             take(
-                place,
+                key,
                 it.error_code,
                 Committed::read(offset, epoch, it.metadata),
             );
@@ -90,10 +90,10 @@ pub fn committed_offsets(
         BrokerError::check(group.error_code, None)?;
         for topic in group.topics {
             for it in topic.partitions {
-                let place = (topic.name.clone(), it.partition_index);
+                let key = (topic.name.clone(), it.partition_index);
                 let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
                 take(
-                    place,
+                    key,
                     it.error_code,
                     Committed::read(offset, epoch, it.metadata),
                 );
@@ -105,7 +105,10 @@ pub fn committed_offsets(
 
 /// Builds an OffsetCommit request for an empty group. Send it in a version no higher than
 /// [`NAMES_VERSION_MAX`].
-pub fn commit_offsets(group: &str, offsets: &BTreeMap<Place, Committed>) -> offset_commit::Request {
+pub fn commit_offsets(
+    group: &str,
+    offsets: &BTreeMap<PartitionKey, Committed>,
+) -> offset_commit::Request {
     let mut topics: Vec<offset_commit::Topic> = Vec::new();
     for ((topic, partition_index), committed) in offsets {
         let partition = offset_commit::Partition {
@@ -131,19 +134,19 @@ pub fn commit_offsets(group: &str, offsets: &BTreeMap<Place, Committed>) -> offs
 }
 
 /// Parses an OffsetCommit response.
-pub fn offsets_committed(response: offset_commit::Response) -> PlaceResults<()> {
-    let mut results = PlaceResults::new();
+pub fn offsets_committed(response: offset_commit::Response) -> PartitionResults<()> {
+    let mut results = PartitionResults::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
-            results.insert(place, BrokerError::check(partition.error_code, None));
+            let key = (topic.name.clone(), partition.partition_index);
+            results.insert(key, BrokerError::check(partition.error_code, None));
         }
     }
     results
 }
 
 /// Builds an OffsetDelete request.
-pub fn delete_offsets(group: &str, places: &[Place]) -> offset_delete::Request {
+pub fn delete_offsets(group: &str, keys: &[PartitionKey]) -> offset_delete::Request {
     let partition = |partition_index| offset_delete::Partition { partition_index };
     let topic = |(topic, partitions): (&str, Vec<i32>)| offset_delete::Topic {
         name: topic.to_owned(),
@@ -151,18 +154,20 @@ pub fn delete_offsets(group: &str, places: &[Place]) -> offset_delete::Request {
     };
     offset_delete::Request {
         group_id: group.to_owned(),
-        topics: by_topic(places).into_iter().map(topic).collect(),
+        topics: by_topic(keys).into_iter().map(topic).collect(),
     }
 }
 
 /// Parses an OffsetDelete response. Fails if it has a top-level error.
-pub fn offsets_deleted(response: offset_delete::Response) -> Result<PlaceResults<()>, BrokerError> {
+pub fn offsets_deleted(
+    response: offset_delete::Response,
+) -> Result<PartitionResults<()>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
-    let mut results = PlaceResults::new();
+    let mut results = PartitionResults::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
-            results.insert(place, BrokerError::check(partition.error_code, None));
+            let key = (topic.name.clone(), partition.partition_index);
+            results.insert(key, BrokerError::check(partition.error_code, None));
         }
     }
     Ok(results)
@@ -173,26 +178,26 @@ mod tests {
     use super::*;
     use crate::admin::results::{in_all, in_versions};
 
-    fn place(partition: i32) -> Place {
+    fn key(partition: i32) -> PartitionKey {
         ("t".to_owned(), partition)
     }
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_names_topics() {
+    fn requests_encode_in_every_version_with_topic_names() {
         // Version 1 cannot request all offsets of a group.
         for version in 2..=NAMES_VERSION_MAX {
             in_versions(&offsets_of_group("g", version), version..=version);
         }
         let offset = Committed::at(Offset::ZERO);
-        let offsets = BTreeMap::from([(place(0), offset.clone()), (place(1), offset)]);
+        let offsets = BTreeMap::from([(key(0), offset.clone()), (key(1), offset)]);
         let request = commit_offsets("g", &offsets);
         assert_eq!(request.topics[0].partitions.len(), 2);
         in_versions(&request, 2..=NAMES_VERSION_MAX);
-        in_all(&delete_offsets("g", &[place(0), place(1)]));
+        in_all(&delete_offsets("g", &[key(0), key(1)]));
     }
 
     #[test]
-    fn offsets_are_read_from_the_old_and_from_the_new_answer() {
+    fn offsets_are_parsed_from_single_and_batched_responses() {
         let partition =
             |partition_index, committed_offset, error_code| offset_fetch::PartitionResult {
                 partition_index,
@@ -241,12 +246,12 @@ mod tests {
         assert_eq!(committed_offsets(group(0)).unwrap(), want);
         assert_eq!(committed_offsets(group(16)).unwrap_err().code, 16);
         assert_eq!(want.len(), 2, "partition 1 has no offset");
-        let committed = want[&place(0)].as_ref().unwrap();
+        let committed = want[&key(0)].as_ref().unwrap();
         assert_eq!(
             (committed.offset.get(), committed.metadata.as_str()),
             (7, "m")
         );
         assert_eq!(committed.leader_epoch, None);
-        assert_eq!(want[&place(2)].as_ref().unwrap_err().code, 88);
+        assert_eq!(want[&key(2)].as_ref().unwrap_err().code, 88);
     }
 }

@@ -194,7 +194,7 @@ mod tests {
     use crate::admin::results::in_all;
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
+    fn requests_encode_in_every_supported_version() {
         let change = ConfigChange {
             name: "retention.ms".into(),
             value: None,
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_told_beside_the_value_in_force() {
+    fn the_default_is_reported_with_the_effective_value() {
         let synonym = |value: &str, source| describe_configs::Synonym {
             name: "log.retention.ms".into(),
             value: Some(value.into()),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_in_another_unit_is_not_the_keys_own() {
+    fn a_synonym_in_another_unit_is_not_used_as_the_default() {
         let read = |value: Option<&str>, config_source| {
             let config = describe_configs::ConfigResult {
                 name: "log.retention.ms".into(),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_the_resources_own_if_it_was_set_for_it() {
+    fn is_own_is_true_only_for_values_set_on_the_resource() {
         let own = |resource_type, resource_name: &str, config_source| {
             let config = describe_configs::ConfigResult {
                 config_source,

@@ -10,22 +10,22 @@ use types::ErrorCode;
 use wire::messages::delete_records;
 use wire::messages::describe_producers::{Request, Response, Topic};
 
-use super::results::{Place, by_topic};
+use super::results::{PartitionKey, by_topic};
 use crate::error::BrokerError;
 
 /// Builds a request for the storage faults of a broker's replicas.
-pub fn describe_faults(places: &[Place]) -> Request {
+pub fn describe_faults(keys: &[PartitionKey]) -> Request {
     let topic = |(name, partition_indexes): (&str, Vec<i32>)| Topic {
         name: name.to_owned(),
         partition_indexes,
     };
     Request {
-        topics: by_topic(places).into_iter().map(topic).collect(),
+        topics: by_topic(keys).into_iter().map(topic).collect(),
     }
 }
 
 /// Returns the error message of each partition that has a storage fault.
-pub fn faults_described(response: Response) -> BTreeMap<Place, String> {
+pub fn faults_described(response: Response) -> BTreeMap<PartitionKey, String> {
     let mut faults = BTreeMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
@@ -44,7 +44,7 @@ pub fn faults_described(response: Response) -> BTreeMap<Place, String> {
 
 /// Builds a request that makes a broker discard those unreadable records of its replica that no
 /// other replica has.
-pub fn accept_loss((name, partition_index): &Place) -> delete_records::Request {
+pub fn accept_loss((name, partition_index): &PartitionKey) -> delete_records::Request {
     let partitions = vec![delete_records::Partition {
         partition_index: *partition_index,
         offset: delete_records::ONLY_LOST_RECORDS,
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_words_about_storage_are_a_fault() {
+    fn only_storage_error_messages_count_as_faults() {
         let partition = |partition_index, code: ErrorCode, text: Option<&str>| PartitionResult {
             partition_index,
             error_code: code.code(),
@@ -89,11 +89,8 @@ mod tests {
             }],
             ..Default::default()
         };
-        let place = |partition| ("t".to_owned(), partition);
-        let want = BTreeMap::from([
-            (place(0), "gone".to_owned()),
-            (place(1), "damaged".to_owned()),
-        ]);
+        let key = |partition| ("t".to_owned(), partition);
+        let want = BTreeMap::from([(key(0), "gone".to_owned()), (key(1), "damaged".to_owned())]);
         assert_eq!(faults_described(response), want);
     }
 }

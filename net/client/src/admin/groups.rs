@@ -4,7 +4,7 @@ use bytes::Bytes;
 use types::{ErrorCode, NodeId};
 use wire::messages::{delete_groups, describe_groups, find_coordinator, leave_group, list_groups};
 
-use super::results::{Place, places};
+use super::results::{PartitionKey, assigned_partitions};
 use crate::error::BrokerError;
 
 /// The state that older brokers report for an unknown group.
@@ -47,8 +47,8 @@ pub struct GroupMember {
 
 impl GroupMember {
     /// Decodes the assigned partitions. The result is empty if the member is not a consumer.
-    pub fn partitions(&self) -> Vec<Place> {
-        places(&self.assignment)
+    pub fn partitions(&self) -> Vec<PartitionKey> {
+        assigned_partitions(&self.assignment)
     }
 }
 
@@ -190,8 +190,8 @@ pub fn members_removed(response: leave_group::Response) -> Result<MemberResults,
 }
 
 /// Returns the only entry in the response to a single-item request.
-fn only<T>(answered: Vec<T>) -> Result<T, BrokerError> {
-    let first = answered.into_iter().next();
+fn only<T>(entries: Vec<T>) -> Result<T, BrokerError> {
+    let first = entries.into_iter().next();
     first.ok_or_else(|| ErrorCode::UnknownServerError.into())
 }
 
@@ -203,7 +203,7 @@ mod tests {
     use crate::admin::results::{in_all, in_versions};
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
+    fn requests_encode_in_every_supported_version() {
         for version in 0..=6 {
             in_versions(&find_coordinator("g", version), version..=version);
         }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_is_found_in_the_old_and_in_the_new_answer() {
+    fn the_coordinator_is_parsed_from_single_and_batched_responses() {
         let old = |error_code| find_coordinator::Response {
             error_code,
             node_id: 3,
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_nobody_knows_is_refused_in_all_versions() {
+    fn an_unknown_group_is_an_error_in_every_version() {
         let dead = describe_groups::Group {
             group_state: "Dead".into(),
             ..Default::default()
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumers_part_is_read_and_any_other_is_left_alone() {
+    fn only_consumer_assignments_are_decoded() {
         let member = |assignment| describe_groups::Group {
             members: vec![describe_groups::Member {
                 member_assignment: assignment,

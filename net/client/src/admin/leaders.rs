@@ -5,7 +5,7 @@ use std::time::Duration;
 use types::{Offset, TimestampMs};
 use wire::messages::{elect_leaders, list_offsets};
 
-use super::results::{Place, PlaceResults, by_topic, milliseconds};
+use super::results::{PartitionKey, PartitionResults, by_topic, milliseconds};
 use crate::error::BrokerError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum OffsetQuery {
 /// Builds an ElectLeaders request. If `keys` is `None`, it applies to all partitions.
 pub fn elect_leaders(
     election: Election,
-    places: Option<&[Place]>,
+    keys: Option<&[PartitionKey]>,
     timeout: Duration,
 ) -> elect_leaders::Request {
     let topic = |(topic, partitions): (&str, Vec<i32>)| elect_leaders::Topic {
@@ -42,27 +42,29 @@ pub fn elect_leaders(
             Election::Preferred => elect_leaders::ELECTION_PREFERRED,
             Election::Unclean => elect_leaders::ELECTION_UNCLEAN,
         },
-        topic_partitions: places.map(|places| by_topic(places).into_iter().map(topic).collect()),
+        topic_partitions: keys.map(|keys| by_topic(keys).into_iter().map(topic).collect()),
         timeout_ms: milliseconds(timeout),
     }
 }
 
 /// Parses an ElectLeaders response. Fails if it has a top-level error.
-pub fn leaders_elected(response: elect_leaders::Response) -> Result<PlaceResults<()>, BrokerError> {
+pub fn leaders_elected(
+    response: elect_leaders::Response,
+) -> Result<PartitionResults<()>, BrokerError> {
     BrokerError::check(response.error_code, None)?;
-    let mut results = PlaceResults::new();
+    let mut results = PartitionResults::new();
     for topic in response.replica_election_results {
         for partition in topic.partition_result {
-            let place = (topic.topic.clone(), partition.partition_id);
+            let key = (topic.topic.clone(), partition.partition_id);
             let checked = BrokerError::check(partition.error_code, partition.error_message);
-            results.insert(place, checked);
+            results.insert(key, checked);
         }
     }
     Ok(results)
 }
 
 /// Builds a ListOffsets request, which must be sent to the leader of the partitions.
-pub fn list_offsets(places: &[Place], query: OffsetQuery) -> list_offsets::Request {
+pub fn list_offsets(keys: &[PartitionKey], query: OffsetQuery) -> list_offsets::Request {
     let timestamp = match query {
         OffsetQuery::Beginning => list_offsets::EARLIEST,
         OffsetQuery::End => list_offsets::LATEST,
@@ -79,19 +81,19 @@ pub fn list_offsets(places: &[Place], query: OffsetQuery) -> list_offsets::Reque
     };
     list_offsets::Request {
         replica_id: -1,
-        topics: by_topic(places).into_iter().map(topic).collect(),
+        topics: by_topic(keys).into_iter().map(topic).collect(),
         ..Default::default()
     }
 }
 
 /// Parses a ListOffsets response. An offset is `None` if no record is at or after the timestamp.
-pub fn offsets(response: list_offsets::Response) -> PlaceResults<Option<Offset>> {
-    let mut results = PlaceResults::new();
+pub fn offsets(response: list_offsets::Response) -> PartitionResults<Option<Offset>> {
+    let mut results = PartitionResults::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
+            let key = (topic.name.clone(), partition.partition_index);
             let checked = BrokerError::check(partition.error_code, None);
-            results.insert(place, checked.map(|()| Offset::new(partition.offset)));
+            results.insert(key, checked.map(|()| Offset::new(partition.offset)));
         }
     }
     results
@@ -103,29 +105,29 @@ mod tests {
     use crate::admin::results::{in_all, in_versions};
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
-        let places = [
+    fn requests_encode_in_every_supported_version() {
+        let keys = [
             ("t".to_owned(), 0),
             ("t".to_owned(), 1),
             ("u".to_owned(), 0),
         ];
         let second = Duration::from_secs(1);
-        in_all(&elect_leaders(Election::Preferred, Some(&places), second));
+        in_all(&elect_leaders(Election::Preferred, Some(&keys), second));
         in_all(&elect_leaders(Election::Preferred, None, second));
         // Version 0 supports only preferred leader elections.
         in_versions(&elect_leaders(Election::Unclean, None, second), 1..=2);
-        in_all(&list_offsets(&places, OffsetQuery::Since(TimestampMs(7))));
+        in_all(&list_offsets(&keys, OffsetQuery::Since(TimestampMs(7))));
     }
 
     #[test]
-    fn partitions_of_a_topic_are_asked_for_together() {
-        let places = [
+    fn partitions_are_grouped_by_topic() {
+        let keys = [
             ("t".to_owned(), 3),
             ("u".to_owned(), 0),
             ("t".to_owned(), 1),
         ];
-        let request = list_offsets(&places, OffsetQuery::End);
-        let asked: Vec<_> = request
+        let request = list_offsets(&keys, OffsetQuery::End);
+        let requested: Vec<_> = request
             .topics
             .iter()
             .map(|topic| {
@@ -133,6 +135,6 @@ mod tests {
                 (topic.name.as_str(), partitions.collect::<Vec<_>>())
             })
             .collect();
-        assert_eq!(asked, [("t", vec![3, 1]), ("u", vec![0])]);
+        assert_eq!(requested, [("t", vec![3, 1]), ("u", vec![0])]);
     }
 }

@@ -44,9 +44,9 @@ pub use quotas::{
 pub use reassignments::{
     Reassignment, Targets, list_reassignments, reassign, reassigned, reassignments,
 };
-pub use results::{Place, PlaceResults, Results};
-pub(crate) use results::{by_topic, milliseconds, places};
+pub use results::{PartitionKey, PartitionResults, Results};
+pub(crate) use results::{assigned_partitions, by_topic, milliseconds};
 pub use topics::{
-    CreatedTopic, NewTopic, create_topics, delete_topics, topics_created, topics_deleted,
-    topics_widened, widen_topic,
+    CreatedTopic, NewTopic, create_partitions, create_topics, delete_topics, partitions_created,
+    topics_created, topics_deleted,
 };

@@ -122,7 +122,7 @@ mod tests {
     use crate::admin::results::in_all;
 
     #[test]
-    fn a_member_that_nobody_heard_of_has_no_log_end() {
+    fn a_member_that_never_fetched_has_no_log_end() {
         in_all(&describe_quorum());
         let replica = |replica_id, log_end_offset| quorum::Replica {
             replica_id,
@@ -141,10 +141,10 @@ mod tests {
             }],
             ..Default::default()
         };
-        let told = quorum_described(response).unwrap();
-        assert_eq!(told.leader, Some(NodeId(2)));
-        let ends: Vec<_> = told.voters.iter().map(|it| it.log_end).collect();
+        let described = quorum_described(response).unwrap();
+        assert_eq!(described.leader, Some(NodeId(2)));
+        let ends: Vec<_> = described.voters.iter().map(|it| it.log_end).collect();
         assert_eq!(ends, [Some(7), None]);
-        assert_eq!(told.voters[0].caught_up, None);
+        assert_eq!(described.voters[0].caught_up, None);
     }
 }

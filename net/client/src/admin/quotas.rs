@@ -60,10 +60,12 @@ pub fn quotas(
 ) -> Result<Vec<(QuotaEntity, Quotas)>, BrokerError> {
     BrokerError::check(response.error_code, response.error_message)?;
     let entry = |entry: describe_client_quotas::Entry| {
-        let parts = entry.entity.into_iter();
+        let components = entry.entity.into_iter();
         let values = entry.values.into_iter();
         (
-            parts.map(|it| (it.entity_type, it.entity_name)).collect(),
+            components
+                .map(|it| (it.entity_type, it.entity_name))
+                .collect(),
             values.map(|it| (it.key, it.value.0)).collect(),
         )
     };
@@ -73,7 +75,7 @@ pub fn quotas(
 
 /// Builds an AlterClientQuotas request for one entity.
 pub fn alter_quotas(entity: &QuotaEntity, changes: &[QuotaChange]) -> alter_client_quotas::Request {
-    let part =
+    let component =
         |(entity_type, entity_name): (&String, &Option<String>)| alter_client_quotas::EntityPart {
             entity_type: entity_type.clone(),
             entity_name: entity_name.clone(),
@@ -85,7 +87,7 @@ pub fn alter_quotas(entity: &QuotaEntity, changes: &[QuotaChange]) -> alter_clie
     };
     alter_client_quotas::Request {
         entries: vec![alter_client_quotas::Entry {
-            entity: entity.iter().map(part).collect(),
+            entity: entity.iter().map(component).collect(),
             ops: changes.iter().map(change).collect(),
         }],
         validate_only: false,
@@ -104,7 +106,7 @@ mod tests {
     use crate::admin::results::in_all;
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
+    fn requests_encode_in_every_supported_version() {
         let filters = [
             ("user".to_owned(), EntityFilter::Name("u".into())),
             ("client-id".to_owned(), EntityFilter::Default),

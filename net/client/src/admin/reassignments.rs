@@ -8,13 +8,13 @@ use wire::messages::{
     alter_partition_reassignments as alter, list_partition_reassignments as list,
 };
 
-use super::results::{Place, PlaceResults, milliseconds};
+use super::results::{PartitionKey, PartitionResults, milliseconds};
 use crate::error::BrokerError;
 
 /// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    pub place: Place,
+    pub partition: PartitionKey,
     /// All current replicas, including those being added or removed. The preferred leader is first.
     pub replicas: Vec<NodeId>,
     pub adding: Vec<NodeId>,
@@ -33,7 +33,7 @@ impl Reassignment {
 
 /// The target replicas of each partition, with the preferred leader first. `None` cancels a
 /// reassignment in progress.
-pub type Targets = BTreeMap<Place, Option<Vec<NodeId>>>;
+pub type Targets = BTreeMap<PartitionKey, Option<Vec<NodeId>>>;
 
 /// Builds an AlterPartitionReassignments request.
 pub fn reassign(targets: &Targets, timeout: Duration) -> alter::Request {
@@ -45,7 +45,7 @@ pub fn reassign(targets: &Targets, timeout: Duration) -> alter::Request {
                 ..Default::default()
             });
         }
-        let last = topics.last_mut().expect("it was pushed");
+        let last = topics.last_mut().expect("the topic was just pushed");
         last.partitions.push(alter::Partition {
             partition_index: *partition,
             replicas: (nodes.as_ref()).map(|nodes| nodes.iter().map(|node| node.0).collect()),
@@ -59,14 +59,14 @@ pub fn reassign(targets: &Targets, timeout: Duration) -> alter::Request {
 }
 
 /// Parses an AlterPartitionReassignments response. Fails if it has a top-level error.
-pub fn reassigned(response: alter::Response) -> Result<PlaceResults<()>, BrokerError> {
+pub fn reassigned(response: alter::Response) -> Result<PartitionResults<()>, BrokerError> {
     BrokerError::check(response.error_code, response.error_message)?;
-    let mut results = PlaceResults::new();
+    let mut results = PartitionResults::new();
     for topic in response.responses {
         for partition in topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
+            let key = (topic.name.clone(), partition.partition_index);
             let checked = BrokerError::check(partition.error_code, partition.error_message);
-            results.insert(place, checked);
+            results.insert(key, checked);
         }
     }
     Ok(results)
@@ -88,7 +88,7 @@ pub fn reassignments(response: list::Response) -> Result<Vec<Reassignment>, Brok
     for topic in response.topics {
         for partition in topic.partitions {
             moves.push(Reassignment {
-                place: (topic.name.clone(), partition.partition_index),
+                partition: (topic.name.clone(), partition.partition_index),
                 replicas: nodes(partition.replicas),
                 adding: nodes(partition.adding_replicas),
                 removing: nodes(partition.removing_replicas),
@@ -104,11 +104,11 @@ mod tests {
     use crate::admin::results::in_all;
 
     #[test]
-    fn moves_are_ordered_by_topic_in_every_version() {
-        let place = |topic: &str, partition| (topic.to_owned(), partition);
+    fn reassignments_are_grouped_by_topic_and_encode_in_every_version() {
+        let key = |topic: &str, partition| (topic.to_owned(), partition);
         let nodes = vec![NodeId(2), NodeId(3)];
-        let targets = [place("a", 0), place("a", 1), place("b", 0)];
-        let targets = targets.map(|place| (place, Some(nodes.clone()))).into();
+        let targets = [key("a", 0), key("a", 1), key("b", 0)];
+        let targets = targets.map(|key| (key, Some(nodes.clone()))).into();
         let request = reassign(&targets, Duration::from_secs(1));
         in_all(&request);
         in_all(&list_reassignments(Duration::from_secs(1)));

@@ -12,17 +12,17 @@ use crate::error::BrokerError;
 pub type Results<T> = Vec<(String, Result<T, BrokerError>)>;
 
 /// A topic name and a partition index.
-pub type Place = (String, i32);
+pub type PartitionKey = (String, i32);
 
 /// A result for each partition.
-pub type PlaceResults<T> = BTreeMap<Place, Result<T, BrokerError>>;
+pub type PartitionResults<T> = BTreeMap<PartitionKey, Result<T, BrokerError>>;
 
 /// Groups partition indexes by topic.
 pub(crate) fn by_topic<'a>(
-    places: impl IntoIterator<Item = &'a Place>,
+    keys: impl IntoIterator<Item = &'a PartitionKey>,
 ) -> BTreeMap<&'a str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in places {
+    for (topic, partition) in keys {
         topics.entry(topic).or_default().push(*partition);
     }
     topics
@@ -30,14 +30,14 @@ pub(crate) fn by_topic<'a>(
 
 /// Decodes the partitions of a consumer's assignment. The result is empty if the bytes are empty or
 /// do not use the consumer protocol.
-pub(crate) fn places(part: &Bytes) -> Vec<Place> {
-    let part = Assignment::decode(part).unwrap_or_default();
-    let topics = part.assigned_partitions.into_iter();
-    let places = topics.flat_map(|it| {
-        let place = move |partition| (it.topic.clone(), partition);
-        it.partitions.into_iter().map(place)
+pub(crate) fn assigned_partitions(assignment: &Bytes) -> Vec<PartitionKey> {
+    let assignment = Assignment::decode(assignment).unwrap_or_default();
+    let topics = assignment.assigned_partitions.into_iter();
+    let keys = topics.flat_map(|it| {
+        let key = move |partition| (it.topic.clone(), partition);
+        it.partitions.into_iter().map(key)
     });
-    places.collect()
+    keys.collect()
 }
 
 /// Converts a timeout to int32 milliseconds, saturating on overflow.

@@ -97,7 +97,7 @@ pub fn topics_deleted(response: delete_topics::Response) -> Results<()> {
 }
 
 /// Builds a CreatePartitions request that grows a topic to a total of `count` partitions.
-pub fn widen_topic(name: &str, count: i32, timeout: Duration) -> create_partitions::Request {
+pub fn create_partitions(name: &str, count: i32, timeout: Duration) -> create_partitions::Request {
     create_partitions::Request {
         topics: vec![create_partitions::Topic {
             name: name.to_owned(),
@@ -110,7 +110,7 @@ pub fn widen_topic(name: &str, count: i32, timeout: Duration) -> create_partitio
 }
 
 /// Parses a CreatePartitions response.
-pub fn topics_widened(response: create_partitions::Response) -> Results<()> {
+pub fn partitions_created(response: create_partitions::Response) -> Results<()> {
     let result = |topic: create_partitions::TopicResult| {
         let checked = BrokerError::check(topic.error_code, topic.error_message);
         (topic.name, checked)
@@ -124,7 +124,7 @@ mod tests {
     use crate::admin::results::{in_all, in_versions};
 
     #[test]
-    fn requests_can_be_said_in_every_version_that_is_served() {
+    fn requests_encode_in_every_supported_version() {
         let topic = NewTopic {
             name: "t".into(),
             partitions: None,
@@ -136,12 +136,12 @@ mod tests {
         for version in 1..=6 {
             in_versions(&delete_topics(&["t"], second, version), version..=version);
         }
-        in_all(&widen_topic("t", 3, second));
+        in_all(&create_partitions("t", 3, second));
     }
 
     #[test]
-    fn each_thing_has_its_own_result() {
-        let answer = |name: &str, error_code| create_topics::TopicResult {
+    fn each_topic_has_its_own_result() {
+        let result = |name: &str, error_code| create_topics::TopicResult {
             name: name.into(),
             error_code,
             error_message: Some("words".into()),
@@ -149,11 +149,11 @@ mod tests {
             ..Default::default()
         };
         let results = topics_created(create_topics::Response {
-            topics: vec![answer("a", 0), answer("b", 36)],
+            topics: vec![result("a", 0), result("b", 36)],
             ..Default::default()
         });
         let [(a, Ok(created)), (b, Err(refusal))] = &results[..] else {
-            panic!("one each: {results:?}")
+            panic!("expected one result per topic: {results:?}")
         };
         assert_eq!((a.as_str(), b.as_str()), ("a", "b"));
         assert_eq!((created.partitions, created.replication), (Some(3), None));

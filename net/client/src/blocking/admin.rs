@@ -11,9 +11,9 @@ use wire::messages::{unregister_broker, update_features};
 
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
-    self, Config, ConfigChange, ConfigResource, CreatedTopic, Election, EntityFilter, NewTopic,
-    OffsetQuery, Place, PlaceResults, QuorumMember, QuotaChange, QuotaEntity, Quotas, Reassignment,
-    Results, Targets,
+    self, Config, ConfigChange, ConfigResource, CreatedTopic, DescribedCluster, Election,
+    EntityFilter, Feature, LogDirectory, NewTopic, OffsetQuery, PartitionKey, PartitionResults,
+    Quorum, QuorumMember, QuotaChange, QuotaEntity, Quotas, Reassignment, Results, Targets,
 };
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
@@ -40,12 +40,12 @@ impl<'a> Admin<'a> {
 
     pub fn create_topics(&mut self, topics: &[NewTopic]) -> Result<Results<CreatedTopic>, Error> {
         let request = admin::create_topics(topics, self.timeout);
-        self.ordered(&request).map(admin::topics_created)
+        self.call_controller(&request).map(admin::topics_created)
     }
 
     pub fn delete_topics(&mut self, names: &[&str]) -> Result<Results<()>, Error> {
         let timeout = self.timeout;
-        let response = self.cluster.despite_lost_nodes(|cluster| {
+        let response = self.cluster.with_failover(|cluster| {
             cluster.refresh(Some(&[]), false)?;
             let version = cluster.version(Peer::Controller, ApiKey::DeleteTopics)?;
             let request = admin::delete_topics(names, timeout, version);
@@ -55,9 +55,11 @@ impl<'a> Admin<'a> {
     }
 
     /// Grows a topic to a total of `count` partitions.
-    pub fn widen_topic(&mut self, name: &str, count: i32) -> Result<(), Error> {
-        let request = admin::widen_topic(name, count, self.timeout);
-        let results = self.ordered(&request).map(admin::topics_widened)?;
+    pub fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), Error> {
+        let request = admin::create_partitions(name, count, self.timeout);
+        let results = self
+            .call_controller(&request)
+            .map(admin::partitions_created)?;
         only(name, results)
     }
 
@@ -121,7 +123,7 @@ impl<'a> Admin<'a> {
         let request = admin::alter_configs(resource, changes);
         let response = match broker_of(resource) {
             Some(broker) => self.cluster.call(broker, &request)?,
-            None => self.ordered(&request)?,
+            None => self.call_controller(&request)?,
         };
         only(&subject(resource), admin::configs_altered(response))
     }
@@ -134,7 +136,7 @@ impl<'a> Admin<'a> {
         changes: &[ConfigChange],
     ) -> Result<(), Error> {
         let resource = ConfigResource::Broker(node);
-        let response = self.ordered(&admin::alter_configs(&resource, changes))?;
+        let response = self.call_controller(&admin::alter_configs(&resource, changes))?;
         only(&subject(&resource), admin::configs_altered(response))
     }
 
@@ -145,7 +147,7 @@ impl<'a> Admin<'a> {
             max_version_level: level,
             ..Default::default()
         };
-        let response = self.ordered(&update_features::Request {
+        let response = self.call_controller(&update_features::Request {
             timeout_ms: admin::milliseconds(self.timeout),
             feature_updates: vec![update],
             ..Default::default()
@@ -158,30 +160,30 @@ impl<'a> Admin<'a> {
     pub fn elect_leaders(
         &mut self,
         election: Election,
-        places: Option<&[Place]>,
-    ) -> Result<PlaceResults<()>, Error> {
-        let request = admin::elect_leaders(election, places, self.timeout);
-        let elected = self.ordered(&request).map(admin::leaders_elected)?;
+        keys: Option<&[PartitionKey]>,
+    ) -> Result<PartitionResults<()>, Error> {
+        let request = admin::elect_leaders(election, keys, self.timeout);
+        let elected = self.call_controller(&request).map(admin::leaders_elected)?;
         elected.map_err(|refusal| Error::refused("ElectLeaders", refusal))
     }
 
     /// Removes a stopped broker from the cluster.
     pub fn unregister_broker(&mut self, node: NodeId) -> Result<(), Error> {
-        let response = self.ordered(&unregister_broker::Request { broker_id: node.0 })?;
+        let response = self.call_controller(&unregister_broker::Request { broker_id: node.0 })?;
         let removed = BrokerError::check(response.error_code, response.error_message);
         removed.map_err(|refusal| Error::refused(format!("broker {node}"), refusal))
     }
 
     /// Promotes an observer of the metadata quorum to a voter.
     pub fn add_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
-        let response = self.ordered(&admin::add_voter(member, self.timeout))?;
+        let response = self.call_controller(&admin::add_voter(member, self.timeout))?;
         let added = BrokerError::check(response.error_code, response.error_message);
         added.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
 
     /// Removes a voter from the metadata quorum.
     pub fn remove_voter(&mut self, member: &QuorumMember) -> Result<(), Error> {
-        let response = self.ordered(&admin::remove_voter(member))?;
+        let response = self.call_controller(&admin::remove_voter(member))?;
         let removed = BrokerError::check(response.error_code, response.error_message);
         removed.map_err(|refusal| Error::refused(format!("node {}", member.node), refusal))
     }
@@ -190,13 +192,13 @@ impl<'a> Admin<'a> {
     ///
     /// Large sets of partitions are split across several requests. If one of them fails, the
     /// reassignments started by the earlier ones keep running.
-    pub fn reassign(&mut self, targets: &Targets) -> Result<PlaceResults<()>, Error> {
-        let mut results = PlaceResults::new();
+    pub fn reassign(&mut self, targets: &Targets) -> Result<PartitionResults<()>, Error> {
+        let mut results = PartitionResults::new();
         let mut left = targets.clone().into_iter();
         while left.len() > 0 {
             let part: Targets = left.by_ref().take(REQUEST_PARTITIONS_MAX).collect();
             let request = admin::reassign(&part, self.timeout);
-            let moved = self.ordered(&request).map(admin::reassigned)?;
+            let moved = self.call_controller(&request).map(admin::reassigned)?;
             let refused = |refusal| Error::refused("AlterPartitionReassignments", refusal);
             results.extend(moved.map_err(refused)?);
         }
@@ -206,7 +208,7 @@ impl<'a> Admin<'a> {
     /// Lists the reassignments in progress.
     pub fn reassignments(&mut self) -> Result<Vec<Reassignment>, Error> {
         let request = admin::list_reassignments(self.timeout);
-        let moves = self.ordered(&request).map(admin::reassignments)?;
+        let moves = self.call_controller(&request).map(admin::reassignments)?;
         moves.map_err(|refusal| Error::refused("ListPartitionReassignments", refusal))
     }
 
@@ -214,19 +216,19 @@ impl<'a> Admin<'a> {
     /// or after the timestamp. Does not wait for a new leader to establish its high watermark.
     pub fn offsets(
         &mut self,
-        places: &[Place],
+        keys: &[PartitionKey],
         query: OffsetQuery,
-    ) -> Result<PlaceResults<Option<Offset>>, Error> {
-        let give_up = (self.cluster.now()).after(self.cluster.options().takeover_timeout);
+    ) -> Result<PartitionResults<Option<Offset>>, Error> {
+        let deadline = (self.cluster.now()).after(self.cluster.options().failover_timeout);
         loop {
-            let results =
-                (self.cluster).despite_lost_nodes(|cluster| ask_leaders(cluster, places, query))?;
+            let results = (self.cluster)
+                .with_failover(|cluster| list_offsets_on_leaders(cluster, keys, query))?;
             let mut refused = results.values().filter_map(|result| result.as_ref().err());
             // Leadership has moved, but the metadata does not reflect that yet.
             let has_moved = |refusal: &BrokerError| {
                 refusal.is_retriable() && refusal.known() != Some(ErrorCode::OffsetNotAvailable)
             };
-            if !refused.any(has_moved) || !self.cluster.may_recover(give_up) {
+            if !refused.any(has_moved) || !self.cluster.may_fail_over(deadline) {
                 return Ok(results);
             }
             self.cluster.pause();
@@ -250,14 +252,101 @@ impl<'a> Admin<'a> {
         changes: &[QuotaChange],
     ) -> Result<(), Error> {
         let request = admin::alter_quotas(entity, changes);
-        let altered = self.ordered(&request).map(admin::quotas_altered)?;
+        let altered = self.call_controller(&request).map(admin::quotas_altered)?;
         altered.map_err(|refusal| Error::refused("AlterClientQuotas", refusal))
+    }
+
+    pub fn describe_cluster(&mut self) -> Result<DescribedCluster, Error> {
+        let version = self.cluster.version(Peer::Any, ApiKey::DescribeCluster)?;
+        let request = admin::describe_cluster(version);
+        let response = self.cluster.call(Peer::Any, &request)?;
+        let described = admin::cluster_described(response);
+        described.map_err(|refusal| Error::refused("DescribeCluster", refusal))
+    }
+
+    /// Describes the metadata quorum.
+    pub fn quorum(&mut self) -> Result<Quorum, Error> {
+        let response = self.cluster.call(Peer::Any, &admin::describe_quorum())?;
+        let quorum = admin::quorum_described(response);
+        quorum.map_err(|refusal| Error::refused("DescribeQuorum", refusal))
+    }
+
+    /// Returns the features that a broker supports, with their finalized levels as that broker sees
+    /// them.
+    pub fn features(&mut self, node: NodeId) -> Result<Vec<Feature>, Error> {
+        let request = admin::describe_features();
+        let response = self.cluster.call(Peer::Node(node), &request)?;
+        let features = admin::features_described(response);
+        features.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
+    }
+
+    /// Returns the storage fault of each partition as reported by its leader, or by its replicas if
+    /// it has no leader. Healthy partitions and unreachable brokers are skipped.
+    pub fn partition_faults(&mut self, keys: &[PartitionKey]) -> BTreeMap<PartitionKey, String> {
+        let metadata = self.cluster.metadata();
+        let mut by_node: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
+        for key in keys {
+            let partition = metadata.partition(&key.0, key.1);
+            let leader = metadata.leader(&key.0, key.1).map(|leader| vec![leader]);
+            let replicas = || partition.map_or_else(Vec::new, |it| it.replicas.clone());
+            let nodes = leader.unwrap_or_else(replicas);
+            for node in nodes {
+                by_node.entry(node).or_default().push(key.clone());
+            }
+        }
+        let mut faults = BTreeMap::new();
+        for (node, keys) in by_node {
+            let request = admin::describe_faults(&keys);
+            if let Ok(response) = self.cluster.call(Peer::Node(node), &request) {
+                faults.extend(admin::faults_described(response));
+            }
+        }
+        faults
+    }
+
+    /// Returns the storage faults of one broker's replicas of these partitions, whether or not it
+    /// is their leader.
+    pub fn replica_faults(
+        &mut self,
+        node: NodeId,
+        keys: &[PartitionKey],
+    ) -> Result<BTreeMap<PartitionKey, String>, Error> {
+        let metadata = self.cluster.metadata();
+        let is_on_node = |key: &&PartitionKey| {
+            let partition = metadata.partition(&key.0, key.1);
+            partition.is_some_and(|it| it.replicas.contains(&node))
+        };
+        let keys: Vec<PartitionKey> = keys.iter().filter(is_on_node).cloned().collect();
+        if keys.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let request = admin::describe_faults(&keys);
+        let response = self.cluster.call(Peer::Node(node), &request)?;
+        Ok(admin::faults_described(response))
+    }
+
+    /// Makes a broker discard those unreadable records of its replica that no other replica has.
+    /// The broker does this in the background and is finished when the replica no longer reports a
+    /// fault.
+    pub fn accept_loss(&mut self, node: NodeId, key: &PartitionKey) -> Result<(), Error> {
+        let response = self
+            .cluster
+            .call(Peer::Node(node), &admin::accept_loss(key))?;
+        let accepted = admin::loss_accepted(&response);
+        accepted.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
+    }
+
+    pub fn log_directories(&mut self, node: NodeId) -> Result<Vec<LogDirectory>, Error> {
+        let request = admin::describe_log_directories();
+        let response = self.cluster.call(Peer::Node(node), &request)?;
+        let directories = admin::log_directories_described(response);
+        directories.map_err(|refusal| Error::refused(format!("node {node}"), refusal))
     }
 
     /// Sends a request to the controller. Refreshes the metadata first, in case the controller has
     /// changed.
-    fn ordered<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
-        self.cluster.despite_lost_nodes(|cluster| {
+    fn call_controller<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
+        self.cluster.with_failover(|cluster| {
             cluster.refresh(Some(&[]), false)?;
             cluster.call(Peer::Controller, request)
         })
@@ -265,26 +354,26 @@ impl<'a> Admin<'a> {
 }
 
 /// Sends a ListOffsets request to the leader of each partition.
-fn ask_leaders(
+fn list_offsets_on_leaders(
     cluster: &mut Cluster,
-    places: &[Place],
+    keys: &[PartitionKey],
     query: OffsetQuery,
-) -> Result<PlaceResults<Option<Offset>>, Error> {
-    let names: BTreeSet<&str> = places.iter().map(|(topic, _)| topic.as_str()).collect();
+) -> Result<PartitionResults<Option<Offset>>, Error> {
+    let names: BTreeSet<&str> = keys.iter().map(|(topic, _)| topic.as_str()).collect();
     let names: Vec<&str> = names.into_iter().collect();
     cluster.refresh(Some(&names), false)?;
-    let mut results = PlaceResults::new();
-    let mut led: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
-    for place in places {
-        match leader(cluster.metadata(), place) {
-            Ok(leader) => led.entry(leader).or_default().push(place.clone()),
+    let mut results = PartitionResults::new();
+    let mut by_leader: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
+    for key in keys {
+        match leader(cluster.metadata(), key) {
+            Ok(leader) => by_leader.entry(leader).or_default().push(key.clone()),
             Err(refusal) => {
-                results.insert(place.clone(), Err(refusal));
+                results.insert(key.clone(), Err(refusal));
             }
         }
     }
-    for (leader, places) in led {
-        let request = admin::list_offsets(&places, query);
+    for (leader, keys) in by_leader {
+        let request = admin::list_offsets(&keys, query);
         let response = cluster.call(Peer::Node(leader), &request)?;
         results.extend(admin::offsets(response));
     }
@@ -292,7 +381,7 @@ fn ask_leaders(
 }
 
 /// Returns the leader of a partition, or the error that explains why there is none.
-fn leader(metadata: &Metadata, (topic, partition): &Place) -> Result<NodeId, BrokerError> {
+fn leader(metadata: &Metadata, (topic, partition): &PartitionKey) -> Result<NodeId, BrokerError> {
     if let Some(leader) = metadata.leader(topic, *partition) {
         return Ok(leader);
     }

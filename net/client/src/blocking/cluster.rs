@@ -6,8 +6,7 @@ use types::{ErrorCode, Monotonic, NodeId};
 use wire::Call;
 use wire::api::ApiKey;
 
-use super::exchange::{Event, Exchange, LinkKey, RequestId};
-use super::options::ClusterOptions;
+use super::exchange::{CallId, ClusterOptions, Event, Exchange, LinkKey};
 use crate::error::{BrokerError, Error};
 use crate::metadata::{self, Metadata};
 
@@ -75,21 +74,21 @@ impl Cluster {
     ///
     /// Fails with the broker's last error if that error is permanent or `topic_timeout` expires.
     pub fn await_topic(&mut self, name: &str, auto_create: bool) -> Result<(), Error> {
-        let give_up = self.now().after(self.options().topic_timeout);
+        let deadline = self.now().after(self.options().topic_timeout);
         loop {
             self.refresh(Some(&[name]), auto_create)?;
             let refusal = self.metadata.refused.get(name).cloned();
             let known = self.metadata.topics.get(name);
-            let led = |index| self.metadata.leader(name, index).is_some();
-            if known.is_some_and(|topic| topic.partitions.iter().any(|it| led(it.index))) {
+            let has_leader = |index| self.metadata.leader(name, index).is_some();
+            if known.is_some_and(|topic| topic.partitions.iter().any(|it| has_leader(it.index))) {
                 return Ok(());
             }
-            let hopeless = refusal.as_ref().is_some_and(|refusal| {
+            let is_permanent = refusal.as_ref().is_some_and(|refusal| {
                 // An unknown topic is only worth waiting for if the request auto-creates it.
                 let unknown = refusal.known() == Some(ErrorCode::UnknownTopicOrPartition);
                 !refusal.is_retriable() || (unknown && !auto_create)
             });
-            if hopeless || self.now() > give_up {
+            if is_permanent || self.now() > deadline {
                 let without_leader = ErrorCode::LeaderNotAvailable.into();
                 return Err(Error::refused(name, refusal.unwrap_or(without_leader)));
             }
@@ -97,22 +96,21 @@ impl Cluster {
         }
     }
 
-    /// Polls the metadata until the partition has a leader. Fails with `LEADER_NOT_AVAILABLE` if
+    /// Polls the metadata until the partition has a leader or no longer exists. Fails with `LEADER_NOT_AVAILABLE` if
     /// `topic_timeout` expires first.
-    pub fn await_leaders(&mut self, name: &str, partition: Option<i32>) -> Result<(), Error> {
-        let give_up = self.now().after(self.options().topic_timeout);
+    pub fn await_leader(&mut self, name: &str, partition: i32) -> Result<(), Error> {
+        let deadline = self.now().after(self.options().topic_timeout);
         loop {
-            let known = self.metadata.topics.get(name);
-            let indices = known.into_iter().flat_map(|topic| &topic.partitions);
-            let mut wanted = indices
-                .map(|it| it.index)
-                .filter(|&index| partition.is_none_or(|only| only == index));
-            let Some(index) = wanted.find(|&it| self.metadata.leader(name, it).is_none()) else {
+            let exists = self.metadata.partition(name, partition).is_some();
+            if !exists || self.metadata.leader(name, partition).is_some() {
                 return Ok(());
-            };
-            if self.now() > give_up {
-                let place = format!("{name} partition {index}");
-                return Err(Error::refused(&place, ErrorCode::LeaderNotAvailable.into()));
+            }
+            if self.now() > deadline {
+                let subject = format!("{name} partition {partition}");
+                return Err(Error::refused(
+                    subject,
+                    ErrorCode::LeaderNotAvailable.into(),
+                ));
             }
             self.pause();
             self.refresh(Some(&[name]), false)?;
@@ -121,14 +119,14 @@ impl Cluster {
 
     /// Retries `attempt` while it fails on an unreachable node and other brokers could take over.
     /// Returns the last error once `failover_timeout` expires.
-    pub fn despite_lost_nodes<T>(
+    pub fn with_failover<T>(
         &mut self,
         mut attempt: impl FnMut(&mut Self) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let give_up = self.now().after(self.options().takeover_timeout);
+        let deadline = self.now().after(self.options().failover_timeout);
         loop {
             match attempt(self) {
-                Err(error) if error.is_of_lost_node() && self.may_recover(give_up) => {
+                Err(error) if error.is_node_unreachable() && self.may_fail_over(deadline) => {
                     self.pause();
                     self.refresh(Some(&[]), false)?;
                 }
@@ -138,13 +136,13 @@ impl Cluster {
     }
 
     /// Returns whether another broker could still take over before the deadline.
-    pub(super) fn may_recover(&self, give_up: Monotonic) -> bool {
-        self.metadata.brokers.len() > 1 && self.now() < give_up
+    pub(super) fn may_fail_over(&self, deadline: Monotonic) -> bool {
+        self.metadata.brokers.len() > 1 && self.now() < deadline
     }
 
     /// Sleeps for the retry backoff. Responses that arrive in the meantime are queued.
     pub fn pause(&mut self) {
-        self.exchange.pause(self.options().retry_pause);
+        self.exchange.pause(self.options().retry_backoff);
     }
 
     /// Sends a request and waits for its response. Other responses are queued for
@@ -163,17 +161,17 @@ impl Cluster {
         message: &C,
         version_max: i16,
     ) -> Result<C::Response, Error> {
-        let link = self.linked(peer)?;
+        let link = self.connect_to(peer)?;
         self.exchange.call(link, message, version_max)
     }
 
     /// Returns the highest version of an API that both this client and the peer support. Fails if
     /// there is no such version or the peer is unreachable.
     pub fn version(&mut self, peer: Peer, key: ApiKey) -> Result<i16, Error> {
-        let link = self.linked(peer)?;
+        let link = self.connect_to(peer)?;
         self.exchange
             .version(link, key)
-            .ok_or(Error::NotServed { key })
+            .ok_or(Error::UnsupportedApi { key })
     }
 
     /// Sends a request in a version no higher than `version_max`, without waiting.
@@ -183,20 +181,21 @@ impl Cluster {
         peer: Peer,
         message: &C,
         version_max: i16,
-    ) -> Result<RequestId, Error> {
-        let link = self.linked(peer)?;
+    ) -> Result<CallId, Error> {
+        let link = self.connect_to(peer)?;
         self.exchange.send(link, message, version_max)
     }
 
     /// Sends a request for which the broker sends no response.
-    pub fn send_unanswered<C: Call>(
+    pub fn send_without_response<C: Call>(
         &mut self,
         peer: Peer,
         message: &C,
         version_max: i16,
     ) -> Result<(), Error> {
-        let link = self.linked(peer)?;
-        self.exchange.send_unanswered(link, message, version_max)
+        let link = self.connect_to(peer)?;
+        self.exchange
+            .send_without_response(link, message, version_max)
     }
 
     /// Waits up to `wait` for the next event, and closes links whose requests have timed out.
@@ -205,7 +204,7 @@ impl Cluster {
     }
 
     /// Connects to the peer unless a link to it is already open.
-    fn linked(&mut self, peer: Peer) -> Result<LinkKey, Error> {
+    fn connect_to(&mut self, peer: Peer) -> Result<LinkKey, Error> {
         let node = match peer {
             Peer::Any => None,
             Peer::Controller => self.metadata.controller,
@@ -285,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_there_is_an_error_that_names_the_address() {
+    fn a_failed_connection_reports_the_address() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
@@ -294,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_says_nothing_is_given_up() {
+    fn connecting_to_a_silent_broker_times_out() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let options = ClusterOptions {

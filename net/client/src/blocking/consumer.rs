@@ -6,12 +6,13 @@ use std::time::Duration;
 use wire::messages::{fetch, list_offsets};
 
 use super::cluster::{Cluster, Peer};
-use super::exchange::{Event, RequestId};
-use crate::connection::Answer;
+use super::exchange::{CallId, Event};
+use crate::connection::ClientResponse;
 use crate::consumer::{
-    ConsumedRecord, Consumer as Machine, ConsumerOptions, Order, OrderId, OrderRequest, Start,
+    ConsumedRecord, Consumer as Machine, ConsumerOptions, ConsumerRequest, RequestBody, Start,
 };
 use crate::error::Error;
+use crate::request::RequestId;
 
 /// A consumer that runs on the caller's thread. Requests are only sent and completed while the
 /// caller polls for records.
@@ -19,14 +20,14 @@ use crate::error::Error;
 pub struct Consumer {
     cluster: Cluster,
     machine: Machine,
-    carried: BTreeMap<RequestId, (OrderId, Asked)>,
+    in_flight: BTreeMap<CallId, (RequestId, RequestKind)>,
 }
 
 /// The API of a request in flight.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
-    Offsets,
-    Records,
+enum RequestKind {
+    ListOffsets,
+    Fetch,
 }
 
 impl Consumer {
@@ -35,7 +36,7 @@ impl Consumer {
         Self {
             cluster,
             machine: Machine::new(options),
-            carried: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
         }
     }
 
@@ -56,21 +57,9 @@ impl Consumer {
             let topic = topic.to_owned();
             return Err(Error::NoPartition { topic, partition });
         }
-        self.cluster.await_leaders(topic, Some(partition))?;
+        self.cluster.await_leader(topic, partition)?;
         self.machine.assign(topic, partition, start);
         Ok(())
-    }
-
-    pub fn assign_topic(&mut self, topic: &str, start: Start) -> Result<Vec<i32>, Error> {
-        self.cluster.await_topic(topic, false)?;
-        self.cluster.await_leaders(topic, None)?;
-        let known = self.cluster.metadata().topics.get(topic);
-        let partitions = known.map(|topic| topic.partitions.iter().map(|it| it.index).collect());
-        let partitions: Vec<i32> = partitions.unwrap_or_default();
-        for &partition in &partitions {
-            self.machine.assign(topic, partition, start);
-        }
-        Ok(partitions)
     }
 
     /// Stops consuming a partition.
@@ -87,10 +76,10 @@ impl Consumer {
         let until = self.cluster.now().after(wait);
         loop {
             let left = until.since(self.cluster.now());
-            self.turn(left);
+            self.drive(left);
             if let Some(record) = self.machine.next_record() {
                 // Prefetch the next records while the caller processes these.
-                self.carry_orders();
+                self.send_requests();
                 return record.map(Some);
             }
             if left.is_zero() || self.machine.is_at_end() {
@@ -104,15 +93,11 @@ impl Consumer {
         self.machine.is_at_end()
     }
 
-    pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
-        self.machine.high_watermark(topic, partition)
-    }
-
-    fn turn(&mut self, wait: Duration) {
+    fn drive(&mut self, wait: Duration) {
         if self.machine.take_metadata_is_stale() {
             self.refresh();
         }
-        self.carry_orders();
+        self.send_requests();
         let now = self.cluster.now();
         let due = self.machine.deadline().map(|time| time.since(now));
         let due = due.filter(|due| !due.is_zero()).unwrap_or(wait);
@@ -120,9 +105,9 @@ impl Consumer {
         // Wait for the first event only, then drain the rest.
         while let Some(event) = self.cluster.receive(wait) {
             wait = Duration::ZERO;
-            self.take(event);
+            self.handle_event(event);
         }
-        self.carry_orders();
+        self.send_requests();
     }
 
     /// Refreshes the partition leaders. On failure, the state machine requests another refresh
@@ -135,68 +120,72 @@ impl Consumer {
             .map(str::to_owned)
             .collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let _asked_again_later = self.cluster.refresh(Some(&names), false);
+        let _retried_later = self.cluster.refresh(Some(&names), false);
     }
 
-    fn carry_orders(&mut self) {
-        for order in self
+    fn send_requests(&mut self) {
+        for request in self
             .machine
             .poll(self.cluster.now(), self.cluster.metadata())
         {
-            self.carry(&order);
+            self.send(&request);
         }
     }
 
-    fn carry(&mut self, order: &Order) {
-        let peer = Peer::Node(order.node);
-        let (sent, asked) = match &order.request {
-            OrderRequest::Offsets(request) => {
-                let sent = self.cluster.send(peer, request, order.version_max);
-                (sent, Asked::Offsets)
+    fn send(&mut self, request: &ConsumerRequest) {
+        let peer = Peer::Node(request.node);
+        let (sent, kind) = match &request.body {
+            RequestBody::ListOffsets(body) => {
+                let sent = self.cluster.send(peer, body, request.version_max);
+                (sent, RequestKind::ListOffsets)
             }
-            OrderRequest::Records(request) => {
-                let sent = self.cluster.send(peer, request, order.version_max);
-                (sent, Asked::Records)
+            RequestBody::Fetch(body) => {
+                let sent = self.cluster.send(peer, body, request.version_max);
+                (sent, RequestKind::Fetch)
             }
         };
         match sent {
-            Ok(request) => {
-                self.carried.insert(request, (order.id, asked));
+            Ok(call) => {
+                self.in_flight.insert(call, (request.id, kind));
             }
-            Err(_) => self.machine.failed(self.cluster.now(), order.id),
+            Err(_) => self.machine.handle_failure(self.cluster.now(), request.id),
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Answered(request, answer) => {
-                let Some((order, asked)) = self.carried.remove(&request) else {
+            Event::Response(call, received) => {
+                let Some((id, kind)) = self.in_flight.remove(&call) else {
                     return;
                 };
-                if self.take_answer(order, asked, &answer).is_err() {
-                    self.machine.failed(self.cluster.now(), order);
+                if self.handle_response(id, kind, &received).is_err() {
+                    self.machine.handle_failure(self.cluster.now(), id);
                 }
             }
-            Event::Lost(request, _) => {
-                if let Some((order, _)) = self.carried.remove(&request) {
-                    self.machine.failed(self.cluster.now(), order);
+            Event::Failed(call, _) => {
+                if let Some((id, _)) = self.in_flight.remove(&call) {
+                    self.machine.handle_failure(self.cluster.now(), id);
                 }
             }
         }
     }
 
-    fn take_answer(&mut self, order: OrderId, asked: Asked, answer: &Answer) -> Result<(), Error> {
+    fn handle_response(
+        &mut self,
+        id: RequestId,
+        kind: RequestKind,
+        received: &ClientResponse,
+    ) -> Result<(), Error> {
         let now = self.cluster.now();
-        match asked {
-            Asked::Offsets => {
-                let response = answer.decode::<list_offsets::Request>()?;
-                self.machine.offsets_answered(now, order, &response);
+        match kind {
+            RequestKind::ListOffsets => {
+                let response = received.decode::<list_offsets::Request>()?;
+                self.machine.handle_list_offsets(now, id, &response);
             }
-            Asked::Records => {
-                let response = answer.decode::<fetch::Request>()?;
+            RequestKind::Fetch => {
+                let response = received.decode::<fetch::Request>()?;
                 let metadata = self.cluster.metadata();
-                self.machine
-                    .records_answered(now, order, response, metadata);
+                self.machine.handle_fetch(now, id, response, metadata);
             }
         }
         Ok(())

@@ -3,27 +3,57 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use types::{Monotonic, NodeId};
+use types::{Monotonic, NodeId, TimestampMs};
 use wire::Call;
 use wire::api::ApiKey;
 
-use super::clock::Clock;
 use super::link::{Incoming, Link, LinkId};
-use super::options::ClusterOptions;
-use crate::connection::{Answer, Greeted, Outgoing};
+use crate::connection::{ClientResponse, Negotiation, Outgoing};
 use crate::error::Error;
 
 /// The capacity of the inbox shared by all links. A reader thread blocks while it is full.
 const INBOX_FRAMES_MAX: usize = 256;
+
+/// Connection settings and timeouts.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    pub client_id: String,
+    /// The time allowed for connecting, including version negotiation.
+    pub connect_timeout: Duration,
+    /// The time to wait for a response.
+    pub request_timeout: Duration,
+    /// The time to wait for a new topic to get its leaders.
+    pub topic_timeout: Duration,
+    /// The time to wait for a group coordinator to become available.
+    pub coordinator_timeout: Duration,
+    /// The time to wait for other nodes to take over from an unreachable node.
+    pub failover_timeout: Duration,
+    /// The delay before a retry.
+    pub retry_backoff: Duration,
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        Self {
+            client_id: "riverrun".to_owned(),
+            connect_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_mins(1),
+            topic_timeout: Duration::from_secs(30),
+            coordinator_timeout: Duration::from_secs(30),
+            failover_timeout: Duration::from_secs(10),
+            retry_backoff: Duration::from_millis(100),
+        }
+    }
+}
 
 /// The node that a link is connected to, or `None` for the bootstrap link.
 pub(super) type LinkKey = Option<NodeId>;
 
 /// Identifies a request in flight, so that it can be matched with its [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RequestId {
+pub struct CallId {
     link: LinkId,
     correlation_id: i32,
 }
@@ -31,15 +61,15 @@ pub struct RequestId {
 /// The completion of a request.
 #[derive(Debug)]
 pub enum Event {
-    Answered(RequestId, Answer),
+    Response(CallId, ClientResponse),
     /// The request failed and will get no response.
-    Lost(RequestId, Error),
+    Failed(CallId, Error),
 }
 
 impl Event {
-    fn request(&self) -> RequestId {
+    fn call_id(&self) -> CallId {
         match self {
-            Self::Answered(id, _) | Self::Lost(id, _) => *id,
+            Self::Response(id, _) | Self::Failed(id, _) => *id,
         }
     }
 }
@@ -49,7 +79,7 @@ impl Event {
 pub(super) struct Exchange {
     options: ClusterOptions,
     links: BTreeMap<LinkKey, Link>,
-    unanswered: BTreeMap<RequestId, Monotonic>,
+    in_flight: BTreeMap<CallId, Monotonic>,
     events: VecDeque<Event>,
     inbox: Receiver<Incoming>,
     sender: SyncSender<Incoming>,
@@ -63,7 +93,7 @@ impl Exchange {
         Self {
             options,
             links: BTreeMap::new(),
-            unanswered: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             events: VecDeque::new(),
             inbox,
             sender,
@@ -82,7 +112,7 @@ impl Exchange {
 
     /// Returns whether a link is open. Drains the inbox first in order to detect closed links.
     pub(super) fn is_linked(&mut self, key: LinkKey) -> bool {
-        self.take_in(Duration::ZERO);
+        self.poll_inbox(Duration::ZERO);
         self.links.contains_key(&key)
     }
 
@@ -96,7 +126,7 @@ impl Exchange {
     pub(super) fn pause(&mut self, duration: Duration) {
         let until = self.now().after(duration);
         while let Some(left) = self.left(until) {
-            self.take_in(left);
+            self.poll_inbox(left);
         }
     }
 
@@ -112,14 +142,14 @@ impl Exchange {
         loop {
             if let Some(event) = self.take_event(id) {
                 return match event {
-                    Event::Answered(_, answer) => answer.decode::<C>(),
-                    Event::Lost(_, error) => Err(error),
+                    Event::Response(_, response) => response.decode::<C>(),
+                    Event::Failed(_, error) => Err(error),
                 };
             }
             let Some(left) = self.left(until) else {
                 return Err(self.timed_out());
             };
-            self.take_in(left);
+            self.poll_inbox(left);
         }
     }
 
@@ -129,43 +159,45 @@ impl Exchange {
         key: LinkKey,
         message: &C,
         version_max: i16,
-    ) -> Result<RequestId, Error> {
+    ) -> Result<CallId, Error> {
         let link = self.link(key)?;
         let outgoing = link.connection.request_at_most(message, version_max)?;
         let id = self.transmit(key, &outgoing)?;
-        self.unanswered.insert(id, self.clock.now());
+        self.in_flight.insert(id, self.clock.now());
         Ok(id)
     }
 
     /// Sends a request for which the broker sends no response.
-    pub(super) fn send_unanswered<C: Call>(
+    pub(super) fn send_without_response<C: Call>(
         &mut self,
         key: LinkKey,
         message: &C,
         version_max: i16,
     ) -> Result<(), Error> {
         let link = self.link(key)?;
-        let outgoing = link.connection.request_unanswered(message, version_max)?;
+        let outgoing = link
+            .connection
+            .request_without_response(message, version_max)?;
         self.transmit(key, &outgoing).map(|_| ())
     }
 
     /// Waits up to `wait` for the next event, and closes links whose requests have timed out.
     pub(super) fn receive(&mut self, wait: Duration) -> Option<Event> {
-        self.cut_overdue();
+        self.close_timed_out();
         let until = self.now().after(wait);
         loop {
             // Drain the inbox even if there is no time left to wait.
-            self.take_in(Duration::ZERO);
+            self.poll_inbox(Duration::ZERO);
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
-            self.take_in(self.left(until)?);
+            self.poll_inbox(self.left(until)?);
         }
     }
 
-    fn take_event(&mut self, id: RequestId) -> Option<Event> {
-        let place = self.events.iter().position(|event| event.request() == id)?;
-        self.events.remove(place)
+    fn take_event(&mut self, id: CallId) -> Option<Event> {
+        let position = self.events.iter().position(|event| event.call_id() == id)?;
+        self.events.remove(position)
     }
 
     /// Returns the time remaining before `until`, or `None` if it has passed.
@@ -175,11 +207,11 @@ impl Exchange {
     }
 
     /// Processes all received frames, waiting up to `wait` for the first one.
-    fn take_in(&mut self, wait: Duration) {
+    fn poll_inbox(&mut self, wait: Duration) {
         let mut received = self.inbox.recv_timeout(wait);
         loop {
             match received {
-                Ok((id, frame)) => self.came(id, frame),
+                Ok((id, frame)) => self.handle_frame(id, frame),
                 // The channel never disconnects, because `self` holds a sender.
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return,
             }
@@ -187,50 +219,50 @@ impl Exchange {
         }
     }
 
-    fn came(&mut self, id: LinkId, frame: io::Result<bytes::Bytes>) {
+    fn handle_frame(&mut self, id: LinkId, frame: io::Result<bytes::Bytes>) {
         let found = self.links.iter_mut().find(|(_, link)| link.id == id);
         let Some((&key, link)) = found else { return };
-        let answer = match frame {
-            Ok(frame) => link.connection.answered(&frame),
+        let response = match frame {
+            Ok(frame) => link.connection.handle_response(&frame),
             Err(error) => Err(link.broken(error)),
         };
-        match answer {
-            Ok(answer) => {
-                let correlation_id = answer.correlation_id;
-                let request = RequestId {
+        match response {
+            Ok(response) => {
+                let correlation_id = response.correlation_id;
+                let call = CallId {
                     link: id,
                     correlation_id,
                 };
-                self.unanswered.remove(&request);
-                self.events.push_back(Event::Answered(request, answer));
+                self.in_flight.remove(&call);
+                self.events.push_back(Event::Response(call, response));
             }
-            Err(error) => self.cut(key, error),
+            Err(error) => self.close(key, error),
         }
     }
 
     /// Closes a link and fails its requests in flight.
-    fn cut(&mut self, key: LinkKey, error: Error) {
+    fn close(&mut self, key: LinkKey, error: Error) {
         let Some(link) = self.links.remove(&key) else {
             return;
         };
-        let of_it = |id: &RequestId| id.link == link.id;
-        let lost = self.unanswered.keys().copied().filter(of_it);
+        let is_on_link = |id: &CallId| id.link == link.id;
+        let lost = self.in_flight.keys().copied().filter(is_on_link);
         let lost: Vec<_> = lost.collect();
-        self.unanswered.retain(|id, _| !of_it(id));
+        self.in_flight.retain(|id, _| !is_on_link(id));
         // The first request gets the original error, and the rest get a generic connection error.
         let gone = || link.broken(io::ErrorKind::ConnectionAborted.into());
         let mut error = Some(error);
         for id in lost {
             let cause = error.take().unwrap_or_else(gone);
-            self.events.push_back(Event::Lost(id, cause));
+            self.events.push_back(Event::Failed(id, cause));
         }
     }
 
-    fn cut_overdue(&mut self) {
+    fn close_timed_out(&mut self) {
         let now = self.now();
         let limit = self.options.request_timeout;
         let overdue = |sent: &Monotonic| now.since(*sent) > limit;
-        let late = self.unanswered.iter().find(|(_, sent)| overdue(sent));
+        let late = self.in_flight.iter().find(|(_, sent)| overdue(sent));
         let Some(link) = late.map(|(id, _)| id.link) else {
             return;
         };
@@ -241,30 +273,30 @@ impl Exchange {
             .map(|(&key, _)| key);
         let error = self.timed_out();
         if let Some(key) = key {
-            self.cut(key, error);
+            self.close(key, error);
         }
     }
 
     fn timed_out(&self) -> Error {
         Error::TimedOut {
-            what: "an answer",
+            what: "a response",
             limit: self.options.request_timeout,
         }
     }
 
     fn link(&mut self, key: LinkKey) -> Result<&mut Link, Error> {
-        self.links.get_mut(&key).ok_or(Error::NotLinked)
+        self.links.get_mut(&key).ok_or(Error::NotConnected)
     }
 
-    fn transmit(&mut self, key: LinkKey, outgoing: &Outgoing) -> Result<RequestId, Error> {
+    fn transmit(&mut self, key: LinkKey, outgoing: &Outgoing) -> Result<CallId, Error> {
         let link = self.link(key)?;
-        let id = RequestId {
+        let id = CallId {
             link: link.id,
             correlation_id: outgoing.correlation_id,
         };
         if let Err(error) = link.send(outgoing) {
             let again = link.broken(io::ErrorKind::BrokenPipe.into());
-            self.cut(key, again);
+            self.close(key, again);
             return Err(error);
         }
         Ok(id)
@@ -278,24 +310,58 @@ impl Exchange {
         self.link_next += 1;
         let client_id = self.options.client_id.clone();
         let mut link = Link::open((id, address), &client_id, limit, &self.sender)?;
-        let greeting = link.connection.greet()?;
-        link.send(&greeting)?;
+        let request = link.connection.start_negotiation()?;
+        link.send(&request)?;
         loop {
-            let what = "greeting the broker";
+            let what = "version negotiation";
             let left = self.left(until).ok_or(Error::TimedOut { what, limit })?;
             match self.inbox.recv_timeout(left) {
                 Ok((from, frame)) if from == id => {
                     let frame = frame.map_err(|error| link.broken(error))?;
-                    match link.connection.greeted(&frame)? {
-                        Greeted::Ready => break,
-                        Greeted::Again(greeting) => link.send(&greeting)?,
+                    match link.connection.continue_negotiation(&frame)? {
+                        Negotiation::Ready => break,
+                        Negotiation::Retry(request) => link.send(&request)?,
                     }
                 }
-                Ok((from, frame)) => self.came(from, frame),
+                Ok((from, frame)) => self.handle_frame(from, frame),
                 Err(_) => return Err(Error::TimedOut { what, limit }),
             }
         }
         self.links.insert(key, link);
         Ok(())
     }
+}
+
+/// A monotonic clock that starts at zero when it is created.
+#[derive(Clone, Copy, Debug)]
+struct Clock {
+    start: Instant,
+}
+
+impl Clock {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the blocking client runs outside the runtime"
+    )]
+    fn start() -> Self {
+        Self {
+            start: Instant::now(),
+        }
+    }
+
+    fn now(&self) -> Monotonic {
+        Monotonic::from_start(self.start.elapsed())
+    }
+}
+
+/// Returns the system time, which is used to timestamp records and to compute their age.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the blocking client runs outside the runtime"
+)]
+pub fn wall_clock() -> TimestampMs {
+    let since_1970 = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    TimestampMs(i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX))
 }

@@ -8,15 +8,18 @@ use types::Monotonic;
 use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
 use super::consumer::Consumer;
-use super::exchange::{Event, RequestId};
-use super::options::ClusterOptions;
-use crate::admin::{Committed, LeavingMember, Place};
+use super::exchange::{CallId, ClusterOptions, Event};
+use crate::admin::{Committed, LeavingMember, PartitionKey};
 use crate::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use crate::error::{BrokerError, Error};
-use crate::group::{GroupEvent, Member, MemberOptions, Order, OrderId, OrderRequest};
+use crate::group::{GroupEvent, GroupRequest, Member, MemberOptions, RequestBody};
+use crate::request::RequestId;
 
 /// The longest wait for records before the group membership is serviced again.
-const TURN_INTERVAL: Duration = Duration::from_millis(10);
+const DRIVE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The interval between automatic commits.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time allowed for the final commit and for leaving the group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,14 +36,13 @@ pub struct GroupConsumer {
     /// Separate connections for the coordinator, because JoinGroup can block for a long time.
     cluster: Cluster,
     member: Member,
-    carried: Option<(RequestId, OrderId)>,
+    in_flight: Option<(CallId, RequestId)>,
     /// The start position for partitions without a committed offset.
     start: Start,
     /// The next offset of each partition that has advanced since the last commit.
-    taken: BTreeMap<Place, Committed>,
+    consumed: BTreeMap<PartitionKey, Committed>,
     /// The position after the last returned record, which does not count as consumed yet.
-    given: Option<(Place, Committed)>,
-    commit_interval: Option<Duration>,
+    returned: Option<(PartitionKey, Committed)>,
     commit_next: Monotonic,
     /// The error of the last commit. The affected records will be consumed again by some member.
     commit_refusal: Option<BrokerError>,
@@ -56,77 +58,52 @@ impl GroupConsumer {
         consumer: ConsumerOptions,
         start: Start,
     ) -> Result<Self, Error> {
-        let patient = ClusterOptions {
+        let coordinator_options = ClusterOptions {
             request_timeout: options.request_timeout + member.rebalance_timeout,
             ..options.clone()
         };
         Ok(Self {
             consumer: Consumer::new(Cluster::connect(bootstrap, options.clone())?, consumer),
-            cluster: Cluster::connect(bootstrap, patient)?,
+            cluster: Cluster::connect(bootstrap, coordinator_options)?,
             member: Member::new(member),
-            carried: None,
+            in_flight: None,
             start,
-            taken: BTreeMap::new(),
-            given: None,
-            commit_interval: Some(Duration::from_secs(5)),
+            consumed: BTreeMap::new(),
+            returned: None,
             commit_next: Monotonic::ZERO,
             commit_refusal: None,
         })
     }
 
-    #[must_use]
-    pub fn commit_every(mut self, interval: Option<Duration>) -> Self {
-        self.commit_interval = interval;
-        self
-    }
-
     /// Waits up to `wait` for the next record. Fails if a partition has failed permanently or the
     /// coordinator has rejected this member.
     pub fn next_record(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, Error> {
-        self.take_given();
+        self.mark_consumed();
         let until = self.cluster.now().after(wait);
         loop {
-            self.turn(Duration::ZERO)?;
+            self.drive(Duration::ZERO)?;
             let left = until.since(self.cluster.now());
-            let slice = left.min(TURN_INTERVAL);
+            let slice = left.min(DRIVE_INTERVAL);
             if let Some(record) = self.consumer.next_record(slice)? {
-                let place = (record.topic.to_string(), record.partition);
-                self.given = Some((place, Committed::at(record.offset.advance(1))));
+                let key = (record.topic.to_string(), record.partition);
+                self.returned = Some((key, Committed::at(record.offset.advance(1))));
                 return Ok(Some(record));
             }
             if left.is_zero() {
                 return Ok(None);
             }
             if self.consumer.is_at_end() {
-                self.turn(slice)?;
+                self.drive(slice)?;
             }
         }
-    }
-
-    pub fn commit(&mut self) -> Result<(), Error> {
-        self.take_given();
-        self.commit_refusal = None;
-        self.commit_taken();
-        let limit = self.cluster.options().request_timeout;
-        let until = self.cluster.now().after(limit);
-        while self.member.is_committing() {
-            let left = until.since(self.cluster.now());
-            if left.is_zero() {
-                let what = "a commit";
-                return Err(Error::TimedOut { what, limit });
-            }
-            self.turn(left.min(TURN_INTERVAL))?;
-        }
-        let refusal = self.commit_refusal.take();
-        refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
     }
 
     /// Commits the consumed offsets, including the last returned record, and leaves the group.
     /// Fails if the coordinator rejects the commit.
     pub fn close(mut self) -> Result<(), Error> {
-        self.take_given();
+        self.mark_consumed();
         self.commit_refusal = None;
-        if let Some((group, id)) = self.member.held_up() {
+        if let Some((group, id)) = self.member.blocked_in_rebalance() {
             // There is nothing to commit, because the member's partitions were revoked before it
             // rejoined.
             let leaving = [LeavingMember::Id(id.to_owned())];
@@ -135,22 +112,22 @@ impl GroupConsumer {
         }
         self.member.leave();
         let until = self.cluster.now().after(LEAVE_TIMEOUT);
-        while !self.member.is_out() && self.cluster.now() < until {
-            self.turn(TURN_INTERVAL)?;
+        while !self.member.has_left() && self.cluster.now() < until {
+            self.drive(DRIVE_INTERVAL)?;
         }
         let refusal = self.commit_refusal.take();
         refusal.map_or(Ok(()), |refusal| Err(self.member.refused(refusal)))
     }
 
     /// Marks the last returned record as not consumed, so that its offset is not committed.
-    pub fn give_back(&mut self) {
-        self.given = None;
+    pub fn discard_last_record(&mut self) {
+        self.returned = None;
     }
 
     /// Returns whether the member has an assignment and has returned every record up to the last
     /// known high watermarks.
     pub fn is_at_end(&self) -> bool {
-        self.member.has_part() && self.consumer.is_at_end()
+        self.member.has_assignment() && self.consumer.is_at_end()
     }
 
     /// Returns the cluster handle that is used for fetching.
@@ -159,97 +136,95 @@ impl GroupConsumer {
     }
 
     /// Returns the partitions currently assigned to this member.
-    pub fn places(&self) -> &[Place] {
-        self.member.places()
+    pub fn assignment(&self) -> &[PartitionKey] {
+        self.member.assignment()
     }
 
-    fn take_given(&mut self) {
-        self.taken.extend(self.given.take());
+    fn mark_consumed(&mut self) {
+        self.consumed.extend(self.returned.take());
     }
 
-    fn commit_taken(&mut self) {
-        let taken = std::mem::take(&mut self.taken);
-        if !taken.is_empty() {
-            self.member.commit(taken);
+    fn commit_consumed(&mut self) {
+        let consumed = std::mem::take(&mut self.consumed);
+        if !consumed.is_empty() {
+            self.member.commit(consumed);
         }
-        if let Some(interval) = self.commit_interval {
-            self.commit_next = self.cluster.now().after(interval);
-        }
+        self.commit_next = self.cluster.now().after(COMMIT_INTERVAL);
     }
 
     /// Services the group membership, waiting up to `wait` for a response from the coordinator.
-    fn turn(&mut self, wait: Duration) -> Result<(), Error> {
-        let is_due = self.commit_interval.is_some() && self.cluster.now() >= self.commit_next;
+    fn drive(&mut self, wait: Duration) -> Result<(), Error> {
+        let is_due = self.cluster.now() >= self.commit_next;
         if is_due && !self.member.is_committing() {
-            self.commit_taken();
+            self.commit_consumed();
         }
-        self.carry_orders()?;
+        self.send_requests()?;
         let mut wait = wait;
         while let Some(event) = self.cluster.receive(wait) {
             wait = Duration::ZERO;
-            self.take(event);
-            self.take_events()?;
-            self.carry_orders()?;
+            self.handle_event(event);
+            self.handle_group_events()?;
+            self.send_requests()?;
         }
-        self.take_events()
+        self.handle_group_events()
     }
 
-    fn carry_orders(&mut self) -> Result<(), Error> {
-        let topics = self.member.topics_wanted();
+    fn send_requests(&mut self) -> Result<(), Error> {
+        let topics = self.member.topics_to_assign();
         if !topics.is_empty() {
             self.cluster.refresh(Some(&topics), false)?;
         }
         let now = self.cluster.now();
-        while let Some(order) = self.member.poll(now, self.cluster.metadata()) {
-            match self.carry(&order) {
-                Ok(request) => self.carried = Some((request, order.id)),
-                Err(_) => self.member.failed(now, order.id),
+        while let Some(request) = self.member.poll(now, self.cluster.metadata()) {
+            match self.send(&request) {
+                Ok(call) => self.in_flight = Some((call, request.id)),
+                Err(_) => self.member.handle_failure(now, request.id),
             }
         }
         Ok(())
     }
 
-    fn carry(&mut self, order: &Order) -> Result<RequestId, Error> {
-        let peer = order.node.map_or(Peer::Any, Peer::Node);
-        let (cluster, version_max) = (&mut self.cluster, order.version_max);
-        match &order.request {
-            OrderRequest::Coordinator(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Join(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Sync(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Offsets(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Commit(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Heartbeat(request) => cluster.send(peer, request, version_max),
-            OrderRequest::Leave(request) => cluster.send(peer, request, version_max),
+    fn send(&mut self, request: &GroupRequest) -> Result<CallId, Error> {
+        let peer = request.node.map_or(Peer::Any, Peer::Node);
+        let (cluster, version_max) = (&mut self.cluster, request.version_max);
+        match &request.body {
+            RequestBody::FindCoordinator(body) => cluster.send(peer, body, version_max),
+            RequestBody::JoinGroup(body) => cluster.send(peer, body, version_max),
+            RequestBody::SyncGroup(body) => cluster.send(peer, body, version_max),
+            RequestBody::OffsetFetch(body) => cluster.send(peer, body, version_max),
+            RequestBody::OffsetCommit(body) => cluster.send(peer, body, version_max),
+            RequestBody::Heartbeat(body) => cluster.send(peer, body, version_max),
+            RequestBody::LeaveGroup(body) => cluster.send(peer, body, version_max),
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let now = self.cluster.now();
-        let of = |request: RequestId| self.carried.filter(|(carried, _)| *carried == request);
+        let matching = |call: CallId| self.in_flight.filter(|(in_flight, _)| *in_flight == call);
         match event {
-            Event::Answered(request, answer) => {
-                if let Some((_, order)) = of(request) {
+            Event::Response(call, response) => {
+                if let Some((_, id)) = matching(call) {
                     // If the response is malformed, the member rediscovers its coordinator.
-                    let _looks_anew = self.member.answered(now, order, &answer);
+                    let _rediscovers = self.member.handle_response(now, id, &response);
                 }
             }
-            Event::Lost(request, _) => {
-                if let Some((_, order)) = of(request) {
-                    self.member.failed(now, order);
+            Event::Failed(call, _) => {
+                if let Some((_, id)) = matching(call) {
+                    self.member.handle_failure(now, id);
                 }
             }
         }
     }
 
-    fn take_events(&mut self) -> Result<(), Error> {
+    fn handle_group_events(&mut self) -> Result<(), Error> {
         while let Some(event) = self.member.next_event() {
             match event {
-                GroupEvent::Assigned(places) => self.assign(places)?,
-                GroupEvent::Revoked(places) => {
-                    self.commit_taken();
-                    self.unassign(&places);
+                GroupEvent::Assigned(partitions) => self.assign(partitions)?,
+                GroupEvent::Revoked(partitions) => {
+                    self.commit_consumed();
+                    self.unassign(&partitions);
                 }
-                GroupEvent::Lost(places) => self.unassign(&places),
+                GroupEvent::Lost(partitions) => self.unassign(&partitions),
                 GroupEvent::Committed(results) => {
                     self.commit_refusal = results.into_values().find_map(Result::err);
                 }
@@ -259,18 +234,18 @@ impl GroupConsumer {
         Ok(())
     }
 
-    fn assign(&mut self, places: Vec<(Place, Option<Committed>)>) -> Result<(), Error> {
-        for ((topic, partition), committed) in places {
+    fn assign(&mut self, partitions: Vec<(PartitionKey, Option<Committed>)>) -> Result<(), Error> {
+        for ((topic, partition), committed) in partitions {
             let start = committed.map_or(self.start, |it| Start::At(it.offset));
             self.consumer.assign(&topic, partition, start)?;
         }
         Ok(())
     }
 
-    fn unassign(&mut self, places: &[Place]) {
-        for place in places {
-            self.consumer.unassign(&place.0, place.1);
-            self.taken.remove(place);
+    fn unassign(&mut self, partitions: &[PartitionKey]) {
+        for key in partitions {
+            self.consumer.unassign(&key.0, key.1);
+            self.consumed.remove(key);
         }
     }
 }

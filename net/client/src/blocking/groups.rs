@@ -10,7 +10,7 @@ use super::admin::Admin;
 use super::cluster::{Cluster, Peer};
 use crate::admin::{
     self, Committed, DescribedGroup, LeavingMember, ListedGroup, MemberResults, NAMES_VERSION_MAX,
-    Place, PlaceResults,
+    PartitionKey, PartitionResults,
 };
 use crate::error::{BrokerError, Error};
 
@@ -40,13 +40,13 @@ impl Admin<'_> {
     /// Describes a group that uses the classic protocol, including its members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, Error> {
         let request = admin::describe_group(group);
-        self.coordinated(group, &request, i16::MAX, admin::group_described)
+        self.call_coordinator(group, &request, i16::MAX, admin::group_described)
     }
 
     /// Deletes an empty group and its offsets.
     pub fn delete_group(&mut self, group: &str) -> Result<(), Error> {
         let request = admin::delete_group(group);
-        self.coordinated(group, &request, i16::MAX, admin::group_deleted)
+        self.call_coordinator(group, &request, i16::MAX, admin::group_deleted)
     }
 
     /// Removes members from a group. The broker logs `reason`.
@@ -57,12 +57,12 @@ impl Admin<'_> {
         reason: &str,
     ) -> Result<MemberResults, Error> {
         let request = admin::remove_members(group, members, reason);
-        self.coordinated(group, &request, i16::MAX, admin::members_removed)
+        self.call_coordinator(group, &request, i16::MAX, admin::members_removed)
     }
 
     /// Returns all committed offsets of a group.
-    pub fn committed_offsets(&mut self, group: &str) -> Result<PlaceResults<Committed>, Error> {
-        let asked = |cluster: &mut Cluster| {
+    pub fn committed_offsets(&mut self, group: &str) -> Result<PartitionResults<Committed>, Error> {
+        let attempt = |cluster: &mut Cluster| {
             let coordinator = match coordinator(cluster, group)? {
                 Ok(coordinator) => coordinator,
                 Err(refusal) => return Ok(Err(refusal)),
@@ -73,15 +73,15 @@ impl Admin<'_> {
             let response = cluster.call_at_most(coordinator, &request, version)?;
             Ok(admin::committed_offsets(response))
         };
-        self.until_ready(group, asked)
+        self.until_ready(group, attempt)
     }
 
     /// Commits offsets for an empty group.
     pub fn commit_offsets(
         &mut self,
         group: &str,
-        offsets: &BTreeMap<Place, Committed>,
-    ) -> Result<PlaceResults<()>, Error> {
+        offsets: &BTreeMap<PartitionKey, Committed>,
+    ) -> Result<PartitionResults<()>, Error> {
         let request = admin::commit_offsets(group, offsets);
         let read = |response| {
             let results = admin::offsets_committed(response);
@@ -91,48 +91,48 @@ impl Admin<'_> {
                 _ => Ok(results),
             }
         };
-        self.coordinated(group, &request, NAMES_VERSION_MAX, read)
+        self.call_coordinator(group, &request, NAMES_VERSION_MAX, read)
     }
 
     pub fn delete_offsets(
         &mut self,
         group: &str,
-        places: &[Place],
-    ) -> Result<PlaceResults<()>, Error> {
-        let request = admin::delete_offsets(group, places);
-        self.coordinated(group, &request, i16::MAX, admin::offsets_deleted)
+        keys: &[PartitionKey],
+    ) -> Result<PartitionResults<()>, Error> {
+        let request = admin::delete_offsets(group, keys);
+        self.call_coordinator(group, &request, i16::MAX, admin::offsets_deleted)
     }
 
     /// Sends a request to the group's coordinator, in a version no higher than `version_max`.
-    fn coordinated<C: Call, T>(
+    fn call_coordinator<C: Call, T>(
         &mut self,
         group: &str,
         request: &C,
         version_max: i16,
         read: impl Fn(C::Response) -> Result<T, BrokerError>,
     ) -> Result<T, Error> {
-        let asked = |cluster: &mut Cluster| match coordinator(cluster, group)? {
+        let attempt = |cluster: &mut Cluster| match coordinator(cluster, group)? {
             Ok(coordinator) => {
                 let response = cluster.call_at_most(coordinator, request, version_max)?;
                 Ok(read(response))
             }
             Err(refusal) => Ok(Err(refusal)),
         };
-        self.until_ready(group, asked)
+        self.until_ready(group, attempt)
     }
 
     /// Retries `attempt` while the coordinator has moved or is not ready.
     fn until_ready<T>(
         &mut self,
         subject: &str,
-        ask: impl Fn(&mut Cluster) -> Result<Result<T, BrokerError>, Error>,
+        attempt: impl Fn(&mut Cluster) -> Result<Result<T, BrokerError>, Error>,
     ) -> Result<T, Error> {
         let limit = self.cluster.options().coordinator_timeout;
-        let give_up = self.cluster.now().after(limit);
+        let deadline = self.cluster.now().after(limit);
         loop {
-            match self.cluster.despite_lost_nodes(&ask)? {
-                Ok(answer) => return Ok(answer),
-                Err(refusal) if is_not_ready(&refusal) && self.cluster.now() < give_up => {
+            match self.cluster.with_failover(&attempt)? {
+                Ok(result) => return Ok(result),
+                Err(refusal) if is_not_ready(&refusal) && self.cluster.now() < deadline => {
                     self.cluster.pause();
                 }
                 Err(refusal) => return Err(Error::refused(subject, refusal)),

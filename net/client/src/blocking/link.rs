@@ -13,7 +13,7 @@ use crate::connection::{Connection, Outgoing};
 use crate::error::Error;
 
 /// The size of the largest response that is accepted.
-const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(256);
+const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
 /// Identifies a link. A `Cluster` never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         // Wake the reader thread. An error means that the socket is already closed.
-        let _gone_already = self.stream.shutdown(Shutdown::Both);
+        let _already_closed = self.stream.shutdown(Shutdown::Both);
     }
 }
 
@@ -117,8 +117,8 @@ fn write_all(stream: &mut TcpStream, pieces: &[Bytes]) -> io::Result<()> {
 fn read_frames(mut stream: TcpStream, id: LinkId, inbox: &SyncSender<Incoming>) {
     loop {
         let frame = read_frame(&mut stream);
-        let over = frame.is_err();
-        if inbox.send((id, frame)).is_err() || over {
+        let is_last = frame.is_err();
+        if inbox.send((id, frame)).is_err() || is_last {
             return;
         }
     }
@@ -130,8 +130,11 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let announced = u64::try_from(i32::from_be_bytes(length)).ok();
-    let Some(length) = announced.filter(|&length| length <= ANSWER_SIZE_MAX.0) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, stranger(length)));
+    let Some(length) = announced.filter(|&length| length <= RESPONSE_SIZE_MAX.0) else {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            describe_bad_length(length),
+        ));
     };
     let mut frame = Vec::new();
     let read = stream.take(length).read_to_end(&mut frame)?;
@@ -143,7 +146,7 @@ fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
 
 /// Explains an invalid length prefix, which usually comes from a server that speaks another
 /// protocol.
-fn stranger(start: [u8; 4]) -> &'static str {
+fn describe_bad_length(start: [u8; 4]) -> &'static str {
     /// The TLS record types for alerts and handshakes. The protocol version follows this byte.
     const TLS_RECORDS: [u8; 2] = [21, 22];
     match start {
@@ -162,14 +165,14 @@ mod tests {
         let bytes = [0, 0, 0, 2, 7, 8, 0, 0, 0, 3, 9];
         let mut stream = &bytes[..];
         assert_eq!(read_frame(&mut stream).unwrap(), [7, 8][..]);
-        let cut = read_frame(&mut stream).unwrap_err();
-        assert_eq!(cut.kind(), io::ErrorKind::UnexpectedEof);
+        let truncated = read_frame(&mut stream).unwrap_err();
+        assert_eq!(truncated.kind(), io::ErrorKind::UnexpectedEof);
         for announced in [-1, i32::MIN, i32::MAX] {
             let refused = read_frame(&mut &announced.to_be_bytes()[..]).unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::InvalidData, "{announced}");
         }
-        for (answer, want) in [(&b"HTTP/1.1 400"[..], "HTTP"), (&[21, 3, 3, 0, 2], "TLS")] {
-            let refused = read_frame(&mut &answer[..]).unwrap_err();
+        for (response, want) in [(&b"HTTP/1.1 400"[..], "HTTP"), (&[21, 3, 3, 0, 2], "TLS")] {
+            let refused = read_frame(&mut &response[..]).unwrap_err();
             assert_eq!(refused.to_string(), format!("the response is {want}"));
         }
     }

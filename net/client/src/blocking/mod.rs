@@ -14,22 +14,17 @@
 //! standard library. A reader thread blocks on the caller only when the channel is full.
 
 mod admin;
-mod clock;
 mod cluster;
 mod consumer;
-mod describe;
 mod exchange;
 mod group_consumer;
 mod groups;
 mod link;
-mod options;
 mod producer;
 
 pub use admin::Admin;
-pub use clock::wall_clock;
 pub use cluster::{Cluster, Peer};
 pub use consumer::Consumer;
-pub use exchange::{Event, RequestId};
+pub use exchange::{CallId, ClusterOptions, Event, wall_clock};
 pub use group_consumer::GroupConsumer;
-pub use options::ClusterOptions;
 pub use producer::Producer;

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use record::{Header, NewRecord};
+use record::NewRecord;
 use types::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 use wire::messages::{init_producer_id, produce};
 
-use super::clock::wall_clock;
 use super::cluster::{Cluster, Peer};
-use super::exchange::{Event, RequestId};
+use super::exchange::{CallId, Event, wall_clock};
 use crate::error::{BrokerError, Error};
 use crate::producer::{
-    Order, OrderId, Outcome, Producer as Machine, ProducerOptions, PushError, RecordNumber,
+    Outcome, Producer as Machine, ProducerOptions, ProducerRequest, PushError, RecordNumber,
 };
+use crate::request::RequestId;
 
 /// The interval at which requests are sent and completed while records are being added.
-const TURN_INTERVAL: Duration = Duration::from_millis(1);
+const DRIVE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A producer that runs on the caller's thread. Requests are only sent and completed while the
 /// caller adds records or polls.
@@ -24,17 +24,17 @@ const TURN_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Producer {
     cluster: Cluster,
     machine: Machine,
-    carried: BTreeMap<RequestId, OrderId>,
-    turn_next: Monotonic,
+    in_flight: BTreeMap<CallId, RequestId>,
+    drive_next: Monotonic,
     /// The lookup state of a topic that is not in the metadata yet.
-    missing: Option<Missing>,
-    trouble: Option<Error>,
+    missing: Option<MissingTopic>,
+    last_error: Option<Error>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Missing {
+struct MissingTopic {
     since: Monotonic,
-    look_next: Monotonic,
+    lookup_next: Monotonic,
 }
 
 impl Producer {
@@ -43,10 +43,10 @@ impl Producer {
         Self {
             cluster,
             machine: Machine::new(options, seed),
-            carried: BTreeMap::new(),
-            turn_next: Monotonic::ZERO,
+            in_flight: BTreeMap::new(),
+            drive_next: Monotonic::ZERO,
             missing: None,
-            trouble: None,
+            last_error: None,
         }
     }
 
@@ -56,42 +56,13 @@ impl Producer {
 
     /// Returns the error of the most recent request, if it failed. The affected records may still
     /// be retried.
-    pub fn trouble(&self) -> Option<&Error> {
-        self.trouble.as_ref()
-    }
-
-    pub fn send(
-        &mut self,
-        place: (&str, Option<i32>),
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        headers: &[Header<'_>],
-    ) -> Result<RecordNumber, Error> {
-        let record = NewRecord {
-            timestamp: self.timestamp(),
-            key,
-            value,
-            headers,
-        };
-        self.send_record(place, &record)
+    pub fn last_error(&self) -> Option<&Error> {
+        self.last_error.as_ref()
     }
 
     /// Returns the timestamp for a record created now.
     pub fn timestamp(&self) -> TimestampMs {
         wall_clock()
-    }
-
-    pub fn send_record(
-        &mut self,
-        place: (&str, Option<i32>),
-        record: &NewRecord<'_>,
-    ) -> Result<RecordNumber, Error> {
-        loop {
-            if let Some(number) = self.offer_record(place, record)? {
-                return Ok(number);
-            }
-            self.turn(TURN_INTERVAL)?;
-        }
     }
 
     /// Buffers a record without waiting for space. If `partition` is `None`, the partitioner
@@ -105,11 +76,11 @@ impl Producer {
         (topic, partition): (&str, Option<i32>),
         record: &NewRecord<'_>,
     ) -> Result<Option<RecordNumber>, Error> {
-        let mut asked = false;
+        let mut refreshed = false;
         loop {
             let now = self.cluster.now();
-            if now >= self.turn_next {
-                self.turn(Duration::ZERO)?;
+            if now >= self.drive_next {
+                self.drive(Duration::ZERO)?;
             }
             let metadata = self.cluster.metadata();
             match self.machine.push(now, metadata, (topic, partition), record) {
@@ -118,9 +89,9 @@ impl Producer {
                     return Ok(Some(number));
                 }
                 Err(PushError::BufferFull) => return Ok(None),
-                Err(PushError::UnknownPartition { .. }) if !asked => {
-                    asked = true;
-                    if !self.look_for(topic)? {
+                Err(PushError::UnknownPartition { .. }) if !refreshed => {
+                    refreshed = true;
+                    if !self.look_up_topic(topic)? {
                         return Ok(None);
                     }
                 }
@@ -135,28 +106,31 @@ impl Producer {
 
     /// Refreshes the metadata of an unknown topic, at most once per retry backoff, and returns
     /// whether the topic now exists. Fails on a permanent error or when `topic_timeout` expires.
-    fn look_for(&mut self, topic: &str) -> Result<bool, Error> {
+    fn look_up_topic(&mut self, topic: &str) -> Result<bool, Error> {
         let now = self.cluster.now();
         let since = self.missing.map_or(now, |missing| missing.since);
-        if self.missing.is_some_and(|missing| now < missing.look_next) {
+        if self
+            .missing
+            .is_some_and(|missing| now < missing.lookup_next)
+        {
             return Ok(false);
         }
-        let look_next = now.after(self.cluster.options().retry_pause);
-        self.missing = Some(Missing { since, look_next });
-        let asked = self.cluster.refresh(Some(&[topic]), true);
+        let lookup_next = now.after(self.cluster.options().retry_backoff);
+        self.missing = Some(MissingTopic { since, lookup_next });
+        let refreshed = self.cluster.refresh(Some(&[topic]), true);
         let metadata = self.cluster.metadata();
-        if asked.is_ok() && metadata.topics.contains_key(topic) {
+        if refreshed.is_ok() && metadata.topics.contains_key(topic) {
             return Ok(true);
         }
         let is_late = now.since(since) > self.cluster.options().topic_timeout;
         let refusal = metadata.refused.get(topic).cloned();
-        match (asked, refusal) {
+        match (refreshed, refusal) {
             (Err(error), _) if is_late => Err(error),
             (Ok(()), Some(refusal)) if is_late || !refusal.is_retriable() => {
                 Err(Error::refused(topic, refusal))
             }
             (Err(error), _) => {
-                self.trouble = Some(error);
+                self.last_error = Some(error);
                 Ok(false)
             }
             (Ok(()), _) => Ok(false),
@@ -166,44 +140,36 @@ impl Producer {
     /// Sends requests and handles responses, waiting up to `wait` for the first response. Fails if
     /// no producer ID can be obtained.
     pub fn poll(&mut self, wait: Duration) -> Result<(), Error> {
-        self.turn(wait)
+        self.drive(wait)
     }
 
     pub fn next_outcome(&mut self) -> Option<Outcome> {
         self.machine.next_outcome()
     }
 
-    pub fn flush(&mut self) -> Result<(), Error> {
-        while !self.machine.is_empty() {
-            self.machine.flush();
-            self.turn(Duration::from_secs(1))?;
-        }
-        Ok(())
-    }
-
-    fn turn(&mut self, wait: Duration) -> Result<(), Error> {
-        if self.machine.needs_identity() {
-            self.ask_identity()?;
+    fn drive(&mut self, wait: Duration) -> Result<(), Error> {
+        if self.machine.needs_producer_id() {
+            self.init_producer_id()?;
         }
         if self.machine.take_metadata_is_stale() {
             self.refresh();
         }
-        self.carry_orders();
+        self.send_requests();
         let now = self.cluster.now();
         let due = self.machine.deadline().map_or(wait, |time| time.since(now));
         let mut wait = wait.min(due);
         // Wait for the first event only, then drain the rest.
         while let Some(event) = self.cluster.receive(wait) {
             wait = Duration::ZERO;
-            self.take(event);
+            self.handle_event(event);
         }
-        self.carry_orders();
-        self.turn_next = self.cluster.now().after(TURN_INTERVAL);
+        self.send_requests();
+        self.drive_next = self.cluster.now().after(DRIVE_INTERVAL);
         Ok(())
     }
 
-    fn ask_identity(&mut self) -> Result<(), Error> {
-        let give_up = self
+    fn init_producer_id(&mut self) -> Result<(), Error> {
+        let deadline = self
             .cluster
             .now()
             .after(self.cluster.options().topic_timeout);
@@ -216,10 +182,10 @@ impl Producer {
             let Some(refusal) = BrokerError::of(response.error_code, None) else {
                 let id = ProducerId(response.producer_id);
                 self.machine
-                    .set_identity(id, ProducerEpoch(response.producer_epoch));
+                    .set_producer_id(id, ProducerEpoch(response.producer_epoch));
                 return Ok(());
             };
-            if !refusal.is_retriable() || self.cluster.now() > give_up {
+            if !refusal.is_retriable() || self.cluster.now() > deadline {
                 return Err(Error::refused("InitProducerId", refusal));
             }
             self.cluster.pause();
@@ -237,68 +203,68 @@ impl Producer {
             .collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         if let Err(error) = self.cluster.refresh(Some(&names), false) {
-            self.trouble = Some(error);
+            self.last_error = Some(error);
         }
     }
 
-    fn carry_orders(&mut self) {
+    fn send_requests(&mut self) {
         loop {
-            let orders = self
+            let requests = self
                 .machine
                 .poll(self.cluster.now(), self.cluster.metadata());
-            if orders.is_empty() {
+            if requests.is_empty() {
                 return;
             }
-            for order in orders {
-                self.carry(&order);
+            for request in requests {
+                self.send(&request);
             }
         }
     }
 
-    fn carry(&mut self, order: &Order) {
-        let peer = Peer::Node(order.node);
-        if !order.is_answered {
+    fn send(&mut self, request: &ProducerRequest) {
+        let peer = Peer::Node(request.node);
+        if request.body.acks == 0 {
             // With `acks=0`, the user has chosen not to be notified of failures.
-            let request = &order.request;
-            let _unknown = self
+            let body = &request.body;
+            let _ignored = self
                 .cluster
-                .send_unanswered(peer, request, order.version_max);
+                .send_without_response(peer, body, request.version_max);
             return;
         }
-        match self.cluster.send(peer, &order.request, order.version_max) {
-            Ok(request) => {
-                self.carried.insert(request, order.id);
+        match self.cluster.send(peer, &request.body, request.version_max) {
+            Ok(call) => {
+                self.in_flight.insert(call, request.id);
             }
             Err(error) => {
-                self.trouble = Some(error);
-                self.machine.failed(self.cluster.now(), order.id);
+                self.last_error = Some(error);
+                self.machine.handle_failure(self.cluster.now(), request.id);
             }
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let now = self.cluster.now();
         match event {
-            Event::Answered(request, answer) => {
-                let Some(order) = self.carried.remove(&request) else {
+            Event::Response(call, received) => {
+                let Some(id) = self.in_flight.remove(&call) else {
                     return;
                 };
-                match answer.decode::<produce::Request>() {
+                match received.decode::<produce::Request>() {
                     Ok(response) => {
-                        self.trouble = refusal(&response);
+                        self.last_error = first_error(&response);
                         let metadata = self.cluster.metadata();
-                        self.machine.answered(now, order, &response, metadata);
+                        self.machine.handle_response(now, id, &response, metadata);
                     }
                     Err(error) => {
-                        self.trouble = Some(error);
-                        self.machine.failed(now, order);
+                        self.last_error = Some(error);
+                        self.machine.handle_failure(now, id);
                     }
                 }
             }
-            Event::Lost(request, error) => {
-                if let Some(order) = self.carried.remove(&request) {
-                    self.trouble = Some(error);
-                    self.machine.failed(now, order);
+            Event::Failed(call, error) => {
+                if let Some(id) = self.in_flight.remove(&call) {
+                    self.last_error = Some(error);
+                    self.machine.handle_failure(now, id);
                 }
             }
         }
@@ -306,7 +272,7 @@ impl Producer {
 }
 
 /// Returns the first partition error in a response.
-fn refusal(response: &produce::Response) -> Option<Error> {
+fn first_error(response: &produce::Response) -> Option<Error> {
     response.responses.iter().find_map(|topic| {
         topic.partition_responses.iter().find_map(|partition| {
             let refusal = BrokerError::of(partition.error_code, partition.error_message.clone())?;
@@ -321,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_found_behind_partitions_that_were_written() {
+    fn an_error_is_found_after_successful_partitions() {
         let partition = |index, error_code| produce::PartitionResponse {
             index,
             error_code,
@@ -335,8 +301,11 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert!(refusal(&response(vec![partition(0, 0)])).is_none());
-        let found = refusal(&response(vec![partition(0, 0), partition(1, 56)]));
-        assert_eq!(found.expect("it is refused").to_string(), "t partition 1");
+        assert!(first_error(&response(vec![partition(0, 0)])).is_none());
+        let found = first_error(&response(vec![partition(0, 0), partition(1, 56)]));
+        assert_eq!(
+            found.expect("one partition has an error").to_string(),
+            "t partition 1"
+        );
     }
 }

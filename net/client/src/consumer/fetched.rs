@@ -38,12 +38,12 @@ pub(super) struct Fetched {
     pub(super) assignment: u64,
     pub(super) bytes: Bytes,
     /// The partly decoded batch that precedes `bytes`, if any.
-    pub(super) begun: Option<Begun>,
+    pub(super) partial: Option<PartialBatch>,
 }
 
 /// The records of a batch that have not been decoded yet.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub(super) struct PartialBatch {
     header: BatchHeader,
     body: Bytes,
     left: u32,
@@ -68,36 +68,36 @@ impl Fetched {
         &mut self,
         headers_max: usize,
     ) -> Result<Option<VecDeque<ConsumedRecord>>, RecordsFault> {
-        if self.begun.is_none() {
-            self.begun = self.begin_batch()?;
+        if self.partial.is_none() {
+            self.partial = self.begin_batch()?;
         }
-        let Some(mut begun) = self.begun.take() else {
+        let Some(mut partial) = self.partial.take() else {
             return Ok(None);
         };
         let mut records = VecDeque::new();
-        let mut walk = Records::resume(&begun.header, &begun.body, begun.left);
+        let mut walk = Records::resume(&partial.header, &partial.body, partial.left);
         for record in walk.by_ref().take(RECORDS_MAX) {
             let record = record?;
             if record.offset.get() >= self.from {
-                records.push_back(self.consumed(&record, &begun.body, headers_max));
+                records.push_back(self.consumed(&record, &partial.body, headers_max));
             }
         }
         let (rest, left) = walk.rest();
         if left == 0 {
-            self.from = self.from.max(begun.end);
+            self.from = self.from.max(partial.end);
         } else {
-            (begun.body, begun.left) = (begun.body.slice_ref(rest), left);
-            self.begun = Some(begun);
+            (partial.body, partial.left) = (partial.body.slice_ref(rest), left);
+            self.partial = Some(partial);
         }
         Ok(Some(records))
     }
 
-    fn begin_batch(&mut self) -> Result<Option<Begun>, RecordsFault> {
+    fn begin_batch(&mut self) -> Result<Option<PartialBatch>, RecordsFault> {
         let whole = self.bytes.clone();
         let Some(batch) = Batches::new(&whole).next().transpose()? else {
             return Ok(None);
         };
-        let mut begun = Begun {
+        let mut partial = PartialBatch {
             header: *batch.header(),
             body: Bytes::new(),
             left: 0,
@@ -106,14 +106,14 @@ impl Fetched {
         // Transaction markers occupy offsets but are not returned to the application.
         if !batch.header().attributes().is_control() {
             batch.check_crc()?;
-            begun.left = u32::try_from(batch.header().record_count()).unwrap_or(0);
-            begun.body = match decompress(&batch, DECOMPRESSED_SIZE_MAX)? {
+            partial.left = u32::try_from(batch.header().record_count()).unwrap_or(0);
+            partial.body = match decompress(&batch, DECOMPRESSED_SIZE_MAX)? {
                 Cow::Borrowed(body) => whole.slice_ref(body),
                 Cow::Owned(body) => Bytes::from(body),
             };
         }
         self.bytes = whole.slice(batch.bytes().len()..);
-        Ok(Some(begun))
+        Ok(Some(partial))
     }
 
     fn consumed(&self, record: &Record<'_>, body: &Bytes, headers_max: usize) -> ConsumedRecord {

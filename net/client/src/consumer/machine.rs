@@ -8,26 +8,26 @@ use wire::messages::list_offsets;
 
 use super::fetched::{ConsumedRecord, Fetched};
 use super::options::{ConsumerOptions, Start};
-use super::order::{OrderId, Place};
 use crate::error::Error;
+use crate::request::{RequestId, SharedPartitionKey};
 
 /// A sans-IO consumer.
 #[derive(Debug)]
 pub struct Consumer {
     pub(super) options: ConsumerOptions,
-    pub(super) partitions: BTreeMap<Place, Partition>,
-    pub(super) orders: BTreeMap<OrderId, Ordered>,
+    pub(super) partitions: BTreeMap<SharedPartitionKey, Partition>,
+    pub(super) in_flight: BTreeMap<RequestId, InFlightRequest>,
     pub(super) fetched: VecDeque<Fetched>,
     batch: VecDeque<ConsumedRecord>,
     batch_assignment: u64,
     pub(super) errors: VecDeque<Error>,
-    pub(super) held: u64,
+    pub(super) buffered: u64,
     pub(super) metadata_is_stale: bool,
-    pub(super) order_next: u64,
+    pub(super) request_next: u64,
     assignment_next: u64,
     /// Rotates the order of partitions in requests for fairness, because only the first partition
     /// is guaranteed to get data.
-    pub(super) turn: usize,
+    pub(super) rotation: usize,
 }
 
 /// The state of an assigned partition.
@@ -35,7 +35,7 @@ pub struct Consumer {
 pub(super) struct Partition {
     /// Changes with every assignment, so that responses for an earlier one can be ignored.
     pub(super) assignment: u64,
-    pub(super) place: Wanted,
+    pub(super) state: FetchState,
     /// The last high watermark reported by the leader.
     pub(super) high_watermark: Option<i64>,
     pub(super) paused_until: Monotonic,
@@ -45,21 +45,21 @@ pub(super) struct Partition {
 
 /// The next request that a partition needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum FetchState {
     /// The position must be looked up by timestamp, or at either end of the log.
-    Offset { timestamp: i64 },
+    ListOffset { timestamp: i64 },
     /// Records can be fetched from this offset.
-    Records { from: i64 },
+    Fetch { from: i64 },
     /// The partition has failed permanently.
-    Nothing,
+    Failed,
 }
 
 #[derive(Debug)]
-pub(super) struct Ordered {
+pub(super) struct InFlightRequest {
     pub(super) node: NodeId,
     pub(super) is_fetch: bool,
     /// The requested partitions, each with its assignment generation.
-    pub(super) places: Vec<(Place, u64)>,
+    pub(super) keys: Vec<(SharedPartitionKey, u64)>,
 }
 
 impl Consumer {
@@ -68,30 +68,30 @@ impl Consumer {
         Self {
             options,
             partitions: BTreeMap::new(),
-            orders: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             fetched: VecDeque::new(),
             batch: VecDeque::new(),
             batch_assignment: 0,
             errors: VecDeque::new(),
-            held: 0,
+            buffered: 0,
             metadata_is_stale: false,
-            order_next: 0,
+            request_next: 0,
             assignment_next: 0,
-            turn: 0,
+            rotation: 0,
         }
     }
 
     /// Starts consuming a partition, or seeks to `start` if it is already assigned.
     pub fn assign(&mut self, topic: &str, partition: i32, start: Start) {
-        let place = match start {
-            Start::At(offset) => Wanted::Records { from: offset.get() },
-            Start::Beginning => Wanted::Offset {
+        let state = match start {
+            Start::At(offset) => FetchState::Fetch { from: offset.get() },
+            Start::Beginning => FetchState::ListOffset {
                 timestamp: list_offsets::EARLIEST,
             },
-            Start::End => Wanted::Offset {
+            Start::End => FetchState::ListOffset {
                 timestamp: list_offsets::LATEST,
             },
-            Start::Since(time) => Wanted::Offset {
+            Start::Since(time) => FetchState::ListOffset {
                 timestamp: time.0.max(0),
             },
         };
@@ -99,7 +99,7 @@ impl Consumer {
         self.assignment_next += 1;
         let assigned = Partition {
             assignment: self.assignment_next,
-            place,
+            state,
             high_watermark: None,
             paused_until: Monotonic::ZERO,
             unreadable_since: None,
@@ -110,15 +110,15 @@ impl Consumer {
 
     /// Stops consuming a partition and discards its buffered records.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
-        let place = (Arc::from(topic), partition);
-        let Some(gone) = self.partitions.remove(&place) else {
+        let key = (Arc::from(topic), partition);
+        let Some(removed) = self.partitions.remove(&key) else {
             return;
         };
-        let void = |fetched: &Fetched| fetched.assignment == gone.assignment;
-        let dropped = self.fetched.iter().filter(|fetched| void(fetched));
-        self.held -= dropped.map(|fetched| length(&fetched.bytes)).sum::<u64>();
-        self.fetched.retain(|fetched| !void(fetched));
-        if self.batch_assignment == gone.assignment {
+        let is_stale = |fetched: &Fetched| fetched.assignment == removed.assignment;
+        let dropped = self.fetched.iter().filter(|fetched| is_stale(fetched));
+        self.buffered -= dropped.map(|fetched| length(&fetched.bytes)).sum::<u64>();
+        self.fetched.retain(|fetched| !is_stale(fetched));
+        if self.batch_assignment == removed.assignment {
             self.batch.clear();
         }
     }
@@ -135,10 +135,10 @@ impl Consumer {
 
     /// Returns whether every partition has been consumed up to its last known high watermark.
     pub fn is_at_end(&self) -> bool {
-        let at_end = |partition: &Partition| match partition.place {
-            Wanted::Records { from } => partition.high_watermark.is_some_and(|end| from >= end),
-            Wanted::Offset { .. } => false,
-            Wanted::Nothing => true,
+        let at_end = |partition: &Partition| match partition.state {
+            FetchState::Fetch { from } => partition.high_watermark.is_some_and(|end| from >= end),
+            FetchState::ListOffset { .. } => false,
+            FetchState::Failed => true,
         };
         self.batch.is_empty() && self.fetched.is_empty() && self.partitions.values().all(at_end)
     }
@@ -151,8 +151,8 @@ impl Consumer {
     }
 
     /// Returns the number of bytes that have been fetched but not consumed.
-    pub fn held(&self) -> u64 {
-        self.held
+    pub fn buffered(&self) -> u64 {
+        self.buffered
     }
 
     /// Returns the next buffered record. An error means that one partition has failed permanently
@@ -169,12 +169,12 @@ impl Consumer {
             let before = length(&fetched.bytes);
             match fetched.next_records(self.options.headers_max) {
                 Ok(Some(records)) => {
-                    self.held -= before - length(&fetched.bytes);
+                    self.buffered -= before - length(&fetched.bytes);
                     self.batch_assignment = fetched.assignment;
                     self.batch = records;
                 }
                 Ok(None) => {
-                    self.held -= before;
+                    self.buffered -= before;
                     self.fetched.pop_front();
                 }
                 Err(fault) => {
@@ -184,35 +184,35 @@ impl Consumer {
                         offset: fetched.from,
                         fault,
                     };
-                    let place = (Arc::clone(&fetched.topic), fetched.partition);
-                    self.held -= before;
+                    let key = (Arc::clone(&fetched.topic), fetched.partition);
+                    self.buffered -= before;
                     self.fetched.pop_front();
-                    self.give_up(&place, error);
+                    self.fail_partition(&key, error);
                 }
             }
         }
     }
 
     /// Stops fetching a partition and queues the error for the caller.
-    pub(super) fn give_up(&mut self, place: &Place, error: Error) {
-        if let Some(partition) = self.partitions.get_mut(place) {
-            partition.place = Wanted::Nothing;
-            let void = partition.assignment;
+    pub(super) fn fail_partition(&mut self, key: &SharedPartitionKey, error: Error) {
+        if let Some(partition) = self.partitions.get_mut(key) {
+            partition.state = FetchState::Failed;
+            let stale = partition.assignment;
             let dropped = self
                 .fetched
                 .iter()
-                .filter(|fetched| fetched.assignment == void);
-            self.held -= dropped.map(|fetched| length(&fetched.bytes)).sum::<u64>();
-            self.fetched.retain(|fetched| fetched.assignment != void);
+                .filter(|fetched| fetched.assignment == stale);
+            self.buffered -= dropped.map(|fetched| length(&fetched.bytes)).sum::<u64>();
+            self.fetched.retain(|fetched| fetched.assignment != stale);
         }
         self.errors.push_back(error);
     }
 
     /// Backs off from a partition and requests a metadata refresh to find its leader.
-    pub(super) fn pause(&mut self, place: &Place, now: Monotonic) {
+    pub(super) fn pause(&mut self, key: &SharedPartitionKey, now: Monotonic) {
         self.metadata_is_stale = true;
-        if let Some(partition) = self.partitions.get_mut(place) {
-            partition.paused_until = now.after(self.options.retry_pause);
+        if let Some(partition) = self.partitions.get_mut(key) {
+            partition.paused_until = now.after(self.options.retry_backoff);
         }
     }
 
@@ -221,7 +221,7 @@ impl Consumer {
         let waiting = self
             .partitions
             .values()
-            .filter(|it| it.place != Wanted::Nothing);
+            .filter(|it| it.state != FetchState::Failed);
         waiting
             .map(|partition| partition.paused_until)
             .filter(|&time| time > Monotonic::ZERO)

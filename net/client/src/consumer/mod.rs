@@ -18,16 +18,15 @@
 //! 2. A partition is in at most one request at a time.
 //! 3. No fetch is issued while more than `buffer_max` bytes are buffered.
 
-mod answers;
 mod fetched;
 mod machine;
 mod options;
-mod order;
 mod polling;
+mod responses;
 #[cfg(test)]
 mod tests;
 
 pub use fetched::ConsumedRecord;
 pub use machine::Consumer;
 pub use options::{ConsumerOptions, OutOfRange, Start};
-pub use order::{Order, OrderId, OrderRequest};
+pub use polling::{ConsumerRequest, RequestBody};

@@ -31,7 +31,6 @@ pub enum OutOfRange {
 pub struct ConsumerOptions {
     /// The longest time that the broker waits for records (`fetch.max.wait.ms`).
     pub wait_max: Duration,
-    pub wait_bytes: ByteCount,
     /// The size limit of a response (`fetch.max.bytes`). The first batch may exceed it.
     pub fetch_size: ByteCount,
     /// The size limit per partition (`max.partition.fetch.bytes`). The first batch may exceed it.
@@ -42,22 +41,19 @@ pub struct ConsumerOptions {
     pub headers_max: usize,
     pub out_of_range: OutOfRange,
     /// The delay before a partition is retried after a retriable error.
-    pub retry_pause: Duration,
-    pub unreadable_time_max: Duration,
+    pub retry_backoff: Duration,
 }
 
 impl Default for ConsumerOptions {
     fn default() -> Self {
         Self {
             wait_max: Duration::from_millis(500),
-            wait_bytes: ByteCount(1),
             fetch_size: ByteCount::mib(16),
             partition_size: ByteCount::mib(1),
             buffer_max: ByteCount::mib(16),
             headers_max: usize::MAX,
             out_of_range: OutOfRange::Fail,
-            retry_pause: Duration::from_millis(100),
-            unreadable_time_max: Duration::from_secs(5),
+            retry_backoff: Duration::from_millis(100),
         }
     }
 }

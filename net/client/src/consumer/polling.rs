@@ -2,111 +2,117 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Monotonic, NodeId};
+use types::{Monotonic, NodeId, TopicId};
 use wire::messages::{fetch, list_offsets};
 
-use super::machine::{Consumer, Ordered, Wanted};
-use super::order::{Draft, NAMES_VERSION_MAX, Order, OrderId, OrderRequest, Place};
+use super::machine::{Consumer, FetchState, InFlightRequest};
 use crate::metadata::Metadata;
+use crate::request::{ClientRequest, NAMES_VERSION_MAX, RequestId, SharedPartitionKey};
+
+/// A request to the leader of all the partitions in it.
+pub type ConsumerRequest = ClientRequest<RequestBody>;
+
+#[derive(Clone, Debug)]
+pub enum RequestBody {
+    ListOffsets(list_offsets::Request),
+    Fetch(fetch::Request),
+}
 
 impl Consumer {
     /// Returns the requests that are ready to send, at most one ListOffsets and one Fetch per node.
-    pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<Order> {
-        let (busy, fetching) = self.under_way();
-        let may_fetch = self.held <= self.options.buffer_max.0; // invariant 3
-        let mut offsets: BTreeMap<NodeId, Draft<list_offsets::Topic>> = BTreeMap::new();
-        let mut records: BTreeMap<NodeId, Draft<fetch::Topic>> = BTreeMap::new();
+    pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<ConsumerRequest> {
+        let (busy, fetching) = self.busy();
+        let may_fetch = self.buffered <= self.options.buffer_max.0; // invariant 3
+        let mut offsets: BTreeMap<NodeId, RequestBuilder<list_offsets::Topic>> = BTreeMap::new();
+        let mut records: BTreeMap<NodeId, RequestBuilder<fetch::Topic>> = BTreeMap::new();
         let count = self.partitions.len();
-        let first = self.turn.checked_rem(count).unwrap_or(0);
-        self.turn = self.turn.wrapping_add(1);
+        let first = self.rotation.checked_rem(count).unwrap_or(0);
+        self.rotation = self.rotation.wrapping_add(1);
         let mut leaderless = Vec::new();
-        for (place, partition) in self.partitions.iter().cycle().skip(first).take(count) {
-            let idle = partition.paused_until <= now && !busy.contains(place); // invariant 2
-            if !idle || partition.place == Wanted::Nothing {
+        for (key, partition) in self.partitions.iter().cycle().skip(first).take(count) {
+            let idle = partition.paused_until <= now && !busy.contains(key); // invariant 2
+            if !idle || partition.state == FetchState::Failed {
                 continue;
             }
-            let Some(node) = metadata.leader(&place.0, place.1) else {
-                leaderless.push(place.clone());
+            let Some(node) = metadata.leader(&key.0, key.1) else {
+                leaderless.push(key.clone());
                 continue;
             };
-            match partition.place {
-                Wanted::Offset { timestamp } => {
-                    let draft = offsets.entry(node).or_default();
-                    draft.ask_offset(place, partition.assignment, timestamp);
+            match partition.state {
+                FetchState::ListOffset { timestamp } => {
+                    let builder = offsets.entry(node).or_default();
+                    builder.add_lookup(key, partition.assignment, timestamp);
                 }
-                Wanted::Records { from } if may_fetch && !fetching.contains(&node) => {
-                    let id = metadata.topics.get(&*place.0).map(|topic| topic.id);
+                FetchState::Fetch { from } if may_fetch && !fetching.contains(&node) => {
+                    let id = metadata.topics.get(&*key.0).map(|topic| topic.id);
                     let size = self.options.partition_size.0;
-                    let draft = records.entry(node).or_default();
-                    draft.ask_records(place, partition.assignment, id, (from, size));
+                    let builder = records.entry(node).or_default();
+                    builder.add_fetch(key, partition.assignment, id, (from, size));
                 }
-                Wanted::Records { .. } | Wanted::Nothing => {}
+                FetchState::Fetch { .. } | FetchState::Failed => {}
             }
         }
-        for place in leaderless {
-            self.pause(&place, now);
+        for key in leaderless {
+            self.pause(&key, now);
         }
-        let offsets = offsets.into_iter().map(|(node, draft)| {
-            let request = list_offsets::Request {
+        let offsets = offsets.into_iter().map(|(node, builder)| {
+            let body = list_offsets::Request {
                 replica_id: -1,
-                topics: draft.topics,
+                topics: builder.topics,
                 ..Default::default()
             };
-            (node, OrderRequest::Offsets(request), draft.places, i16::MAX)
+            (node, RequestBody::ListOffsets(body), builder.keys, i16::MAX)
         });
         let fetch_base = self.fetch_base();
-        let records = records.into_iter().map(|(node, draft)| {
-            let version_max = if draft.without_ids {
+        let records = records.into_iter().map(|(node, builder)| {
+            let version_max = if builder.lacks_topic_ids {
                 NAMES_VERSION_MAX
             } else {
                 i16::MAX
             };
-            let request = fetch::Request {
-                topics: draft.topics,
+            let body = fetch::Request {
+                topics: builder.topics,
                 ..fetch_base.clone()
             };
-            (
-                node,
-                OrderRequest::Records(request),
-                draft.places,
-                version_max,
-            )
+            (node, RequestBody::Fetch(body), builder.keys, version_max)
         });
         let all: Vec<_> = offsets.chain(records).collect();
-        all.into_iter().map(|order| self.order(order)).collect()
+        all.into_iter()
+            .map(|request| self.register(request))
+            .collect()
     }
 
     /// Returns the partitions that have a request in flight, and the nodes that have a fetch in
     /// flight.
-    fn under_way(&self) -> (BTreeSet<Place>, BTreeSet<NodeId>) {
-        let orders = self.orders.values();
-        let places = orders.clone().flat_map(|order| &order.places);
-        let fetches = orders.filter(|order| order.is_fetch);
+    fn busy(&self) -> (BTreeSet<SharedPartitionKey>, BTreeSet<NodeId>) {
+        let requests = self.in_flight.values();
+        let keys = requests.clone().flat_map(|request| &request.keys);
+        let fetches = requests.filter(|request| request.is_fetch);
         (
-            places.map(|(place, _)| place.clone()).collect(),
-            fetches.map(|order| order.node).collect(),
+            keys.map(|(key, _)| key.clone()).collect(),
+            fetches.map(|request| request.node).collect(),
         )
     }
 
-    fn order(
+    fn register(
         &mut self,
-        (node, request, places, version_max): (NodeId, OrderRequest, Vec<(Place, u64)>, i16),
-    ) -> Order {
-        let id = OrderId(self.order_next);
-        self.order_next += 1;
-        let is_fetch = matches!(request, OrderRequest::Records(_));
-        self.orders.insert(
+        (node, body, keys, version_max): (NodeId, RequestBody, Vec<(SharedPartitionKey, u64)>, i16),
+    ) -> ConsumerRequest {
+        let id = RequestId(self.request_next);
+        self.request_next += 1;
+        let is_fetch = matches!(body, RequestBody::Fetch(_));
+        self.in_flight.insert(
             id,
-            Ordered {
+            InFlightRequest {
                 node,
                 is_fetch,
-                places,
+                keys,
             },
         );
-        Order {
+        ConsumerRequest {
             id,
             node,
-            request,
+            body,
             version_max,
         }
     }
@@ -116,11 +122,78 @@ impl Consumer {
         let options = &self.options;
         fetch::Request {
             max_wait_ms: i32::try_from(options.wait_max.as_millis()).unwrap_or(i32::MAX),
-            min_bytes: i32::try_from(options.wait_bytes.0).unwrap_or(i32::MAX),
+            min_bytes: 1,
             max_bytes: i32::try_from(options.fetch_size.0).unwrap_or(i32::MAX),
             session_id: 0,
             session_epoch: -1,
             ..Default::default()
+        }
+    }
+}
+
+/// Collects the partitions of one request to one node.
+struct RequestBuilder<T> {
+    topics: Vec<T>,
+    keys: Vec<(SharedPartitionKey, u64)>,
+    lacks_topic_ids: bool,
+}
+
+impl<T> Default for RequestBuilder<T> {
+    fn default() -> Self {
+        Self {
+            topics: Vec::new(),
+            keys: Vec::new(),
+            lacks_topic_ids: false,
+        }
+    }
+}
+
+impl RequestBuilder<list_offsets::Topic> {
+    fn add_lookup(&mut self, key: &SharedPartitionKey, assignment: u64, timestamp: i64) {
+        let partition = list_offsets::Partition {
+            partition_index: key.1,
+            timestamp,
+            ..Default::default()
+        };
+        self.keys.push((key.clone(), assignment));
+        if let Some(topic) = self.topics.iter_mut().find(|topic| *topic.name == *key.0) {
+            topic.partitions.push(partition);
+        } else {
+            let name = key.0.to_string();
+            self.topics.push(list_offsets::Topic {
+                name,
+                partitions: vec![partition],
+            });
+        }
+    }
+}
+
+impl RequestBuilder<fetch::Topic> {
+    fn add_fetch(
+        &mut self,
+        key: &SharedPartitionKey,
+        assignment: u64,
+        id: Option<TopicId>,
+        (from, size): (i64, u64),
+    ) {
+        let partition = fetch::Partition {
+            partition: key.1,
+            fetch_offset: from,
+            partition_max_bytes: i32::try_from(size).unwrap_or(i32::MAX),
+            ..Default::default()
+        };
+        self.keys.push((key.clone(), assignment));
+        if let Some(topic) = self.topics.iter_mut().find(|topic| *topic.topic == *key.0) {
+            topic.partitions.push(partition);
+        } else {
+            let topic_id = id.unwrap_or(TopicId::ZERO);
+            self.lacks_topic_ids |= topic_id.is_zero();
+            let topic = key.0.to_string();
+            self.topics.push(fetch::Topic {
+                topic,
+                topic_id,
+                partitions: vec![partition],
+            });
         }
     }
 }

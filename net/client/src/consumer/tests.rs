@@ -12,6 +12,7 @@ use wire::messages::{fetch, list_offsets, metadata};
 use super::*;
 use crate::error::Error;
 use crate::metadata::Metadata;
+use crate::request::RequestId;
 
 const PARTITIONS: i32 = 3;
 const TOPIC_ID: TopicId = TopicId([1; 16]);
@@ -107,17 +108,17 @@ impl Log {
     }
 }
 
-struct Bed {
+struct Fixture {
     consumer: Consumer,
     cluster: Metadata,
     logs: BTreeMap<i32, Log>,
-    wire: Vec<Order>,
+    wire: Vec<ConsumerRequest>,
     now: u64,
     taken: BTreeMap<i32, Vec<i64>>,
     errors: Vec<Error>,
 }
 
-impl Bed {
+impl Fixture {
     fn new(options: ConsumerOptions) -> Self {
         Self {
             consumer: Consumer::new(options),
@@ -139,12 +140,12 @@ impl Bed {
     fn poll(&mut self) {
         self.wire
             .extend(self.consumer.poll(at(self.now), &self.cluster));
-        for order in &self.wire {
-            let fetches = self.wire.iter().filter(|other| other.node == order.node);
-            let records = |it: &&Order| matches!(it.request, OrderRequest::Records(_));
+        for request in &self.wire {
+            let fetches = self.wire.iter().filter(|other| other.node == request.node);
+            let records = |it: &&ConsumerRequest| matches!(it.body, RequestBody::Fetch(_));
             assert!(
                 fetches.filter(records).count() <= 1,
-                "one fetch under way for each node"
+                "at most one fetch is in flight per node"
             );
         }
     }
@@ -154,14 +155,14 @@ impl Bed {
         if self.wire.is_empty() {
             return;
         }
-        let order = self.wire.remove(which % self.wire.len());
-        match order.request {
-            OrderRequest::Offsets(request) => self.serve_offsets(order.id, &request),
-            OrderRequest::Records(request) => self.serve_records(order.id, &request),
+        let request = self.wire.remove(which % self.wire.len());
+        match request.body {
+            RequestBody::ListOffsets(body) => self.serve_offsets(request.id, &body),
+            RequestBody::Fetch(body) => self.serve_records(request.id, &body),
         }
     }
 
-    fn serve_offsets(&mut self, id: OrderId, request: &list_offsets::Request) {
+    fn serve_offsets(&mut self, id: RequestId, request: &list_offsets::Request) {
         let mut response = list_offsets::Response::default();
         for topic in &request.topics {
             let find = |partition: &list_offsets::Partition| {
@@ -183,10 +184,11 @@ impl Bed {
                 partitions: topic.partitions.iter().map(find).collect(),
             });
         }
-        self.consumer.offsets_answered(at(self.now), id, &response);
+        self.consumer
+            .handle_list_offsets(at(self.now), id, &response);
     }
 
-    fn serve_records(&mut self, id: OrderId, request: &fetch::Request) {
+    fn serve_records(&mut self, id: RequestId, request: &fetch::Request) {
         let mut response = fetch::Response::default();
         for topic in &request.topics {
             assert_eq!(topic.topic_id, TOPIC_ID);
@@ -199,7 +201,7 @@ impl Bed {
             });
         }
         self.consumer
-            .records_answered(at(self.now), id, response, &self.cluster);
+            .handle_fetch(at(self.now), id, response, &self.cluster);
     }
 
     fn take(&mut self, count: usize) {
@@ -221,7 +223,7 @@ impl Bed {
         for round in 0..10_000 {
             // Run a few rounds first, because the known high watermarks may be stale.
             if round > 10 && self.consumer.is_at_end() {
-                assert_eq!(self.consumer.held(), 0);
+                assert_eq!(self.consumer.buffered(), 0);
                 return;
             }
             self.now += 50;
@@ -229,7 +231,7 @@ impl Bed {
             self.serve(0);
             self.take(usize::MAX);
         }
-        panic!("the end is not reached");
+        panic!("the consumer did not reach the end");
     }
 
     fn expected(&self, partition: i32, from: i64) -> Vec<i64> {
@@ -261,7 +263,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #[test]
-    fn every_record_is_given_out_once_and_in_order(
+    fn every_record_is_returned_once_and_in_order(
         steps in steps(),
         starts in proptest::collection::vec(0_i64..6, 3),
     ) {
@@ -270,172 +272,188 @@ proptest! {
             buffer_max: ByteCount(600),
             ..Default::default()
         };
-        let mut bed = Bed::new(options);
+        let mut fixture = Fixture::new(options);
         for (partition, &from) in (0..).zip(&starts) {
-            bed.log(partition).append(6, 0, Compression::None);
-            bed.consumer.assign("t", partition, Start::At(Offset::new(from).unwrap()));
+            fixture.log(partition).append(6, 0, Compression::None);
+            fixture.consumer.assign("t", partition, Start::At(Offset::new(from).unwrap()));
         }
         for step in steps {
-            bed.now += 50;
+            fixture.now += 50;
             match step {
                 Step::Append(partition, count, gap) => {
-                    bed.log(partition).append(count, gap, Compression::Snappy);
+                    fixture.log(partition).append(count, gap, Compression::Snappy);
                 }
-                Step::Poll => bed.poll(),
-                Step::Serve(which) => bed.serve(which),
-                Step::Lose(which) if !bed.wire.is_empty() => {
-                    let order = bed.wire.remove(which % bed.wire.len());
-                    bed.consumer.failed(at(bed.now), order.id);
+                Step::Poll => fixture.poll(),
+                Step::Serve(which) => fixture.serve(which),
+                Step::Lose(which) if !fixture.wire.is_empty() => {
+                    let request = fixture.wire.remove(which % fixture.wire.len());
+                    fixture.consumer.handle_failure(at(fixture.now), request.id);
                 }
                 Step::Lose(_) => {}
-                Step::Take(count) => bed.take(count),
+                Step::Take(count) => fixture.take(count),
             }
             // The buffer can exceed its limit by the responses that were already in flight.
-            prop_assert!(bed.consumer.held() <= 600 + 3 * 600);
+            prop_assert!(fixture.consumer.buffered() <= 600 + 3 * 600);
         }
-        bed.run_to_end();
+        fixture.run_to_end();
         for (partition, &from) in (0..).zip(&starts) {
-            prop_assert_eq!(&bed.taken[&partition], &bed.expected(partition, from));
+            prop_assert_eq!(&fixture.taken[&partition], &fixture.expected(partition, from));
         }
-        prop_assert!(bed.errors.is_empty());
+        prop_assert!(fixture.errors.is_empty());
     }
 }
 
 #[test]
-fn starts_are_looked_up() {
-    let mut bed = Bed::new(ConsumerOptions::default());
+fn start_positions_are_resolved_with_list_offsets() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
     for partition in 0..PARTITIONS {
-        bed.log(partition).append(10, 0, Compression::None);
+        fixture.log(partition).append(10, 0, Compression::None);
     }
-    bed.log(0).start = 0;
-    bed.consumer.assign("t", 0, Start::Beginning);
-    bed.consumer.assign("t", 1, Start::End);
-    bed.consumer.assign("t", 2, Start::Since(TimestampMs(7)));
-    bed.run_to_end();
-    assert_eq!(bed.taken[&0], (0..10).collect::<Vec<_>>());
-    assert!(!bed.taken.contains_key(&1));
-    assert_eq!(bed.taken[&2], [7, 8, 9]);
-    assert_eq!(bed.consumer.high_watermark("t", 1), Some(10));
+    fixture.log(0).start = 0;
+    fixture.consumer.assign("t", 0, Start::Beginning);
+    fixture.consumer.assign("t", 1, Start::End);
+    fixture
+        .consumer
+        .assign("t", 2, Start::Since(TimestampMs(7)));
+    fixture.run_to_end();
+    assert_eq!(fixture.taken[&0], (0..10).collect::<Vec<_>>());
+    assert!(!fixture.taken.contains_key(&1));
+    assert_eq!(fixture.taken[&2], [7, 8, 9]);
+    assert_eq!(fixture.consumer.high_watermark("t", 1), Some(10));
 }
 
 #[test]
-fn a_time_that_no_record_has_yet_is_the_end() {
-    let mut bed = Bed::new(ConsumerOptions::default());
-    bed.log(0).append(10, 0, Compression::None);
-    bed.consumer.assign("t", 0, Start::Since(TimestampMs(1000)));
-    bed.run_to_end();
-    assert!(bed.taken.is_empty());
-    bed.log(0).append(1, 0, Compression::None);
-    bed.poll();
-    bed.serve(0);
-    bed.take(9);
-    assert_eq!(bed.taken[&0], [10]);
+fn a_timestamp_after_the_last_record_starts_at_the_end() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
+    fixture.log(0).append(10, 0, Compression::None);
+    fixture
+        .consumer
+        .assign("t", 0, Start::Since(TimestampMs(1000)));
+    fixture.run_to_end();
+    assert!(fixture.taken.is_empty());
+    fixture.log(0).append(1, 0, Compression::None);
+    fixture.poll();
+    fixture.serve(0);
+    fixture.take(9);
+    assert_eq!(fixture.taken[&0], [10]);
 }
 
 #[test]
-fn out_of_range_is_what_the_options_say() {
+fn an_out_of_range_offset_follows_the_reset_policy() {
     for (out_of_range, expected) in [
         (OutOfRange::Beginning, vec![4, 5, 6, 7]),
         (OutOfRange::End, Vec::new()),
         (OutOfRange::Fail, Vec::new()),
     ] {
-        let mut bed = Bed::new(ConsumerOptions {
+        let mut fixture = Fixture::new(ConsumerOptions {
             out_of_range,
             ..Default::default()
         });
-        bed.log(0).append(4, 0, Compression::None);
-        bed.log(0).append(4, 0, Compression::None);
-        bed.log(0).batches.remove(0);
-        bed.log(0).start = 4;
-        bed.consumer.assign("t", 0, Start::At(Offset::ZERO));
-        bed.run_to_end();
-        assert_eq!(bed.taken.remove(&0).unwrap_or_default(), expected);
+        fixture.log(0).append(4, 0, Compression::None);
+        fixture.log(0).append(4, 0, Compression::None);
+        fixture.log(0).batches.remove(0);
+        fixture.log(0).start = 4;
+        fixture.consumer.assign("t", 0, Start::At(Offset::ZERO));
+        fixture.run_to_end();
+        assert_eq!(fixture.taken.remove(&0).unwrap_or_default(), expected);
         let failed = out_of_range == OutOfRange::Fail;
-        assert_eq!(bed.errors.len(), usize::from(failed));
+        assert_eq!(fixture.errors.len(), usize::from(failed));
     }
 }
 
 #[test]
-fn answers_to_an_older_assignment_are_void() {
-    let mut bed = Bed::new(ConsumerOptions::default());
-    bed.log(0).append(10, 0, Compression::None);
-    bed.consumer.assign("t", 0, Start::At(Offset::ZERO));
-    bed.poll();
-    bed.serve(0);
-    bed.take(3);
-    bed.poll();
-    bed.consumer
+fn responses_for_an_earlier_assignment_are_ignored() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
+    fixture.log(0).append(10, 0, Compression::None);
+    fixture.consumer.assign("t", 0, Start::At(Offset::ZERO));
+    fixture.poll();
+    fixture.serve(0);
+    fixture.take(3);
+    fixture.poll();
+    fixture
+        .consumer
         .assign("t", 0, Start::At(Offset::new(8).unwrap()));
-    assert_eq!(bed.consumer.held(), 0);
-    bed.run_to_end();
-    assert_eq!(bed.taken[&0], [0, 1, 2, 8, 9]);
-    bed.consumer.unassign("t", 0);
-    bed.poll();
+    assert_eq!(fixture.consumer.buffered(), 0);
+    fixture.run_to_end();
+    assert_eq!(fixture.taken[&0], [0, 1, 2, 8, 9]);
+    fixture.consumer.unassign("t", 0);
+    fixture.poll();
     assert!(
-        bed.wire
+        fixture
+            .wire
             .iter()
-            .all(|order| matches!(order.request, OrderRequest::Records(_)))
+            .all(|request| matches!(request.body, RequestBody::Fetch(_)))
     );
-    assert!(bed.consumer.is_at_end());
+    assert!(fixture.consumer.is_at_end());
 }
 
 #[test]
-fn damage_ends_its_partition_and_no_other() {
-    let mut bed = Bed::new(ConsumerOptions::default());
+fn corruption_fails_only_the_affected_partition() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
     for partition in [0, 1] {
         for _ in 0..3 {
-            bed.log(partition).append(2, 0, Compression::None);
+            fixture.log(partition).append(2, 0, Compression::None);
         }
-        bed.consumer.assign("t", partition, Start::Beginning);
+        fixture.consumer.assign("t", partition, Start::Beginning);
     }
-    let (_, _, batch) = &mut bed.log(0).batches[1];
+    let (_, _, batch) = &mut fixture.log(0).batches[1];
     let mut bytes = batch.to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     *batch = bytes.into();
-    bed.run_to_end();
-    assert_eq!(bed.taken[&0], [0, 1]);
-    assert_eq!(bed.taken[&1], [0, 1, 2, 3, 4, 5]);
+    fixture.run_to_end();
+    assert_eq!(fixture.taken[&0], [0, 1]);
+    assert_eq!(fixture.taken[&1], [0, 1, 2, 3, 4, 5]);
     let [
         Error::Records {
             partition: 0,
             offset: 2,
             ..
         },
-    ] = &bed.errors[..]
+    ] = &fixture.errors[..]
     else {
-        panic!("one error: {:?}", bed.errors)
+        panic!("expected one error: {:?}", fixture.errors)
     };
 }
 
 #[test]
-fn an_answer_without_progress_is_an_error_and_no_loop() {
-    let mut bed = Bed::new(ConsumerOptions::default());
-    bed.log(0).append(4, 0, Compression::None);
-    bed.consumer
+fn a_response_without_progress_fails_instead_of_looping() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
+    fixture.log(0).append(4, 0, Compression::None);
+    fixture
+        .consumer
         .assign("t", 0, Start::At(Offset::new(4).unwrap()));
     // Simulate a broker that returns only records from before the fetch offset.
-    bed.log(0).batches[0].1 = 100;
-    bed.poll();
-    bed.serve(0);
-    bed.take(1);
-    assert!(matches!(bed.errors[..], [Error::Records { offset: 4, .. }]));
-    bed.poll();
-    assert!(bed.wire.is_empty(), "it is read no further");
+    fixture.log(0).batches[0].1 = 100;
+    fixture.poll();
+    fixture.serve(0);
+    fixture.take(1);
+    assert!(matches!(
+        fixture.errors[..],
+        [Error::Records { offset: 4, .. }]
+    ));
+    fixture.poll();
+    assert!(
+        fixture.wire.is_empty(),
+        "the partition is no longer fetched"
+    );
 }
 
 #[test]
-fn a_partition_without_leader_is_asked_about_and_tried_again() {
-    let mut bed = Bed::new(ConsumerOptions::default());
-    bed.log(0).append(1, 0, Compression::None);
-    bed.consumer.assign("t", 0, Start::Beginning);
-    let known = std::mem::take(&mut bed.cluster);
-    bed.poll();
-    assert!(bed.wire.is_empty());
-    assert!(bed.consumer.take_metadata_is_stale());
-    assert!(!bed.consumer.take_metadata_is_stale(), "asked once");
-    assert_eq!(bed.consumer.deadline(), Some(at(100)));
-    bed.cluster = known;
-    bed.now = 100;
-    bed.run_to_end();
-    assert_eq!(bed.taken[&0], [0]);
+fn a_leaderless_partition_triggers_a_refresh_and_a_retry() {
+    let mut fixture = Fixture::new(ConsumerOptions::default());
+    fixture.log(0).append(1, 0, Compression::None);
+    fixture.consumer.assign("t", 0, Start::Beginning);
+    let known = std::mem::take(&mut fixture.cluster);
+    fixture.poll();
+    assert!(fixture.wire.is_empty());
+    assert!(fixture.consumer.take_metadata_is_stale());
+    assert!(
+        !fixture.consumer.take_metadata_is_stale(),
+        "the flag is cleared"
+    );
+    assert_eq!(fixture.consumer.deadline(), Some(at(100)));
+    fixture.cluster = known;
+    fixture.now = 100;
+    fixture.run_to_end();
+    assert_eq!(fixture.taken[&0], [0]);
 }

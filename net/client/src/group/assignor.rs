@@ -15,32 +15,35 @@ pub(super) fn assign(
     members: &BTreeMap<String, Vec<String>>,
     metadata: &Metadata,
 ) -> BTreeMap<String, Assignment> {
-    let mut readers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut subscribers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, topics) in members {
         for topic in topics {
-            readers.entry(topic).or_default().push(member);
+            subscribers.entry(topic).or_default().push(member);
         }
     }
     let none = |member: &String| (member.clone(), Assignment::default());
-    let mut parts: BTreeMap<String, Assignment> = members.keys().map(none).collect();
-    for (topic, readers) in readers {
+    let mut assignments: BTreeMap<String, Assignment> = members.keys().map(none).collect();
+    for (topic, subscribers) in subscribers {
         let Some(known) = metadata.topics.get(topic) else {
             continue;
         };
         let mut left: Vec<i32> = known.partitions.iter().map(|it| it.index).collect();
-        for (place, member) in readers.iter().enumerate() {
+        for (index, member) in subscribers.iter().enumerate() {
             // Rounding up gives the larger ranges to the first members.
-            let behind = left.split_off(left.len().div_ceil(readers.len() - place));
-            let partitions = std::mem::replace(&mut left, behind);
-            if let Some(part) = parts.get_mut(*member).filter(|_| !partitions.is_empty()) {
-                part.assigned_partitions.push(TopicPartitions {
+            let rest = left.split_off(left.len().div_ceil(subscribers.len() - index));
+            let partitions = std::mem::replace(&mut left, rest);
+            if let Some(assignment) = assignments
+                .get_mut(*member)
+                .filter(|_| !partitions.is_empty())
+            {
+                assignment.assigned_partitions.push(TopicPartitions {
                     topic: topic.to_owned(),
                     partitions,
                 });
             }
         }
     }
-    parts
+    assignments
 }
 
 #[cfg(test)]
@@ -62,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_of_every_topic_has_one_reader() {
+    fn every_partition_is_assigned_to_one_member() {
         let mut metadata = Metadata::default();
         metadata.update(metadata::Response {
             topics: vec![topic("t", 7), topic("u", 2)],
@@ -75,13 +78,13 @@ mod tests {
             ("c".to_owned(), topics(&["t", "u"])),
             ("d".to_owned(), topics(&[])),
         ]);
-        let parts = assign(&members, &metadata);
+        let assignments = assign(&members, &metadata);
         let of = |member: &str| {
-            let part = &parts[member].assigned_partitions;
-            let part = part
+            let assignment = &assignments[member].assigned_partitions;
+            let assignment = assignment
                 .iter()
                 .map(|it| (it.topic.as_str(), it.partitions.clone()));
-            part.collect::<Vec<_>>()
+            assignment.collect::<Vec<_>>()
         };
         assert_eq!(of("a"), [("t", vec![0, 1, 2]), ("u", vec![0])]);
         assert_eq!(of("b"), [("t", vec![3, 4]), ("u", vec![1])]);

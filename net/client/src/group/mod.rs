@@ -19,14 +19,10 @@
 //!    request is issued until the caller has taken that event, so the caller can commit first.
 //! 3. Offsets are committed only in the generation in which their records were consumed.
 
-mod answers;
 mod assignor;
 mod machine;
-mod options;
-mod order;
+mod responses;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{GroupEvent, Member};
-pub use options::MemberOptions;
-pub use order::{Order, OrderId, OrderRequest};
+pub use machine::{GroupEvent, GroupRequest, Member, MemberOptions, RequestBody};

@@ -13,18 +13,18 @@ use wire::messages::{
 use wire::{Call, Message};
 
 use super::*;
-use crate::admin::{Committed, Place};
-use crate::connection::Answer;
+use crate::admin::{Committed, PartitionKey};
+use crate::connection::ClientResponse;
 use crate::metadata::Metadata;
 
 /// A member with its metadata and a manual clock.
-struct Play {
+struct Fixture {
     member: Member,
     metadata: Metadata,
     now: Monotonic,
 }
 
-fn play(instance_id: Option<&str>) -> Play {
+fn fixture(instance_id: Option<&str>) -> Fixture {
     let mut metadata = Metadata::default();
     let partition = |partition_index| metadata::Partition {
         partition_index,
@@ -42,18 +42,18 @@ fn play(instance_id: Option<&str>) -> Play {
         instance_id: instance_id.map(str::to_owned),
         ..MemberOptions::new("g", &["t"])
     };
-    Play {
+    Fixture {
         member: Member::new(options),
         metadata,
         now: Monotonic::ZERO,
     }
 }
 
-fn place(partition: i32) -> Place {
+fn key(partition: i32) -> PartitionKey {
     ("t".to_owned(), partition)
 }
 
-fn part(partitions: &[i32]) -> Bytes {
+fn encoded_assignment(partitions: &[i32]) -> Bytes {
     let assignment = Assignment {
         assigned_partitions: vec![TopicPartitions {
             topic: "t".into(),
@@ -92,12 +92,12 @@ fn joined(member_id: &str, leader: &str, error_code: i16) -> join_group::Respons
 
 fn synced(partitions: &[i32]) -> sync_group::Response {
     sync_group::Response {
-        assignment: part(partitions),
+        assignment: encoded_assignment(partitions),
         ..Default::default()
     }
 }
 
-fn beaten(error_code: i16) -> heartbeat::Response {
+fn heartbeat_response(error_code: i16) -> heartbeat::Response {
     heartbeat::Response {
         error_code,
         ..Default::default()
@@ -118,28 +118,30 @@ fn committed(error_code: i16) -> offset_commit::Response {
     }
 }
 
-impl Play {
-    fn poll(&mut self) -> Option<Order> {
+impl Fixture {
+    fn poll(&mut self) -> Option<GroupRequest> {
         self.member.poll(self.now, &self.metadata)
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance(&mut self, seconds: u64) {
         self.now = self.now.after(Duration::from_secs(seconds));
     }
 
     /// Polls the next request and completes it with `response`.
-    fn answer<C: Call>(&mut self, response: &C::Response) -> OrderRequest {
-        self.pass(1); // Longer than any backoff.
-        let order = self.poll().unwrap();
-        let version = order.version_max.min(C::KEY.api().served.max);
-        let answer = Answer {
+    fn respond<C: Call>(&mut self, response: &C::Response) -> RequestBody {
+        self.advance(1); // Longer than any backoff.
+        let request = self.poll().unwrap();
+        let version = request.version_max.min(C::KEY.api().served.max);
+        let reply = ClientResponse {
             correlation_id: 0,
             key: C::KEY,
             version,
             body: response.encode(version).unwrap().into_bytes(),
         };
-        self.member.answered(self.now, order.id, &answer).unwrap();
-        order.request
+        self.member
+            .handle_response(self.now, request.id, &reply)
+            .unwrap();
+        request.body
     }
 
     fn find(&mut self) {
@@ -147,14 +149,14 @@ impl Play {
             node_id: 3,
             ..Default::default()
         };
-        self.answer::<find_coordinator::Request>(&found);
+        self.respond::<find_coordinator::Request>(&found);
     }
 
     /// Joins as a follower and is assigned partition 0, whose committed offset is 5.
     fn read(&mut self) {
-        self.answer::<join_group::Request>(&joined("a", "b", 0));
-        self.answer::<sync_group::Request>(&synced(&[0]));
-        let told = offset_fetch::Response {
+        self.respond::<join_group::Request>(&joined("a", "b", 0));
+        self.respond::<sync_group::Request>(&synced(&[0]));
+        let fetched = offset_fetch::Response {
             topics: vec![offset_fetch::TopicResult {
                 name: "t".into(),
                 partitions: vec![offset_fetch::PartitionResult {
@@ -164,105 +166,110 @@ impl Play {
             }],
             ..Default::default()
         };
-        self.answer::<offset_fetch::Request>(&told);
-        let Some(GroupEvent::Assigned(places)) = self.member.next_event() else {
-            panic!("a part is assigned")
+        self.respond::<offset_fetch::Request>(&fetched);
+        let Some(GroupEvent::Assigned(partitions)) = self.member.next_event() else {
+            panic!("expected an assignment")
         };
         let five = Committed::at(Offset::new(5).unwrap());
-        assert_eq!(places, [(place(0), Some(five))]);
+        assert_eq!(partitions, [(key(0), Some(five))]);
     }
 
     fn heartbeat(&mut self, error_code: i16) {
-        self.pass(3);
-        self.answer::<heartbeat::Request>(&beaten(error_code));
+        self.advance(3);
+        self.respond::<heartbeat::Request>(&heartbeat_response(error_code));
     }
 
     fn commit(&mut self) {
         let offset = Committed::at(Offset::new(9).unwrap());
-        self.member.commit(BTreeMap::from([(place(0), offset)]));
+        self.member.commit(BTreeMap::from([(key(0), offset)]));
     }
 }
 
 #[test]
-fn a_follower_joins_reads_and_beats() {
-    let mut play = play(None);
-    play.find();
+fn a_follower_joins_syncs_and_sends_heartbeats() {
+    let mut fixture = fixture(None);
+    fixture.find();
     // The first response is `MEMBER_ID_REQUIRED` and provides the ID to join with.
-    play.answer::<join_group::Request>(&joined("a", "", 79));
-    let request = play.answer::<join_group::Request>(&joined("a", "b", 0));
-    let OrderRequest::Join(request) = request else {
+    fixture.respond::<join_group::Request>(&joined("a", "", 79));
+    let request = fixture.respond::<join_group::Request>(&joined("a", "b", 0));
+    let RequestBody::JoinGroup(request) = request else {
         panic!("{request:?}")
     };
     assert_eq!(request.member_id, "a");
-    let request = play.answer::<sync_group::Request>(&synced(&[]));
-    let OrderRequest::Sync(request) = request else {
+    let request = fixture.respond::<sync_group::Request>(&synced(&[]));
+    let RequestBody::SyncGroup(request) = request else {
         panic!("{request:?}")
     };
     assert_eq!((request.generation_id, request.assignments.len()), (7, 0));
     // With an empty assignment, OffsetFetch is skipped and the next request is a heartbeat.
-    assert!(play.member.has_part());
-    assert!(play.poll().is_none());
-    play.heartbeat(0);
-    assert!(play.poll().is_none());
-    play.pass(3);
-    assert_eq!(play.poll().unwrap().node, Some(NodeId(3)));
+    assert!(fixture.member.has_assignment());
+    assert!(fixture.poll().is_none());
+    fixture.heartbeat(0);
+    assert!(fixture.poll().is_none());
+    fixture.advance(3);
+    assert_eq!(fixture.poll().unwrap().node, Some(NodeId(3)));
 }
 
 #[test]
-fn a_leader_shares_out_what_the_metadata_tells() {
-    let mut play = play(None);
-    play.find();
-    play.answer::<join_group::Request>(&joined("b", "b", 0));
-    assert_eq!(play.member.topics_wanted(), ["t"]);
-    let request = play.answer::<sync_group::Request>(&synced(&[1]));
-    let OrderRequest::Sync(request) = request else {
+fn the_leader_assigns_the_partitions_in_the_metadata() {
+    let mut fixture = fixture(None);
+    fixture.find();
+    fixture.respond::<join_group::Request>(&joined("b", "b", 0));
+    assert_eq!(fixture.member.topics_to_assign(), ["t"]);
+    let request = fixture.respond::<sync_group::Request>(&synced(&[1]));
+    let RequestBody::SyncGroup(request) = request else {
         panic!("{request:?}")
     };
-    let parts = request.assignments.iter();
-    let parts: Vec<_> = parts
-        .map(|it| (it.member_id.as_str(), crate::admin::places(&it.assignment)))
+    let assignments = request.assignments.iter();
+    let assignments: Vec<_> = assignments
+        .map(|it| {
+            (
+                it.member_id.as_str(),
+                crate::admin::assigned_partitions(&it.assignment),
+            )
+        })
         .collect();
-    assert_eq!(parts, [("a", vec![place(0)]), ("b", vec![place(1)])]);
+    assert_eq!(assignments, [("a", vec![key(0)]), ("b", vec![key(1)])]);
 }
 
 #[test]
-fn what_is_revoked_is_committed_before_the_member_joins_again() {
-    let mut play = play(None);
-    play.find();
-    play.read();
-    assert!(play.member.has_part());
-    play.heartbeat(27);
-    assert!(!play.member.has_part());
-    play.pass(1);
-    assert!(play.poll().is_none(), "the event is not taken yet");
-    let event = play.member.next_event();
-    assert!(matches!(event, Some(GroupEvent::Revoked(places)) if places == [place(0)]));
-    play.commit();
-    let request = play.answer::<offset_commit::Request>(&committed(0));
-    let OrderRequest::Commit(request) = request else {
+fn revoked_partitions_are_committed_before_rejoining() {
+    let mut fixture = fixture(None);
+    fixture.find();
+    fixture.read();
+    assert!(fixture.member.has_assignment());
+    fixture.heartbeat(27);
+    assert!(!fixture.member.has_assignment());
+    fixture.advance(1);
+    assert!(fixture.poll().is_none(), "the event is not taken yet");
+    let event = fixture.member.next_event();
+    assert!(matches!(event, Some(GroupEvent::Revoked(partitions)) if partitions == [key(0)]));
+    fixture.commit();
+    let request = fixture.respond::<offset_commit::Request>(&committed(0));
+    let RequestBody::OffsetCommit(request) = request else {
         panic!("{request:?}")
     };
     assert_eq!(request.generation_id_or_member_epoch, 7);
     assert!(matches!(
-        play.member.next_event(),
+        fixture.member.next_event(),
         Some(GroupEvent::Committed(_))
     ));
-    play.read();
+    fixture.read();
 }
 
 #[test]
-fn what_is_lost_cannot_be_committed() {
+fn lost_partitions_cannot_be_committed() {
     for (error_code, id) in [(22, "a"), (25, "")] {
-        let mut play = play(None);
-        play.find();
-        play.read();
-        play.heartbeat(error_code);
-        let event = play.member.next_event();
-        assert!(matches!(event, Some(GroupEvent::Lost(places)) if places == [place(0)]));
-        play.commit();
-        assert!(!play.member.is_committing());
-        let request = play.answer::<join_group::Request>(&joined("c", "b", 0));
-        let OrderRequest::Join(request) = request else {
+        let mut fixture = fixture(None);
+        fixture.find();
+        fixture.read();
+        fixture.heartbeat(error_code);
+        let event = fixture.member.next_event();
+        assert!(matches!(event, Some(GroupEvent::Lost(partitions)) if partitions == [key(0)]));
+        fixture.commit();
+        assert!(!fixture.member.is_committing());
+        let request = fixture.respond::<join_group::Request>(&joined("c", "b", 0));
+        let RequestBody::JoinGroup(request) = request else {
             panic!("{request:?}")
         };
         assert_eq!(request.member_id, id);
@@ -271,71 +278,74 @@ fn what_is_lost_cannot_be_committed() {
 
 #[test]
 fn a_commit_that_comes_too_late_is_not_sent_in_the_next_generation() {
-    let mut play = play(None);
-    play.find();
-    play.read();
-    play.heartbeat(27);
-    play.member.next_event();
-    play.pass(1);
-    let order = play.poll().unwrap();
-    assert!(matches!(order.request, OrderRequest::Join(_)));
-    play.commit();
+    let mut fixture = fixture(None);
+    fixture.find();
+    fixture.read();
+    fixture.heartbeat(27);
+    fixture.member.next_event();
+    fixture.advance(1);
+    let request = fixture.poll().unwrap();
+    assert!(matches!(request.body, RequestBody::JoinGroup(_)));
+    fixture.commit();
     let body = joined("a", "b", 0).encode(9).unwrap().into_bytes();
-    let answer = Answer {
+    let response = ClientResponse {
         correlation_id: 0,
         key: join_group::Request::KEY,
         version: 9,
         body,
     };
-    play.member.answered(play.now, order.id, &answer).unwrap();
-    assert!(!play.member.is_committing());
+    fixture
+        .member
+        .handle_response(fixture.now, request.id, &response)
+        .unwrap();
+    assert!(!fixture.member.is_committing());
 }
 
 #[test]
-fn a_coordinator_that_moved_or_broke_is_looked_for_anew() {
-    let mut play = play(None);
-    play.find();
-    play.read();
-    play.heartbeat(16);
-    play.find();
-    play.pass(3);
-    let order = play.poll().unwrap();
-    play.member.failed(play.now, order.id);
-    assert!(play.poll().is_none(), "it pauses first");
-    play.find();
-    play.heartbeat(0);
-    assert_eq!(play.member.places(), [place(0)]);
+fn the_coordinator_is_rediscovered_after_it_moves_or_fails() {
+    let mut fixture = fixture(None);
+    fixture.find();
+    fixture.read();
+    fixture.heartbeat(16);
+    fixture.find();
+    fixture.advance(3);
+    let request = fixture.poll().unwrap();
+    fixture.member.handle_failure(fixture.now, request.id);
+    assert!(fixture.poll().is_none(), "the member backs off first");
+    fixture.find();
+    fixture.heartbeat(0);
+    assert_eq!(fixture.member.assignment(), [key(0)]);
 }
 
 #[test]
-fn a_dynamic_member_says_that_it_leaves_and_a_static_one_does_not() {
+fn only_a_dynamic_member_sends_leave_group() {
     for instance_id in [None, Some("i")] {
-        let mut play = play(instance_id);
-        play.find();
-        play.read();
-        play.member.leave();
+        let mut fixture = fixture(instance_id);
+        fixture.find();
+        fixture.read();
+        fixture.member.leave();
         assert!(matches!(
-            play.member.next_event(),
+            fixture.member.next_event(),
             Some(GroupEvent::Revoked(_))
         ));
-        play.commit();
-        play.answer::<offset_commit::Request>(&committed(0));
-        play.member.next_event();
+        fixture.commit();
+        fixture.respond::<offset_commit::Request>(&committed(0));
+        fixture.member.next_event();
         if instance_id.is_none() {
-            play.answer::<leave_group::Request>(&leave_group::Response::default());
+            fixture.respond::<leave_group::Request>(&leave_group::Response::default());
         }
-        assert!(play.poll().is_none());
-        assert!(play.member.is_out());
+        assert!(fixture.poll().is_none());
+        assert!(fixture.member.has_left());
     }
 }
 
 #[test]
-fn a_refusal_for_good_ends_the_member() {
-    let mut play = play(None);
-    play.find();
-    play.answer::<join_group::Request>(&joined("", "", 24));
-    let event = play.member.next_event();
+fn a_fatal_error_stops_the_member() {
+    let mut fixture = fixture(None);
+    fixture.find();
+    fixture.respond::<join_group::Request>(&joined("", "", 24));
+    let event = fixture.member.next_event();
     assert!(matches!(event, Some(GroupEvent::Failed(refusal)) if refusal.code == 24));
-    play.pass(60);
-    assert!(play.poll().is_none());
+    fixture.advance(60);
+    assert!(fixture.poll().is_none());
 }

@@ -1,5 +1,7 @@
 //! A producer batch, and the outcome that is reported for its records.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use record::{BATCH_HEADER_SIZE, BatchBuilder, BuildError, Compression, NewRecord};
 use types::{ByteCount, Monotonic};
@@ -10,6 +12,26 @@ use crate::error::BrokerError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordNumber(pub u64);
 
+/// The final result for the records of one batch.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// The records were appended at consecutive offsets.
+    Delivered {
+        topic: Arc<str>,
+        partition: i32,
+        /// The offset of the first record, if the broker reported it.
+        base_offset: Option<i64>,
+        records: Vec<RecordNumber>,
+    },
+    /// The records were not appended, or it is unknown whether they were.
+    Failed {
+        topic: Arc<str>,
+        partition: i32,
+        refusal: BrokerError,
+        records: Vec<RecordNumber>,
+    },
+}
+
 /// Records for one partition that are sent together.
 #[derive(Debug)]
 pub(super) struct Batch {
@@ -18,7 +40,7 @@ pub(super) struct Batch {
     /// The time at which the first record was pushed.
     pub(super) since: Monotonic,
     /// The encoded batch, which is kept so that retries send identical bytes.
-    pub(super) written: Option<Bytes>,
+    pub(super) encoded: Option<Bytes>,
     /// Whether an earlier attempt may have appended the batch.
     pub(super) ambiguous: bool,
     /// The error from the most recent attempt.
@@ -31,7 +53,7 @@ impl Batch {
             builder: BatchBuilder::new(compression),
             numbers: Vec::new(),
             since: now,
-            written: None,
+            encoded: None,
             ambiguous: false,
             refusal: None,
         }
@@ -60,8 +82,8 @@ impl Batch {
 
     /// Returns the encoded size, or the uncompressed size if the batch is not encoded yet.
     pub(super) fn sent_size(&self) -> ByteCount {
-        match &self.written {
-            Some(written) => ByteCount::of(written),
+        match &self.encoded {
+            Some(encoded) => ByteCount::of(encoded),
             None => self.uncompressed_size(),
         }
     }

@@ -2,22 +2,91 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use record::{BuildError, NewRecord};
+use record::{BuildError, Compression, NewRecord};
 use types::limits::PRODUCER_BATCHES_MAX;
-use types::{Monotonic, NodeId, ProducerEpoch, ProducerId};
+use types::{ByteCount, Monotonic, NodeId, ProducerEpoch, ProducerId, TopicId};
 use wire::messages::produce;
 
-use super::batch::{Batch, RecordNumber};
-use super::options::{Acks, Idempotence, ProducerOptions};
-use super::order::{Draft, NAMES_VERSION_MAX, Order, OrderId, Place};
-use super::outcome::Outcome;
+use super::batch::{Batch, Outcome, RecordNumber};
 use super::queue::Queue;
 use crate::metadata::Metadata;
 use crate::partitioner::Partitioner;
+use crate::request::{ClientRequest, NAMES_VERSION_MAX, RequestId, SharedPartitionKey};
 
 /// The estimated buffer space that a record needs in addition to its key, value and headers.
 const RECORD_OVERHEAD: u64 = 32;
+
+/// The size limit of the batches in one request. The first batch may exceed it.
+const REQUEST_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// A request to the leader of all the partitions in it. With `acks=0` there is no response, and the
+/// caller does not report a result.
+pub type ProducerRequest = ClientRequest<produce::Request>;
+
+/// The acknowledgement that the producer waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// The broker sends no response, so records can be lost silently.
+    None,
+    /// The broker responds once the leader has the records.
+    Leader,
+    /// The broker responds once all in-sync replicas have the records.
+    All,
+}
+
+impl Acks {
+    /// Returns the value of the `acks` field on the wire.
+    fn wire(self) -> i16 {
+        match self {
+            Self::None => 0,
+            Self::Leader => 1,
+            Self::All => -1,
+        }
+    }
+}
+
+/// Whether brokers deduplicate retried batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Idempotence {
+    /// A retried record may appear in the log twice.
+    Off,
+    /// Brokers deduplicate by producer ID and sequence number. Requires [`Acks::All`].
+    On,
+}
+
+#[derive(Clone, Debug)]
+pub struct ProducerOptions {
+    pub acks: Acks,
+    pub idempotence: Idempotence,
+    pub compression: Compression,
+    /// The uncompressed size at which a batch is sent. A larger record gets a batch of its own.
+    pub batch_size: ByteCount,
+    /// A batch is sent once its first record has waited this long.
+    pub linger: Duration,
+    /// The limit on the uncompressed size of all buffered records.
+    pub buffer_max: ByteCount,
+    /// The time that the broker may wait for replication.
+    pub request_timeout: Duration,
+    /// The delay before a partition is retried after a retriable error.
+    pub retry_backoff: Duration,
+}
+
+impl Default for ProducerOptions {
+    fn default() -> Self {
+        Self {
+            acks: Acks::All,
+            idempotence: Idempotence::On,
+            compression: Compression::None,
+            batch_size: ByteCount::kib(64),
+            linger: Duration::from_millis(5),
+            buffer_max: ByteCount::mib(32),
+            request_timeout: Duration::from_secs(30),
+            retry_backoff: Duration::from_millis(100),
+        }
+    }
+}
 
 /// The reason that a record was not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -37,51 +106,51 @@ pub enum PushError {
 #[derive(Debug)]
 pub struct Producer {
     pub(super) options: ProducerOptions,
-    pub(super) identity: Identity,
-    pub(super) queues: BTreeMap<Place, Queue>,
+    pub(super) producer_id: ProducerIdState,
+    pub(super) queues: BTreeMap<SharedPartitionKey, Queue>,
     partitioners: BTreeMap<Arc<str>, Partitioner>,
     seed: u32,
-    pub(super) orders: BTreeMap<OrderId, Vec<(Place, RecordNumber)>>,
+    pub(super) in_flight: BTreeMap<RequestId, Vec<(SharedPartitionKey, RecordNumber)>>,
     pub(super) outcomes: VecDeque<Outcome>,
     record_next: u64,
-    order_next: u64,
-    pub(super) held: u64,
+    request_next: u64,
+    pub(super) buffered: u64,
     flushing: bool,
     pub(super) metadata_is_stale: bool,
 }
 
 /// The state of the producer ID that idempotence requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Identity {
+pub(super) enum ProducerIdState {
     NotNeeded,
     Missing,
     Known(ProducerId, ProducerEpoch),
     /// A sequence has a gap. The ID is replaced once no requests are in flight.
-    Spent,
+    Stale,
 }
 
 impl Producer {
     /// Creates a producer. `seed` spreads the unkeyed records of different producers across
     /// partitions. Enabling idempotence forces [`Acks::All`].
     pub fn new(mut options: ProducerOptions, seed: u32) -> Self {
-        let identity = match options.idempotence {
-            Idempotence::Off => Identity::NotNeeded,
+        let producer_id = match options.idempotence {
+            Idempotence::Off => ProducerIdState::NotNeeded,
             Idempotence::On => {
                 options.acks = Acks::All;
-                Identity::Missing
+                ProducerIdState::Missing
             }
         };
         Self {
             options,
-            identity,
+            producer_id,
             queues: BTreeMap::new(),
             partitioners: BTreeMap::new(),
             seed,
-            orders: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             outcomes: VecDeque::new(),
             record_next: 0,
-            order_next: 0,
-            held: 0,
+            request_next: 0,
+            buffered: 0,
             flushing: false,
             metadata_is_stale: false,
         }
@@ -97,11 +166,11 @@ impl Producer {
         record: &NewRecord<'_>,
     ) -> Result<RecordNumber, PushError> {
         let size = size_of_record(record);
-        if self.held > 0 && self.held + size > self.options.buffer_max.0 {
+        if self.buffered > 0 && self.buffered + size > self.options.buffer_max.0 {
             return Err(PushError::BufferFull); // invariant 3
         }
-        let place = self.place(metadata, topic, partition, record.key)?;
-        let queue = self.queues.entry(place).or_default();
+        let partition_key = self.choose_partition(metadata, topic, partition, record.key)?;
+        let queue = self.queues.entry(partition_key).or_default();
         let batch_size = self.options.batch_size.0;
         let full = |open: &Batch| open.uncompressed_size().0 + size > batch_size;
         if queue.open.as_ref().is_some_and(full) {
@@ -124,18 +193,18 @@ impl Producer {
             queue.open.take_if(|open| open.numbers.is_empty());
             return Err(error.into());
         }
-        self.held += open.body_size() - before;
+        self.buffered += open.body_size() - before;
         self.record_next += 1;
         Ok(number)
     }
 
-    fn place(
+    fn choose_partition(
         &mut self,
         metadata: &Metadata,
         topic: &str,
         partition: Option<i32>,
         key: Option<&[u8]>,
-    ) -> Result<Place, PushError> {
+    ) -> Result<SharedPartitionKey, PushError> {
         let unknown = || PushError::UnknownPartition {
             topic: topic.to_owned(),
         };
@@ -155,7 +224,7 @@ impl Producer {
                 let chosen = partitioner.partition(key, count);
                 let chosen = match key {
                     Some(_) => chosen,
-                    None => led_from(metadata, topic, chosen, count),
+                    None => next_with_leader(metadata, topic, chosen, count),
                 };
                 i32::try_from(chosen).map_err(|_| unknown())?
             }
@@ -175,26 +244,26 @@ impl Producer {
     }
 
     /// Returns the uncompressed size of the buffered records, in bytes.
-    pub fn held(&self) -> u64 {
-        self.held
+    pub fn buffered(&self) -> u64 {
+        self.buffered
     }
 
     /// Returns whether the caller must obtain a producer ID with InitProducerId before anything can
     /// be sent.
-    pub fn needs_identity(&self) -> bool {
-        match self.identity {
-            Identity::Missing => true,
-            Identity::Spent => self.orders.is_empty(),
-            Identity::NotNeeded | Identity::Known(..) => false,
+    pub fn needs_producer_id(&self) -> bool {
+        match self.producer_id {
+            ProducerIdState::Missing => true,
+            ProducerIdState::Stale => self.in_flight.is_empty(),
+            ProducerIdState::NotNeeded | ProducerIdState::Known(..) => false,
         }
     }
 
     /// Sets the producer ID and epoch from an InitProducerId response.
-    pub fn set_identity(&mut self, id: ProducerId, epoch: ProducerEpoch) {
-        if self.identity == Identity::Spent {
+    pub fn set_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+        if self.producer_id == ProducerIdState::Stale {
             self.restart_sequences();
         }
-        self.identity = Identity::Known(id, epoch);
+        self.producer_id = ProducerIdState::Known(id, epoch);
     }
 
     /// Returns whether the metadata needs a refresh, and clears the flag.
@@ -215,100 +284,98 @@ impl Producer {
 
     /// Returns the requests that are ready to send. Each call yields at most one request per node
     /// and one batch per partition, so call it until the result is empty.
-    pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<Order> {
+    pub fn poll(&mut self, now: Monotonic, metadata: &Metadata) -> Vec<ProducerRequest> {
         self.expire(now);
         self.close_lingered(now);
         if self.flushing && self.is_empty() {
             self.flushing = false;
         }
-        let identity = match self.identity {
-            Identity::NotNeeded => None,
-            Identity::Known(id, epoch) => Some((id, epoch)),
-            Identity::Missing | Identity::Spent => return Vec::new(),
+        let producer_id = match self.producer_id {
+            ProducerIdState::NotNeeded => None,
+            ProducerIdState::Known(id, epoch) => Some((id, epoch)),
+            ProducerIdState::Missing | ProducerIdState::Stale => return Vec::new(),
         };
-        let under_way_max = self.under_way_max();
-        let mut drafts: BTreeMap<NodeId, Draft> = BTreeMap::new();
-        let mut places = Vec::new();
-        for (place, queue) in &mut self.queues {
-            if !queue.may_send(now, under_way_max) {
+        let in_flight_max = self.in_flight_max();
+        let mut builders: BTreeMap<NodeId, RequestBuilder> = BTreeMap::new();
+        let mut failures = Vec::new();
+        for (partition_key, queue) in &mut self.queues {
+            if !queue.may_send(now, in_flight_max) {
                 continue;
             }
-            let Some(node) = metadata.leader(&place.0, place.1) else {
-                queue.paused_until = now.after(self.options.retry_pause);
+            let Some(node) = metadata.leader(&partition_key.0, partition_key.1) else {
+                queue.paused_until = now.after(self.options.retry_backoff);
                 self.metadata_is_stale = true;
                 continue;
             };
-            let draft = drafts.entry(node).or_default();
-            match queue.write_front(identity) {
-                Ok(Some(batch)) if draft.takes(batch, self.options.request_size.0) => {
-                    draft.add(place.clone(), batch, metadata);
+            let builder = builders.entry(node).or_default();
+            match queue.encode_front(producer_id) {
+                Ok(Some(batch)) if builder.fits(batch) => {
+                    builder.add(partition_key.clone(), batch, metadata);
                     queue.sent();
                 }
                 Ok(_) => {}
-                Err(error) => places.push((place.clone(), error)),
+                Err(error) => failures.push((partition_key.clone(), error)),
             }
         }
-        for (place, error) in places {
-            self.fail_front(&place, &error);
+        for (partition_key, error) in failures {
+            self.fail_front(&partition_key, &error);
         }
-        drafts
+        builders
             .into_iter()
-            .filter_map(|(node, draft)| self.order(node, draft))
+            .filter_map(|(node, builder)| self.register(node, builder))
             .collect()
     }
 
-    fn order(&mut self, node: NodeId, draft: Draft) -> Option<Order> {
-        if draft.batches.is_empty() {
+    fn register(&mut self, node: NodeId, builder: RequestBuilder) -> Option<ProducerRequest> {
+        if builder.batches.is_empty() {
             return None;
         }
-        let id = OrderId(self.order_next);
-        self.order_next += 1;
+        let id = RequestId(self.request_next);
+        self.request_next += 1;
         let timeout_ms = self.options.request_timeout.as_millis();
-        let request = produce::Request {
+        let body = produce::Request {
             transactional_id: None,
             acks: self.options.acks.wire(),
             timeout_ms: i32::try_from(timeout_ms).unwrap_or(i32::MAX),
-            topic_data: draft.topics,
+            topic_data: builder.topics,
         };
-        let is_answered = self.options.acks != Acks::None;
-        if is_answered {
-            self.orders.insert(id, draft.batches);
-        } else {
-            for (place, first) in draft.batches {
-                self.delivered(&place, first, None);
+        if self.options.acks == Acks::None {
+            for (partition_key, first) in builder.batches {
+                self.delivered(&partition_key, first, None);
             }
+        } else {
+            self.in_flight.insert(id, builder.batches);
         }
-        let version_max = if draft.without_ids {
+        let version_max = if builder.lacks_topic_ids {
             NAMES_VERSION_MAX
         } else {
             i16::MAX
         };
-        Some(Order {
+        Some(ProducerRequest {
             id,
             node,
-            request,
+            body,
             version_max,
-            is_answered,
         })
     }
 
     /// Returns the time at which [`Self::poll`] should be called if no other event occurs first.
     pub fn deadline(&self) -> Option<Monotonic> {
         let linger = self.options.linger;
-        let under_way_max = match self.identity {
-            Identity::NotNeeded | Identity::Known(..) => self.under_way_max(),
-            Identity::Missing | Identity::Spent => 0,
+        let in_flight_max = match self.producer_id {
+            ProducerIdState::NotNeeded | ProducerIdState::Known(..) => self.in_flight_max(),
+            ProducerIdState::Missing | ProducerIdState::Stale => 0,
         };
         let times = self.queues.values().flat_map(|queue| {
             let lingered = queue.open.as_ref().map(|open| open.since.after(linger));
-            let retried = queue.has_room(under_way_max).then_some(queue.paused_until);
+            let retried = queue.has_room(in_flight_max).then_some(queue.paused_until);
             lingered.into_iter().chain(retried)
         });
         times.min()
     }
 
     /// Returns the maximum number of batches in flight per partition (invariant 1).
-    fn under_way_max(&self) -> usize {
+    fn in_flight_max(&self) -> usize {
         match self.options.idempotence {
             Idempotence::On => PRODUCER_BATCHES_MAX,
             Idempotence::Off => 1,
@@ -327,10 +394,10 @@ impl Producer {
 
 /// Returns the first partition with a leader, searching from `first` and wrapping around, or
 /// `first` if there is none. This keeps unkeyed records away from offline partitions.
-fn led_from(metadata: &Metadata, topic: &str, first: u32, count: u32) -> u32 {
-    let is_led = |index| metadata.leader(topic, index).is_some();
+fn next_with_leader(metadata: &Metadata, topic: &str, first: u32, count: u32) -> u32 {
+    let has_leader = |index| metadata.leader(topic, index).is_some();
     let mut next = (first..count).chain(0..first);
-    next.find(|&it| i32::try_from(it).is_ok_and(is_led))
+    next.find(|&it| i32::try_from(it).is_ok_and(has_leader))
         .unwrap_or(first)
 }
 
@@ -344,4 +411,44 @@ fn size_of_record(record: &NewRecord<'_>) -> u64 {
     u64::try_from(bytes)
         .unwrap_or(u64::MAX)
         .saturating_add(RECORD_OVERHEAD)
+}
+
+/// Collects the batches of one request to one node.
+#[derive(Default)]
+struct RequestBuilder {
+    topics: Vec<produce::TopicData>,
+    batches: Vec<(SharedPartitionKey, RecordNumber)>,
+    size: u64,
+    lacks_topic_ids: bool,
+}
+
+impl RequestBuilder {
+    fn fits(&self, batch: &Batch) -> bool {
+        self.batches.is_empty() || self.size + batch.sent_size().0 <= REQUEST_SIZE_MAX.0
+    }
+
+    fn add(&mut self, partition_key: SharedPartitionKey, batch: &Batch, metadata: &Metadata) {
+        let (Some(&first), Some(encoded)) = (batch.numbers.first(), &batch.encoded) else {
+            return;
+        };
+        self.size += batch.sent_size().0;
+        let partition = produce::PartitionData {
+            index: partition_key.1,
+            records: Some(encoded.clone()),
+        };
+        let same_topic = |topic: &&mut produce::TopicData| *topic.name == *partition_key.0;
+        if let Some(topic) = self.topics.last_mut().filter(same_topic) {
+            topic.partition_data.push(partition);
+        } else {
+            let topic_id = metadata.topics.get(&*partition_key.0).map(|topic| topic.id);
+            let topic_id = topic_id.unwrap_or(TopicId::ZERO);
+            self.lacks_topic_ids |= topic_id.is_zero();
+            self.topics.push(produce::TopicData {
+                name: partition_key.0.to_string(),
+                topic_id,
+                partition_data: vec![partition],
+            });
+        }
+        self.batches.push((partition_key, first));
+    }
 }

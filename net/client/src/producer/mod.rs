@@ -14,23 +14,17 @@
 //!
 //! Invariants:
 //! 1. The records of a partition are appended in the order they were pushed. Without idempotence,
-//!    one batch per partition is in flight at a time. With it, up to five sequenced batches are,
+//!    one batch per partition is in flight at a time. With it, up to five batches are in flight,
 //!    and none is retried until all of them have completed.
 //! 2. Every record gets exactly one outcome, unless the producer is dropped first.
 //! 3. The buffered records take at most `buffer_max` bytes, uncompressed.
 
-mod answers;
 mod batch;
 mod machine;
-mod options;
-mod order;
-mod outcome;
 mod queue;
+mod responses;
 #[cfg(test)]
 mod tests;
 
-pub use batch::RecordNumber;
-pub use machine::{Producer, PushError};
-pub use options::{Acks, Idempotence, ProducerOptions};
-pub use order::{Order, OrderId};
-pub use outcome::Outcome;
+pub use batch::{Outcome, RecordNumber};
+pub use machine::{Acks, Idempotence, Producer, ProducerOptions, ProducerRequest, PushError};

@@ -20,8 +20,8 @@ use super::batch::{Batch, RecordNumber};
 pub(super) struct Queue {
     pub(super) open: Option<Batch>,
     pub(super) ready: VecDeque<Batch>,
-    pub(super) under_way: VecDeque<Batch>,
-    returned: Vec<Batch>,
+    pub(super) in_flight: VecDeque<Batch>,
+    retries: Vec<Batch>,
     /// The end of the current retry backoff.
     pub(super) paused_until: Monotonic,
     sequence_next: Sequence,
@@ -32,8 +32,8 @@ impl Default for Queue {
         Self {
             open: None,
             ready: VecDeque::new(),
-            under_way: VecDeque::new(),
-            returned: Vec::new(),
+            in_flight: VecDeque::new(),
+            retries: Vec::new(),
             paused_until: Monotonic::ZERO,
             sequence_next: Sequence::ZERO,
         }
@@ -47,24 +47,24 @@ impl Queue {
     }
 
     /// Returns whether the oldest ready batch can be sent now.
-    pub(super) fn may_send(&self, now: Monotonic, under_way_max: usize) -> bool {
-        self.has_room(under_way_max) && self.paused_until <= now
+    pub(super) fn may_send(&self, now: Monotonic, in_flight_max: usize) -> bool {
+        self.has_room(in_flight_max) && self.paused_until <= now
     }
 
     /// Returns whether a batch could be sent, ignoring any retry backoff.
-    pub(super) fn has_room(&self, under_way_max: usize) -> bool {
-        !self.ready.is_empty() && self.returned.is_empty() && self.under_way.len() < under_way_max
+    pub(super) fn has_room(&self, in_flight_max: usize) -> bool {
+        !self.ready.is_empty() && self.retries.is_empty() && self.in_flight.len() < in_flight_max
     }
 
     /// Returns the oldest ready batch, after encoding it if necessary.
-    pub(super) fn write_front(
+    pub(super) fn encode_front(
         &mut self,
         identity: Option<(ProducerId, ProducerEpoch)>,
     ) -> Result<Option<&Batch>, BuildError> {
         let Some(batch) = self.ready.front_mut() else {
             return Ok(None);
         };
-        if batch.written.is_none() {
+        if batch.encoded.is_none() {
             let mut builder = batch.builder.clone();
             if let Some((id, epoch)) = identity {
                 builder = builder.with_producer(Identity {
@@ -75,48 +75,48 @@ impl Queue {
             }
             let bytes = builder.build()?;
             self.sequence_next = self.sequence_next.after(builder.record_count());
-            batch.written = Some(bytes);
+            batch.encoded = Some(bytes);
         }
         Ok(Some(batch))
     }
 
     /// Marks the oldest ready batch as in flight.
     pub(super) fn sent(&mut self) {
-        self.under_way.extend(self.ready.pop_front());
+        self.in_flight.extend(self.ready.pop_front());
     }
 
     /// Removes the in-flight batch that starts with `first`. Also returns whether an older batch is
     /// in flight or any batch is waiting for a retry.
     pub(super) fn take(&mut self, first: RecordNumber) -> Option<(Batch, bool)> {
         let starts = |batch: &Batch| batch.numbers.first() == Some(&first);
-        let index = self.under_way.iter().position(starts)?;
-        let batch = self.under_way.remove(index)?;
-        Some((batch, index > 0 || !self.returned.is_empty()))
+        let index = self.in_flight.iter().position(starts)?;
+        let batch = self.in_flight.remove(index)?;
+        Some((batch, index > 0 || !self.retries.is_empty()))
     }
 
     /// Holds a batch for a retry no earlier than `paused_until`.
-    pub(super) fn give_back(&mut self, batch: Batch, paused_until: Monotonic) {
-        self.returned.push(batch);
+    pub(super) fn push_retry(&mut self, batch: Batch, paused_until: Monotonic) {
+        self.retries.push(batch);
         self.paused_until = self.paused_until.max(paused_until);
     }
 
     /// Removes the batches that are waiting for a retry and are older than `first`, oldest first.
-    pub(super) fn take_returned_before(&mut self, first: RecordNumber) -> Vec<Batch> {
+    pub(super) fn take_retries_before(&mut self, first: RecordNumber) -> Vec<Batch> {
         let is_older = |batch: &mut Batch| batch.numbers.first() < Some(&first);
-        let mut older: Vec<_> = self.returned.extract_if(.., is_older).collect();
+        let mut older: Vec<_> = self.retries.extract_if(.., is_older).collect();
         older.sort_by_key(|batch| batch.numbers.first().copied());
         older
     }
 
     /// Moves the batches that are waiting for a retry to the front of `ready`, once nothing is in
     /// flight.
-    pub(super) fn settle(&mut self) {
-        if !self.under_way.is_empty() {
+    pub(super) fn requeue_retries(&mut self) {
+        if !self.in_flight.is_empty() {
             return;
         }
-        self.returned
+        self.retries
             .sort_by_key(|batch| batch.numbers.first().copied());
-        for batch in self.returned.drain(..).rev() {
+        for batch in self.retries.drain(..).rev() {
             self.ready.push_front(batch);
         }
     }
@@ -124,13 +124,16 @@ impl Queue {
     /// Resets the sequence for a new producer ID, and removes the batches that may have been
     /// appended under the old one. Panics if a batch is in flight.
     pub(super) fn restart(&mut self) -> Vec<Batch> {
-        assert!(self.under_way.is_empty(), "a sequence restarts at rest");
-        self.settle();
+        assert!(
+            self.in_flight.is_empty(),
+            "cannot reset the sequence with batches in flight"
+        );
+        self.requeue_retries();
         self.sequence_next = Sequence::ZERO;
         let (ambiguous, mut certain): (Vec<_>, Vec<_>) =
             self.ready.drain(..).partition(|batch| batch.ambiguous);
         for batch in &mut certain {
-            batch.written = None;
+            batch.encoded = None;
         }
         self.ready.extend(certain);
         ambiguous
@@ -151,7 +154,7 @@ impl Queue {
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_none()
             && self.ready.is_empty()
-            && self.under_way.is_empty()
-            && self.returned.is_empty()
+            && self.in_flight.is_empty()
+            && self.retries.is_empty()
     }
 }

@@ -50,7 +50,7 @@ struct Log {
     producer: Option<ProducerId>,
     sequence_next: i32,
     /// The base sequence and base offset of the most recent batches.
-    remembered: VecDeque<(i32, i64)>,
+    recent_batches: VecDeque<(i32, i64)>,
 }
 
 impl Log {
@@ -67,17 +67,18 @@ impl Log {
                     ..Self::default()
                 };
             }
-            if let Some((_, offset)) = self.remembered.iter().find(|known| known.0 == sequence) {
+            if let Some((_, offset)) = self.recent_batches.iter().find(|known| known.0 == sequence)
+            {
                 return Ok(*offset);
             }
             if sequence != self.sequence_next {
                 return Err(ErrorCode::OutOfOrderSequenceNumber);
             }
             self.sequence_next += header.record_count();
-            self.remembered
+            self.recent_batches
                 .push_back((sequence, i64::try_from(self.values.len()).unwrap()));
-            while self.remembered.len() > 5 {
-                self.remembered.pop_front();
+            while self.recent_batches.len() > 5 {
+                self.recent_batches.pop_front();
             }
         }
         let offset = i64::try_from(self.values.len()).unwrap();
@@ -93,7 +94,7 @@ impl Log {
 
 /// The way the model broker treats the oldest request in flight.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum Handling {
     Served,
     /// Every partition returns this error and appends nothing.
     Refused(ErrorCode),
@@ -103,18 +104,18 @@ enum Fate {
     },
 }
 
-struct Bed {
+struct Fixture {
     producer: Producer,
     cluster: Metadata,
     logs: BTreeMap<i32, Log>,
-    wire: VecDeque<Order>,
+    wire: VecDeque<ProducerRequest>,
     now: u64,
     pushed: BTreeMap<i32, Vec<u64>>,
     outcomes: Vec<Outcome>,
-    identities: i64,
+    producer_ids: i64,
 }
 
-impl Bed {
+impl Fixture {
     fn new(options: ProducerOptions) -> Self {
         Self {
             producer: Producer::new(options, 0),
@@ -124,7 +125,7 @@ impl Bed {
             now: 0,
             pushed: BTreeMap::new(),
             outcomes: Vec::new(),
-            identities: 0,
+            producer_ids: 0,
         }
     }
 
@@ -137,44 +138,47 @@ impl Bed {
             value: Some(&value.to_be_bytes()),
             headers: &[],
         };
-        let place = ("t", Some(partition));
+        let target = ("t", Some(partition));
         let taken = self
             .producer
-            .push(at(self.now), &self.cluster, place, &record)
+            .push(at(self.now), &self.cluster, target, &record)
             .unwrap();
         assert_eq!(taken, RecordNumber(value));
         self.pushed.entry(partition).or_default().push(value);
     }
 
     fn poll(&mut self) {
-        if self.producer.needs_identity() {
+        if self.producer.needs_producer_id() {
             self.producer
-                .set_identity(ProducerId(self.identities), ProducerEpoch(0));
-            self.identities += 1;
+                .set_producer_id(ProducerId(self.producer_ids), ProducerEpoch(0));
+            self.producer_ids += 1;
         }
         loop {
-            let orders = self.producer.poll(at(self.now), &self.cluster);
-            if orders.is_empty() {
+            let requests = self.producer.poll(at(self.now), &self.cluster);
+            if requests.is_empty() {
                 break;
             }
-            self.wire.extend(orders);
+            self.wire.extend(requests);
         }
         self.outcomes
             .extend(std::iter::from_fn(|| self.producer.next_outcome()));
     }
 
-    fn serve(&mut self, fate: Fate) {
-        let Some(order) = self.wire.pop_front() else {
+    fn serve(&mut self, handling: Handling) {
+        let Some(request) = self.wire.pop_front() else {
             return;
         };
-        let serves = matches!(fate, Fate::Served | Fate::Lost { appended: true });
+        let serves = matches!(
+            handling,
+            Handling::Served | Handling::Lost { appended: true }
+        );
         let mut response = produce::Response::default();
-        for topic in &order.request.topic_data {
+        for topic in &request.body.topic_data {
             let mut partitions = Vec::new();
             for data in &topic.partition_data {
                 let log = self.logs.entry(data.index).or_default();
-                let appended = match fate {
-                    Fate::Refused(code) => Err(code),
+                let appended = match handling {
+                    Handling::Refused(code) => Err(code),
                     _ if serves => log.append(data.records.as_ref().unwrap()),
                     _ => Err(ErrorCode::Network),
                 };
@@ -191,21 +195,21 @@ impl Bed {
                 ..Default::default()
             });
         }
-        if let Fate::Lost { .. } = fate {
+        if let Handling::Lost { .. } = handling {
             // Later requests on the same connection fail too.
-            self.producer.failed(at(self.now), order.id);
+            self.producer.handle_failure(at(self.now), request.id);
             let (lost, kept) = self
                 .wire
                 .drain(..)
-                .partition(|other| other.node == order.node);
+                .partition(|other| other.node == request.node);
             self.wire = kept;
-            let lost: VecDeque<Order> = lost;
-            for order in lost {
-                self.producer.failed(at(self.now), order.id);
+            let lost: VecDeque<ProducerRequest> = lost;
+            for request in lost {
+                self.producer.handle_failure(at(self.now), request.id);
             }
         } else {
             self.producer
-                .answered(at(self.now), order.id, &response, &self.cluster);
+                .handle_response(at(self.now), request.id, &response, &self.cluster);
         }
         self.poll();
     }
@@ -217,12 +221,12 @@ impl Bed {
                 break;
             }
             self.poll();
-            self.serve(Fate::Served);
+            self.serve(Handling::Served);
             self.now += 10;
         }
         self.poll();
-        assert!(self.producer.is_empty(), "everything ends");
-        assert_eq!(self.producer.held(), 0);
+        assert!(self.producer.is_empty(), "every record has an outcome");
+        assert_eq!(self.producer.buffered(), 0);
     }
 
     /// Checks that delivered records are at their reported offsets, and returns the numbers of all
@@ -240,8 +244,8 @@ impl Bed {
                     for (index, number) in records.iter().enumerate() {
                         seen.push(number.0);
                         let Some(offset) = base_offset else { continue };
-                        let place = usize::try_from(*offset).unwrap() + index;
-                        assert_eq!(self.logs[partition].values[place], number.0);
+                        let position = usize::try_from(*offset).unwrap() + index;
+                        assert_eq!(self.logs[partition].values[position], number.0);
                     }
                 }
                 Outcome::Failed { records, .. } => seen.extend(records.iter().map(|it| it.0)),
@@ -266,58 +270,58 @@ fn small_batches(idempotence: Idempotence) -> ProducerOptions {
 enum Step {
     Push(i32),
     Poll,
-    Serve(Fate),
+    Serve(Handling),
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let fate = prop_oneof![
-        6 => Just(Fate::Served),
-        2 => Just(Fate::Refused(ErrorCode::NotLeaderOrFollower)),
-        1 => Just(Fate::Lost { appended: true }),
-        1 => Just(Fate::Lost { appended: false }),
+    let handling = prop_oneof![
+        6 => Just(Handling::Served),
+        2 => Just(Handling::Refused(ErrorCode::NotLeaderOrFollower)),
+        1 => Just(Handling::Lost { appended: true }),
+        1 => Just(Handling::Lost { appended: false }),
     ];
     let step = prop_oneof![
         4 => (0..PARTITIONS).prop_map(Step::Push),
         2 => Just(Step::Poll),
-        3 => fate.prop_map(Step::Serve),
+        3 => handling.prop_map(Step::Serve),
     ];
     proptest::collection::vec(step, 0..120)
 }
 
-fn run(bed: &mut Bed, steps: Vec<Step>) {
+fn run(fixture: &mut Fixture, steps: Vec<Step>) {
     for step in steps {
-        bed.now += 30;
+        fixture.now += 30;
         match step {
-            Step::Push(partition) => bed.push(partition),
-            Step::Poll => bed.poll(),
-            Step::Serve(fate) => bed.serve(fate),
+            Step::Push(partition) => fixture.push(partition),
+            Step::Poll => fixture.poll(),
+            Step::Serve(handling) => fixture.serve(handling),
         }
     }
-    bed.finish();
+    fixture.finish();
 }
 
 proptest! {
     #[test]
-    fn idempotent_records_stand_in_the_log_once_and_in_order(steps in steps()) {
-        let mut bed = Bed::new(small_batches(Idempotence::On));
-        run(&mut bed, steps);
-        let count = bed.check_outcomes().len();
-        prop_assert_eq!(count, bed.pushed.values().map(Vec::len).sum::<usize>());
-        for (partition, pushed) in &bed.pushed {
-            prop_assert_eq!(&bed.logs[partition].values, pushed);
+    fn idempotent_records_are_appended_once_and_in_order(steps in steps()) {
+        let mut fixture = Fixture::new(small_batches(Idempotence::On));
+        run(&mut fixture, steps);
+        let count = fixture.check_outcomes().len();
+        prop_assert_eq!(count, fixture.pushed.values().map(Vec::len).sum::<usize>());
+        for (partition, pushed) in &fixture.pushed {
+            prop_assert_eq!(&fixture.logs[partition].values, pushed);
         }
         let delivered = |it: &Outcome| matches!(it, Outcome::Delivered { .. });
-        prop_assert!(bed.outcomes.iter().all(delivered), "{:?}", bed.outcomes);
+        prop_assert!(fixture.outcomes.iter().all(delivered), "{:?}", fixture.outcomes);
     }
 
     #[test]
-    fn plain_records_stand_in_the_log_in_order_at_least_once(steps in steps()) {
-        let mut bed = Bed::new(small_batches(Idempotence::Off));
-        run(&mut bed, steps);
-        bed.check_outcomes();
-        for (partition, pushed) in &bed.pushed {
+    fn non_idempotent_records_are_appended_at_least_once_and_in_order(steps in steps()) {
+        let mut fixture = Fixture::new(small_batches(Idempotence::Off));
+        run(&mut fixture, steps);
+        fixture.check_outcomes();
+        for (partition, pushed) in &fixture.pushed {
             // A batch may be duplicated, but the last copies must be in the original order.
-            let mut values = bed.logs[partition].values.clone();
+            let mut values = fixture.logs[partition].values.clone();
             values.reverse();
             let mut last_time = Vec::new();
             for value in values {
@@ -332,17 +336,20 @@ proptest! {
 }
 
 #[test]
-fn a_refusal_for_good_breaks_the_sequence_and_not_what_follows() {
-    let mut bed = Bed::new(small_batches(Idempotence::On));
+fn a_fatal_error_resets_the_sequence_and_later_batches_succeed() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::On));
     for _ in 0..24 {
-        bed.push(0);
+        fixture.push(0);
     }
-    bed.poll();
-    assert_eq!(bed.wire.len(), 5, "as many as a broker remembers");
-    bed.serve(Fate::Refused(ErrorCode::MessageTooLarge));
-    bed.finish();
-    assert_eq!(bed.identities, 2, "a new producer id starts a new sequence");
-    let failed: Vec<_> = bed
+    fixture.poll();
+    assert_eq!(fixture.wire.len(), 5, "five batches are in flight");
+    fixture.serve(Handling::Refused(ErrorCode::MessageTooLarge));
+    fixture.finish();
+    assert_eq!(
+        fixture.producer_ids, 2,
+        "a new producer id starts a new sequence"
+    );
+    let failed: Vec<_> = fixture
         .outcomes
         .iter()
         .filter_map(|outcome| match outcome {
@@ -353,29 +360,29 @@ fn a_refusal_for_good_breaks_the_sequence_and_not_what_follows() {
         })
         .collect();
     let [(lost, Some(ErrorCode::MessageTooLarge))] = failed[..] else {
-        panic!("one batch fails: {failed:?}")
+        panic!("expected one failed batch: {failed:?}")
     };
-    assert_eq!(bed.logs[&0].values, bed.pushed[&0][lost..]);
-    assert_eq!(bed.check_outcomes().len(), 24);
+    assert_eq!(fixture.logs[&0].values, fixture.pushed[&0][lost..]);
+    assert_eq!(fixture.check_outcomes().len(), 24);
 }
 
 #[test]
-fn records_that_cannot_be_delivered_fail_in_the_end() {
-    let mut bed = Bed::new(small_batches(Idempotence::On));
-    bed.push(1);
-    bed.poll();
+fn records_fail_after_the_delivery_timeout() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::On));
+    fixture.push(1);
+    fixture.poll();
     for _ in 0..20 {
-        bed.now += 10_000;
-        bed.serve(Fate::Refused(ErrorCode::NotLeaderOrFollower));
-        bed.poll();
+        fixture.now += 10_000;
+        fixture.serve(Handling::Refused(ErrorCode::NotLeaderOrFollower));
+        fixture.poll();
     }
-    let [Outcome::Failed { refusal, .. }] = &bed.outcomes[..] else {
-        panic!("it failed: {:?}", bed.outcomes)
+    let [Outcome::Failed { refusal, .. }] = &fixture.outcomes[..] else {
+        panic!("expected a failure: {:?}", fixture.outcomes)
     };
     assert_eq!(refusal.known(), Some(ErrorCode::NotLeaderOrFollower));
-    bed.push(1);
-    bed.finish();
-    assert_eq!(bed.logs[&1].values, [1]);
+    fixture.push(1);
+    fixture.finish();
+    assert_eq!(fixture.logs[&1].values, [1]);
 }
 
 #[test]
@@ -386,40 +393,39 @@ fn a_batch_lingers_until_it_is_full_or_old() {
         batch_size: ByteCount(200),
         ..Default::default()
     };
-    let mut bed = Bed::new(options);
-    bed.push(0);
-    assert!(bed.producer.poll(at(4), &bed.cluster).is_empty());
-    assert_eq!(bed.producer.deadline(), Some(at(5)));
-    assert_eq!(bed.producer.poll(at(5), &bed.cluster).len(), 1);
+    let mut fixture = Fixture::new(options);
+    fixture.push(0);
+    assert!(fixture.producer.poll(at(4), &fixture.cluster).is_empty());
+    assert_eq!(fixture.producer.deadline(), Some(at(5)));
+    assert_eq!(fixture.producer.poll(at(5), &fixture.cluster).len(), 1);
     assert_eq!(
-        bed.producer.deadline(),
+        fixture.producer.deadline(),
         None,
-        "nothing to do before the answer"
+        "nothing to do before the response"
     );
     for _ in 0..10 {
-        bed.push(1);
+        fixture.push(1);
     }
     assert_eq!(
-        bed.producer.poll(at(4), &bed.cluster).len(),
+        fixture.producer.poll(at(4), &fixture.cluster).len(),
         1,
-        "the first is full"
+        "the first batch is full"
     );
 }
 
 #[test]
-fn records_without_answers_are_delivered_when_sent() {
+fn with_acks_0_records_are_delivered_when_sent() {
     let options = ProducerOptions {
         acks: Acks::None,
         ..small_batches(Idempotence::Off)
     };
-    let mut bed = Bed::new(options);
-    bed.push(2);
-    bed.poll();
-    let order = bed.wire.pop_front().unwrap();
-    assert!(!order.is_answered);
-    assert_eq!(order.request.acks, 0);
+    let mut fixture = Fixture::new(options);
+    fixture.push(2);
+    fixture.poll();
+    let request = fixture.wire.pop_front().unwrap();
+    assert_eq!(request.body.acks, 0);
     assert!(matches!(
-        bed.outcomes[..],
+        fixture.outcomes[..],
         [Outcome::Delivered {
             base_offset: None,
             ..
@@ -428,37 +434,41 @@ fn records_without_answers_are_delivered_when_sent() {
 }
 
 #[test]
-fn a_full_buffer_takes_no_more_until_something_is_delivered() {
+fn a_full_buffer_rejects_records_until_a_batch_is_delivered() {
     let options = ProducerOptions {
         buffer_max: ByteCount(200),
         ..small_batches(Idempotence::Off)
     };
-    let mut bed = Bed::new(options);
+    let mut fixture = Fixture::new(options);
     let record = NewRecord {
         timestamp: TimestampMs(1),
         key: None,
         value: Some(&[0; 150]),
         headers: &[],
     };
-    let place = ("t", Some(0));
+    let target = ("t", Some(0));
     let cluster = cluster();
-    bed.producer.push(at(0), &cluster, place, &record).unwrap();
-    let full = bed.producer.push(at(0), &cluster, place, &record);
+    fixture
+        .producer
+        .push(at(0), &cluster, target, &record)
+        .unwrap();
+    let full = fixture.producer.push(at(0), &cluster, target, &record);
     assert!(matches!(full, Err(PushError::BufferFull)));
-    bed.poll();
-    let order = bed.wire.pop_front().unwrap();
-    bed.producer
-        .answered(at(0), order.id, &produce::Response::default(), &cluster);
+    fixture.poll();
+    let request = fixture.wire.pop_front().unwrap();
+    fixture
+        .producer
+        .handle_response(at(0), request.id, &produce::Response::default(), &cluster);
     assert!(
-        !bed.producer.is_empty(),
-        "an answer that does not tell is no answer"
+        !fixture.producer.is_empty(),
+        "a partition missing from the response is retried"
     );
 }
 
 #[test]
 fn without_a_key_a_record_goes_to_a_partition_that_has_a_leader() {
-    let mut bed = Bed::new(small_batches(Idempotence::Off));
-    let topic = bed.cluster.topics.get_mut("t").unwrap();
+    let mut fixture = Fixture::new(small_batches(Idempotence::Off));
+    let topic = fixture.cluster.topics.get_mut("t").unwrap();
     topic.partitions[0].leader = None;
     topic.partitions[1].leader = None;
     let mut record = NewRecord {
@@ -467,50 +477,55 @@ fn without_a_key_a_record_goes_to_a_partition_that_has_a_leader() {
         value: Some(&[0; 150]),
         headers: &[],
     };
-    let place = ("t", None);
+    let target = ("t", None);
     for _ in 0..6 {
-        bed.producer
-            .push(at(0), &bed.cluster, place, &record)
+        fixture
+            .producer
+            .push(at(0), &fixture.cluster, target, &record)
             .unwrap();
     }
-    let used = |bed: &Bed| -> Vec<i32> { bed.producer.queues.keys().map(|it| it.1).collect() };
-    assert_eq!(used(&bed), [2]);
+    let used =
+        |fixture: &Fixture| -> Vec<i32> { fixture.producer.queues.keys().map(|it| it.1).collect() };
+    assert_eq!(used(&fixture), [2]);
     // A keyed record waits for its own partition, and murmur2("21") % 3 is 0.
     record.key = Some(b"21");
-    bed.producer
-        .push(at(0), &bed.cluster, place, &record)
+    fixture
+        .producer
+        .push(at(0), &fixture.cluster, target, &record)
         .unwrap();
-    assert_eq!(used(&bed), [0, 2]);
+    assert_eq!(used(&fixture), [0, 2]);
 }
 
 #[test]
-fn a_partition_that_is_not_known_must_be_asked_for_first() {
-    let mut bed = Bed::new(small_batches(Idempotence::Off));
+fn pushing_to_an_unknown_partition_fails() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::Off));
     let record = NewRecord {
         timestamp: TimestampMs(1),
         key: None,
         value: None,
         headers: &[],
     };
-    for place in [("u", None), ("t", Some(PARTITIONS)), ("t", Some(-1))] {
-        let pushed = bed.producer.push(at(0), &bed.cluster, place, &record);
+    for target in [("u", None), ("t", Some(PARTITIONS)), ("t", Some(-1))] {
+        let pushed = fixture
+            .producer
+            .push(at(0), &fixture.cluster, target, &record);
         assert!(
             matches!(pushed, Err(PushError::UnknownPartition { .. })),
-            "{place:?}"
+            "{target:?}"
         );
     }
-    assert!(bed.producer.is_empty());
+    assert!(fixture.producer.is_empty());
 }
 
 #[test]
-fn requests_name_topics_by_id_only_if_there_is_one() {
-    let mut bed = Bed::new(small_batches(Idempotence::Off));
-    bed.push(0);
-    bed.poll();
-    assert_eq!(bed.wire.pop_front().unwrap().version_max, i16::MAX);
-    let mut bed = Bed::new(small_batches(Idempotence::Off));
-    bed.cluster.topics.get_mut("t").unwrap().id = TopicId::ZERO;
-    bed.push(0);
-    bed.poll();
-    assert_eq!(bed.wire.pop_front().unwrap().version_max, 12);
+fn requests_use_topic_ids_only_when_they_are_known() {
+    let mut fixture = Fixture::new(small_batches(Idempotence::Off));
+    fixture.push(0);
+    fixture.poll();
+    assert_eq!(fixture.wire.pop_front().unwrap().version_max, i16::MAX);
+    let mut fixture = Fixture::new(small_batches(Idempotence::Off));
+    fixture.cluster.topics.get_mut("t").unwrap().id = TopicId::ZERO;
+    fixture.push(0);
+    fixture.poll();
+    assert_eq!(fixture.wire.pop_front().unwrap().version_max, 12);
 }

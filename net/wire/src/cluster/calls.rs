@@ -5,16 +5,16 @@
 
 use bytes::Bytes;
 use types::TopicId;
+use types::limits::REQUEST_DECODED_SIZE_MAX;
 
-use super::codec::{decode, write};
-use crate::primitive::Writer;
+use crate::primitive::{Layout, Reader, Writer};
 use crate::schema::{Structure, message};
 use crate::{Malformed, Unencodable};
 
 /// The error for an empty frame, or for a status that no release sends.
 const NO_KIND: Malformed = Malformed {
     at_bytes: 0,
-    want: "the kind of a request or the status of a response",
+    want: "a request kind or response status",
 };
 
 /// A request from one node to another.
@@ -50,9 +50,35 @@ impl Status {
 
 /// The reason that a node did not execute a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotDone {
+pub enum CallRejection {
     NotController,
     Refused(String),
+}
+
+/// Encodes an inter-node message. Fails if the version cannot represent it.
+pub fn encode<M: Structure>(message: &M, version: i16) -> Result<Writer, Unencodable> {
+    let mut writer = Writer::new();
+    write(&mut writer, message, version)?;
+    Ok(writer)
+}
+
+/// Appends an encoded message to `writer`.
+fn write<M: Structure>(writer: &mut Writer, message: &M, version: i16) -> Result<(), Unencodable> {
+    message.encode_fields(writer, layout(version))
+}
+
+/// Decodes an inter-node message and also returns the bytes that follow it.
+pub fn decode<M: Structure>(body: &Bytes, version: i16) -> Result<(M, Bytes), Malformed> {
+    let mut reader = Reader::new(body, REQUEST_DECODED_SIZE_MAX);
+    let message = M::decode_fields(&mut reader, layout(version))?;
+    Ok((message, body.slice(reader.at_bytes()..)))
+}
+
+fn layout(version: i16) -> Layout {
+    Layout {
+        version,
+        flexible: true,
+    }
 }
 
 /// Encodes a request, prefixed with its kind.
@@ -71,7 +97,7 @@ pub fn kind_of(frame: &Bytes) -> Result<(i8, Bytes), Malformed> {
 
 /// Encodes a response, prefixed with its status.
 pub fn encode_response<M: Structure>(
-    response: &Result<M, NotDone>,
+    response: &Result<M, CallRejection>,
     version: i16,
 ) -> Result<Bytes, Unencodable> {
     let mut writer = Writer::new();
@@ -80,8 +106,8 @@ pub fn encode_response<M: Structure>(
             writer.int8(Status::Done.code());
             write(&mut writer, message, version)?;
         }
-        Err(NotDone::NotController) => writer.int8(Status::NotController.code()),
-        Err(NotDone::Refused(reason)) => {
+        Err(CallRejection::NotController) => writer.int8(Status::NotController.code()),
+        Err(CallRejection::Refused(reason)) => {
             writer.int8(Status::Refused.code());
             let reason = reason.clone();
             write(&mut writer, &Refusal { reason }, version)?;
@@ -94,15 +120,15 @@ pub fn encode_response<M: Structure>(
 pub fn decode_response<M: Structure>(
     frame: &Bytes,
     version: i16,
-) -> Result<Result<M, NotDone>, Malformed> {
+) -> Result<Result<M, CallRejection>, Malformed> {
     let (code, body) = kind_of(frame)?;
     let row = Status::ALL.iter().find(|(known, _)| *known == code);
     Ok(match row.map(|(_, status)| *status) {
         Some(Status::Done) => Ok(decode(&body, version)?.0),
-        Some(Status::NotController) => Err(NotDone::NotController),
+        Some(Status::NotController) => Err(CallRejection::NotController),
         Some(Status::Refused) => {
             let (Refusal { reason }, _) = decode(&body, version)?;
-            Err(NotDone::Refused(reason))
+            Err(CallRejection::Refused(reason))
         }
         None => return Err(NO_KIND),
     })
@@ -128,18 +154,18 @@ macro_rules! node_calls {
 node_calls! {
     0 Introduction => Welcome,
     1 RegisterBroker => Registered,
-    2 Heartbeat => HeartbeatAnswer,
+    2 Heartbeat => HeartbeatResponse,
     3 AlterPartitions => Applied,
     4 TakeOffline => Applied,
     5 AllocateProducerIds => ProducerIds,
     6 Forward => Forwarded,
     7 ReadBatches => FoundBatches,
-    8 TellLogEnds => Applied,
+    8 ReportLogEnds => Applied,
     9 Resign => Applied,
     10 NodeStatus => NodeStatus,
-    11 PassOn => PassedOn,
+    11 ForwardToLeader => ForwardedToLeader,
     12 ReadTimestamps => FoundTimestamps,
-    13 TellLeader => KnownLeader,
+    13 QueryLeader => KnownLeader,
 }
 
 message! {
@@ -245,7 +271,7 @@ message! {
 }
 
 message! {
-    pub struct HeartbeatAnswer {
+    pub struct HeartbeatResponse {
         pub is_fenced: bool [0+],
         /// Whether controlled shutdown is complete and the broker may stop.
         pub should_shut_down: bool [0+],
@@ -327,13 +353,13 @@ message! {
 
 message! {
     /// Forwards a client request to the node that now leads its partitions.
-    pub struct PassOn {
+    pub struct ForwardToLeader {
         pub request: Forward [0+],
     }
 }
 
 message! {
-    pub struct PassedOn {
+    pub struct ForwardedToLeader {
         /// The response without its header.
         pub body: Bytes [0+],
     }
@@ -366,13 +392,13 @@ message! {
     /// Reads record timestamps, so that a node can report the time lag of groups on partitions that
     /// it has no replica of.
     pub struct ReadTimestamps {
-        pub places: Vec<RecordPlace> [0+],
+        pub offsets: Vec<RecordOffset> [0+],
     }
 }
 
 message! {
     /// Sent by a leader to check whether another replica knows of a newer leader epoch.
-    pub struct TellLeader {
+    pub struct QueryLeader {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
     }
@@ -387,7 +413,7 @@ message! {
 
 message! {
     /// Identifies the first record at or after an offset.
-    pub struct RecordPlace {
+    pub struct RecordOffset {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
         pub offset: i64 [0+],
@@ -397,13 +423,13 @@ message! {
 message! {
     pub struct FoundTimestamps {
         /// Offsets at which no record could be read are omitted.
-        pub found: Vec<StampedPlace> [0+],
+        pub found: Vec<OffsetTimestamp> [0+],
     }
 }
 
 message! {
-    pub struct StampedPlace {
-        pub place: RecordPlace [0+],
+    pub struct OffsetTimestamp {
+        pub record: RecordOffset [0+],
         /// Milliseconds since the Unix epoch, or -1 if the record has no timestamp.
         pub timestamp: i64 [0+],
     }
@@ -411,7 +437,7 @@ message! {
 
 message! {
     /// Reports a broker's log end offsets for partitions that have no leader.
-    pub struct TellLogEnds {
+    pub struct ReportLogEnds {
         pub broker_epoch: i64 [0+],
         pub logs: Vec<LogEnd> [0+],
     }

@@ -4,11 +4,10 @@
 //! Two nodes negotiate a single version for the whole protocol when they connect.
 
 pub mod calls;
-mod codec;
 mod handshake;
 pub mod replication;
 
-pub use codec::{decode, encode};
+pub use calls::{decode, encode};
 pub use handshake::{Challenge, Hello, Proof, Verdict};
 
 /// The oldest protocol version that this release supports.

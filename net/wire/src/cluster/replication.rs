@@ -31,7 +31,7 @@ message! {
         pub offset: i64 [0+],
         pub last_epoch: i32 [0+],
         /// The follower's records below this offset meet the topic's durability requirement.
-        pub promised_end: i64 [0+],
+        pub persisted_end: i64 [0+],
         pub log_start: i64 [0+],
         pub wants_records: bool [0+],
     }
@@ -39,8 +39,8 @@ message! {
 
 message! {
     /// A set of fetch responses from a leader's shard.
-    pub struct Answers {
-        pub partitions: Vec<PartitionAnswer> [0+],
+    pub struct FetchResponses {
+        pub partitions: Vec<PartitionFetchResponse> [0+],
     }
 }
 
@@ -55,7 +55,7 @@ pub const REFUSED: i8 = 3;
 
 message! {
     /// The leader's response to one [`PartitionFetch`].
-    pub struct PartitionAnswer {
+    pub struct PartitionFetchResponse {
         pub topic_id: TopicId [0+] default (TopicId::ZERO),
         pub partition: i32 [0+],
         /// The `number` of the corresponding fetch.

@@ -70,10 +70,10 @@ impl Response {
     /// Below version 4, features with a minimum level of 0 are omitted, because those clients
     /// reject the response otherwise (KAFKA-17492).
     pub fn advertising(version: i16, features: Vec<SupportedFeature>) -> Self {
-        let bearable = |feature: &SupportedFeature| version >= 4 || feature.min_version > 0;
+        let is_compatible = |feature: &SupportedFeature| version >= 4 || feature.min_version > 0;
         Self {
             api_keys: api::table().iter().map(|api| entry(api.key)).collect(),
-            supported_features: features.into_iter().filter(bearable).collect(),
+            supported_features: features.into_iter().filter(is_compatible).collect(),
             ..Self::default()
         }
     }
@@ -104,7 +104,7 @@ mod tests {
     use crate::Message;
 
     #[test]
-    fn unsupported_version_is_answered_in_the_bytes_of_version_0() {
+    fn the_unsupported_version_response_is_encoded_as_version_0() {
         let body = Response::unsupported_version().encode(0).unwrap();
         let want = [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
         assert_eq!(body.into_bytes(), &want[..]);

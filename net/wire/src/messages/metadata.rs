@@ -7,7 +7,7 @@ use crate::schema::{call, message};
 call!(Metadata);
 
 /// The value of an authorized operations field that the client did not request.
-pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 message! {
     pub struct Request {

@@ -10,14 +10,10 @@
 //! | end of a structure | nothing | varint count, then (tag, size, bytes) by ascending tag |
 //! | nullable structure | | int8, negative is null, then the structure |
 
-mod float64;
-mod layout;
 mod reader;
-mod text;
+mod wrappers;
 mod writer;
 
-pub use float64::Float64;
-pub use layout::Layout;
-pub use reader::{Checkpoint, Reader};
-pub use text::Text;
+pub use reader::{Checkpoint, Layout, Reader};
+pub use wrappers::{Float64, Text};
 pub use writer::Writer;

@@ -3,8 +3,8 @@
 
 #![expect(
     clippy::inline_always,
-    reason = "each step is a few instructions and returns a large result: calling them doubles the \
-              cost of a walk over 100 partitions"
+    reason = "each method is a few instructions with a large return value, so without inlining, \
+              parsing 100 partitions costs twice as much"
 )]
 
 use std::borrow::Cow;
@@ -13,10 +13,18 @@ use bytes::Bytes;
 use types::size::ByteCount;
 
 use crate::Malformed;
-use crate::primitive::text::{Text, text_of};
+use crate::primitive::wrappers::{Text, text_of};
 
 /// The maximum string size in bytes, set by the int16 length of the classic encoding.
 const STRING_SIZE_MAX: usize = 32767;
+
+/// The version-dependent encoding of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    pub version: i16,
+    /// Whether lengths are compact and structures end with tagged fields.
+    pub flexible: bool,
+}
 
 /// A cursor that moves forward through a message.
 ///
@@ -85,7 +93,7 @@ impl<'a> Reader<'a> {
         let (taken, rest) = self
             .rest
             .split_at_checked(count)
-            .ok_or_else(|| self.malformed("as many bytes as announced"))?;
+            .ok_or_else(|| self.malformed("as many bytes as declared"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -95,7 +103,7 @@ impl<'a> Reader<'a> {
         let (taken, rest) = self
             .rest
             .split_first_chunk()
-            .ok_or_else(|| self.malformed("a whole number"))?;
+            .ok_or_else(|| self.malformed("a complete fixed-size value"))?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -243,7 +251,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         if count > self.rest.len() / element_size_min.max(1) {
-            return Err(self.malformed("no more elements than bytes remain for"));
+            return Err(self.malformed("an array that fits in the remaining bytes"));
         }
         Ok(Some(count))
     }
@@ -257,14 +265,14 @@ impl<'a> Reader<'a> {
 
     /// Charges `count` decoded elements to the memory limit before they are allocated. Fails if
     /// that would exceed the limit.
-    pub fn book<T>(&mut self, count: usize) -> Result<(), Malformed> {
+    pub fn reserve<T>(&mut self, count: usize) -> Result<(), Malformed> {
         // A partition index takes four bytes in the request but much more in the response.
         const ELEMENT_SIZE_MIN: usize = 16;
         let size = ByteCount::from(count.saturating_mul(size_of::<T>().max(ELEMENT_SIZE_MIN)));
         self.memory_left = self
             .memory_left
             .checked_sub(size.0)
-            .ok_or_else(|| self.malformed("a message that fits its memory bound"))?;
+            .ok_or_else(|| self.malformed("a message within the memory limit"))?;
         Ok(())
     }
 
@@ -283,7 +291,7 @@ impl<'a> Reader<'a> {
         for _ in 0..self.varint()?.cast_signed() {
             let (tag, size) = (self.varint()?, self.varint()?);
             if !read(tag, self)? {
-                self.bytes(usize::try_from(size).expect("32 bits fit 64"))?;
+                self.bytes(usize::try_from(size).expect("a u32 fits in a usize"))?;
             }
         }
         Ok(())
@@ -349,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn repaired_text_is_as_long_as_can_be_written() {
+    fn repaired_text_must_fit_the_string_size_limit() {
         let of = |size: i16| {
             let garbled = vec![0xff; size.unsigned_abs().into()];
             Bytes::from([&size.to_be_bytes()[..], &garbled].concat())
@@ -364,7 +372,7 @@ mod tests {
         let bytes = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
         assert_eq!(
             reader(&bytes).count(false, 1).map_err(|error| error.want),
-            Err("no more elements than bytes remain for")
+            Err("an array that fits in the remaining bytes")
         );
         let bytes = Bytes::from_static(&[0, 0, 0, 2, 1, 2, 3]);
         assert_eq!(reader(&bytes).count(false, 1), Ok(2));
@@ -372,16 +380,16 @@ mod tests {
     }
 
     #[test]
-    fn booked_memory_is_bounded() {
+    fn reserved_memory_is_limited() {
         let bytes = Bytes::new();
         let mut reader = reader(&bytes);
-        assert_eq!(reader.book::<u64>(4), Ok(()));
-        assert!(reader.book::<u8>(1).is_err());
-        assert!(reader.book::<u64>(usize::MAX).is_err());
+        assert_eq!(reader.reserve::<u64>(4), Ok(()));
+        assert!(reader.reserve::<u8>(1).is_err());
+        assert!(reader.reserve::<u64>(usize::MAX).is_err());
     }
 
     #[test]
-    fn tags_come_in_any_order_and_only_unknown_ones_have_a_size() {
+    fn tags_may_be_unordered_and_sizes_only_skip_unknown_tags() {
         let read = |bytes: &[u8]| {
             let mut found = Vec::new();
             let bytes = Bytes::copy_from_slice(bytes);

@@ -49,7 +49,7 @@ impl Writer {
 
     /// Marks the message as a broker's response, so that error codes are downgraded for its
     /// version.
-    pub(crate) fn response_of(self, key: ApiKey) -> Self {
+    pub(crate) fn for_response(self, key: ApiKey) -> Self {
         Self {
             response_of: Some(key),
             ..self
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn large_byte_strings_are_passed_along_uncopied() {
+    fn large_byte_strings_are_not_copied() {
         let large = Bytes::from(vec![7; BYTES_COPIED_MAX + 1]);
         let write = || {
             let mut writer = Writer::new();

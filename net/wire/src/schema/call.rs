@@ -40,7 +40,7 @@ pub trait Message: Structure {
     fn begins_with_throttle(version: i16) -> bool {
         let mut ordered = Self::FIELDS
             .iter()
-            .filter(|field| field.place.tag().is_none());
+            .filter(|field| field.location.tag().is_none());
         let first = ordered.find(|field| field.versions.contains(version));
         first.is_some_and(|field| field.name == "throttle_time_ms")
     }
@@ -50,7 +50,7 @@ pub trait Message: Structure {
     fn decode(body: &Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, Self::DIRECTION.memory_max());
         let layout = layout(Self::KEY.api(), version)
-            .ok_or_else(|| reader.malformed("a version that is served"))?;
+            .ok_or_else(|| reader.malformed("a supported version"))?;
         Self::decode_fields(&mut reader, layout)
     }
 
@@ -62,7 +62,7 @@ pub trait Message: Structure {
     /// Like [`Self::encode`], but downgrades error codes that the version does not define. The
     /// broker uses this for its responses.
     fn encode_response(&self, version: i16) -> Result<Writer, Unencodable> {
-        encode_body(self, Writer::new().response_of(Self::KEY), version)
+        encode_body(self, Writer::new().for_response(Self::KEY), version)
     }
 
     /// Appends a body to `writer`. Fails if the version cannot represent it, which leaves a partial

@@ -8,7 +8,7 @@ use crate::{Malformed, Unencodable};
 /// Decodes a field into `target` if the field exists in this version.
 #[inline]
 pub(crate) fn decode_field<T: Value>(
-    place: &mut T,
+    target: &mut T,
     field: &Field,
     reader: &mut Reader<'_>,
     layout: Layout,
@@ -16,8 +16,8 @@ pub(crate) fn decode_field<T: Value>(
     if !field.versions.contains(layout.version) {
         return Ok(());
     }
-    *place = T::decode(reader, layout)?;
-    if place.is_null() && !field.null.contains(layout.version) {
+    *target = T::decode(reader, layout)?;
+    if target.is_null() && !field.null.contains(layout.version) {
         return Err(reader.malformed("a value, not null"));
     }
     Ok(())
@@ -26,15 +26,15 @@ pub(crate) fn decode_field<T: Value>(
 /// Decodes a tagged field after its tag has been read. As in Kafka, a tag that exists only in other
 /// versions is an error, and only completely unknown tags are skipped.
 pub(crate) fn decode_tagged<T: Value>(
-    place: &mut T,
+    target: &mut T,
     field: &Field,
     reader: &mut Reader<'_>,
     layout: Layout,
 ) -> Result<(), Malformed> {
     if !field.versions.contains(layout.version) {
-        return Err(reader.malformed("a tag of this version"));
+        return Err(reader.malformed("a tag defined in this version"));
     }
-    decode_field(place, field, reader, layout)
+    decode_field(target, field, reader, layout)
 }
 
 /// Encodes an untagged field if it exists in this version.
@@ -50,9 +50,9 @@ pub(crate) fn encode_field<T: Value + PartialEq>(
     layout: Layout,
 ) -> Result<(), Unencodable> {
     if !field.versions.contains(layout.version) {
-        return left_out(value, default, field, layout);
+        return check_omitted(value, default, field, layout);
     }
-    refuse_null(value, field, layout)?;
+    check_null(value, field, layout)?;
     value.encode(writer, layout)?;
     if matches!(T::KIND, Kind::Int16) && field.name == "error_code" {
         writer.adapt_error_code(layout.version);
@@ -71,7 +71,7 @@ pub(crate) fn is_written<T: Value + PartialEq>(
     if field.versions.contains(layout.version) {
         Ok(value != default)
     } else {
-        left_out(value, default, field, layout).map(|()| false)
+        check_omitted(value, default, field, layout).map(|()| false)
     }
 }
 
@@ -82,19 +82,19 @@ pub(crate) fn encode_tagged<T: Value>(
     writer: &mut Writer,
     layout: Layout,
 ) -> Result<(), Unencodable> {
-    refuse_null(value, field, layout)?;
+    check_null(value, field, layout)?;
     let mut inner = Writer::new();
     value.encode(&mut inner, layout)?;
     writer.tagged_field(tag, inner)
 }
 
-fn left_out<T: PartialEq>(
+fn check_omitted<T: PartialEq>(
     value: &T,
     default: &T,
     field: &Field,
     layout: Layout,
 ) -> Result<(), Unencodable> {
-    if field.place.is_ignorable() || value == default {
+    if field.location.is_ignorable() || value == default {
         return Ok(());
     }
     Err(Unencodable::NoField {
@@ -103,7 +103,7 @@ fn left_out<T: PartialEq>(
     })
 }
 
-fn refuse_null<T: Value>(value: &T, field: &Field, layout: Layout) -> Result<(), Unencodable> {
+fn check_null<T: Value>(value: &T, field: &Field, layout: Layout) -> Result<(), Unencodable> {
     if value.is_null() && !field.null.contains(layout.version) {
         return Err(Unencodable::Null {
             field: field.name,

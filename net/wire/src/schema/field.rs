@@ -19,7 +19,7 @@ impl Versions {
 
 /// The location of a field within its structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// The field directly follows the previous one.
     Ordered {
         /// See [`Location::is_ignorable`].
@@ -33,7 +33,7 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl Location {
     pub const fn tag(self) -> Option<u32> {
         match self {
             Self::Ordered { .. } => None,
@@ -85,7 +85,7 @@ pub struct Field {
     pub versions: Versions,
     /// The versions in which the field is nullable.
     pub null: Versions,
-    pub place: Place,
+    pub location: Location,
     /// The source text of the default. Empty if the default is zero, empty or null.
     pub default: &'static str,
 }
@@ -117,27 +117,27 @@ macro_rules! versions {
 pub(crate) use versions;
 
 /// Converts the modifiers after a version range into a [`Location`].
-macro_rules! place {
+macro_rules! location {
     ([$min:literal + $($word:tt)*]) => {
-        $crate::schema::place!($($word)*)
+        $crate::schema::location!($($word)*)
     };
     ([$min:literal - $max:literal $($word:tt)*]) => {
-        $crate::schema::place!($($word)*)
+        $crate::schema::location!($($word)*)
     };
     ([$only:literal]) => {
-        $crate::schema::place!()
+        $crate::schema::location!()
     };
     () => {
-        $crate::schema::Place::Ordered { ignorable: false }
+        $crate::schema::Location::Ordered { ignorable: false }
     };
     (ignorable) => {
-        $crate::schema::Place::Ordered { ignorable: true }
+        $crate::schema::Location::Ordered { ignorable: true }
     };
     (tag $tag:literal) => {
-        $crate::schema::Place::Tagged { tag: $tag, ignorable: false }
+        $crate::schema::Location::Tagged { tag: $tag, ignorable: false }
     };
     (tag $tag:literal ignorable) => {
-        $crate::schema::Place::Tagged { tag: $tag, ignorable: true }
+        $crate::schema::Location::Tagged { tag: $tag, ignorable: true }
     };
 }
-pub(crate) use place;
+pub(crate) use location;

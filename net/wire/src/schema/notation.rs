@@ -31,7 +31,7 @@ macro_rules! message {
             use $crate::schema::{self, Field, Structure, Value};
 
             /// One descriptor constant per field, named after the field.
-            #[expect(non_upper_case_globals, reason = "named as the fields they describe")]
+            #[expect(non_upper_case_globals, reason = "named after the fields they describe")]
             impl $name {
                 $(
                     const $field: Field = Field {
@@ -39,7 +39,7 @@ macro_rules! message {
                         kind: <$type as Value>::KIND,
                         versions: schema::versions!([$($versions)*]),
                         null: schema::versions!($($null)?),
-                        place: schema::place!([$($versions)*]),
+                        location: schema::location!([$($versions)*]),
                         default: stringify!($($default)?),
                     };
                 )*
@@ -52,7 +52,7 @@ macro_rules! message {
                     let mut size = usize::from(layout.flexible);
                     $(
                         let field = const { &Self::$field };
-                        if field.place.tag().is_none() && field.versions.contains(layout.version) {
+                        if field.location.tag().is_none() && field.versions.contains(layout.version) {
                             size += <$type as Value>::size_min(layout);
                         }
                     )*
@@ -66,7 +66,7 @@ macro_rules! message {
                     let mut value = Self::default();
                     $(
                         let field = const { &Self::$field };
-                        if field.place.tag().is_none() {
+                        if field.location.tag().is_none() {
                             schema::decode_field(&mut value.$field, field, reader, layout)?;
                         }
                     )*
@@ -74,9 +74,9 @@ macro_rules! message {
                         reader.tagged_fields(|tag, reader| {
                             $(
                                 let field = const { &Self::$field };
-                                if field.place.tag() == Some(tag) {
-                                    let place = &mut value.$field;
-                                    schema::decode_tagged(place, field, reader, layout)?;
+                                if field.location.tag() == Some(tag) {
+                                    let target = &mut value.$field;
+                                    schema::decode_tagged(target, field, reader, layout)?;
                                     return Ok(true);
                                 }
                             )*
@@ -97,7 +97,7 @@ macro_rules! message {
                     $(
                         let field = const { &Self::$field };
                         let (value, unset) = (&self.$field, &default.$field);
-                        if field.place.tag().is_none() {
+                        if field.location.tag().is_none() {
                             schema::encode_field(value, unset, field, writer, layout)?;
                         } else if schema::is_written(value, unset, field, layout)? {
                             tagged_count += 1;
@@ -110,7 +110,7 @@ macro_rules! message {
                     $(
                         let field = const { &Self::$field };
                         let (value, unset) = (&self.$field, &default.$field);
-                        if let Some(tag) = field.place.tag()
+                        if let Some(tag) = field.location.tag()
                             && schema::is_written(value, unset, field, layout)?
                         {
                             schema::encode_tagged(value, field, tag, writer, layout)?;

@@ -265,7 +265,7 @@ impl<T: Value> Nullable for Vec<T> {
         let Some(count) = reader.nullable_count(layout.flexible, T::size_min(layout))? else {
             return Ok(None);
         };
-        reader.book::<T>(count)?;
+        reader.reserve::<T>(count)?;
         let mut elements = Self::with_capacity(count);
         for _ in 0..count {
             elements.push(T::decode(reader, layout)?);

@@ -10,23 +10,23 @@ use wire::{Malformed, Unencodable};
 use crate::frames::{self, Frame};
 
 /// The result of decoding a value and encoding it again.
-type Round = Result<Result<Bytes, Unencodable>, Malformed>;
+type RoundTrip = Result<Result<Bytes, Unencodable>, Malformed>;
 
 /// A type-erased codec for `Subscription` or `Assignment`.
 struct Embedded {
     name: &'static str,
     /// Decodes the bytes and re-encodes them in the given version.
-    round: fn(&Bytes, i16) -> Round,
+    round_trip: fn(&Bytes, i16) -> RoundTrip,
 }
 
 const EMBEDDED: [Embedded; 2] = [
     Embedded {
         name: "ConsumerProtocolSubscription",
-        round: |bytes, version| Subscription::decode(bytes).map(|it| it.encode(version)),
+        round_trip: |bytes, version| Subscription::decode(bytes).map(|it| it.encode(version)),
     },
     Embedded {
         name: "ConsumerProtocolAssignment",
-        round: |bytes, version| Assignment::decode(bytes).map(|it| it.encode(version)),
+        round_trip: |bytes, version| Assignment::decode(bytes).map(|it| it.encode(version)),
     },
 ];
 
@@ -53,7 +53,7 @@ fn for_every_frame(check: impl Fn(&Embedded, &Frame, Bytes)) {
 #[test]
 fn kafkas_bytes_are_written_back_byte_for_byte() {
     for_every_frame(|embedded, frame, bytes| {
-        let written = (embedded.round)(&bytes, frame.version);
+        let written = (embedded.round_trip)(&bytes, frame.version);
         assert_eq!(written, Ok(Ok(bytes)), "{} v{}", frame.name, frame.version);
     });
 }
@@ -62,7 +62,7 @@ fn kafkas_bytes_are_written_back_byte_for_byte() {
 fn every_truncation_is_refused() {
     for_every_frame(|embedded, frame, bytes| {
         for length in 0..bytes.len() {
-            let read = (embedded.round)(&bytes.slice(..length), frame.version);
+            let read = (embedded.round_trip)(&bytes.slice(..length), frame.version);
             assert!(read.is_err(), "{} v{}", frame.name, frame.version);
         }
     });
@@ -75,18 +75,18 @@ fn newer_versions_are_read_as_the_newest_one_known() {
             return;
         }
         let newer = versioned(i16::MAX, &[&frame.body[..], b"a field to come"].concat());
-        let written = (embedded.round)(&newer, VERSIONS.max);
+        let written = (embedded.round_trip)(&newer, VERSIONS.max);
         assert_eq!(written, Ok(Ok(bytes)), "{}", frame.name);
     });
 }
 
 #[test]
-fn versions_that_are_none_are_refused() {
+fn invalid_versions_are_rejected() {
     let fields = [0; 64];
     for embedded in EMBEDDED {
-        assert!((embedded.round)(&versioned(-1, &fields), 0).is_err());
+        assert!((embedded.round_trip)(&versioned(-1, &fields), 0).is_err());
         for version in [-1, 4] {
-            let written = (embedded.round)(&versioned(0, &fields), version);
+            let written = (embedded.round_trip)(&versioned(0, &fields), version);
             let message = embedded.name;
             assert_eq!(
                 written,
@@ -97,11 +97,11 @@ fn versions_that_are_none_are_refused() {
 }
 
 #[test]
-fn absurd_counts_are_refused() {
+fn huge_counts_are_rejected() {
     for embedded in EMBEDDED {
         for version in 0..=VERSIONS.max {
-            let absurd = versioned(version, &[0x7f, 0xff, 0xff, 0xff]);
-            assert!((embedded.round)(&absurd, version).is_err());
+            let huge = versioned(version, &[0x7f, 0xff, 0xff, 0xff]);
+            assert!((embedded.round_trip)(&huge, version).is_err());
         }
     }
 }

@@ -117,7 +117,7 @@ impl<'a> Parser<'a> {
 
 /// Removes the dashes from a UUID and leaves any other word unchanged.
 fn plain(word: &str) -> String {
-    let dashes = word.match_indices('-').map(|(place, _)| place);
+    let dashes = word.match_indices('-').map(|(position, _)| position);
     if dashes.eq([8, 13, 18, 23]) {
         word.replace('-', "")
     } else {
@@ -131,7 +131,7 @@ pub(crate) fn hex(bytes: &[u8; 16]) -> String {
 }
 
 #[test]
-fn debug_text_is_taken_apart() {
+fn debug_output_is_parsed() {
     #[derive(Debug)]
     struct Inner {
         _text: Option<&'static str>,

@@ -32,7 +32,7 @@ fn frames() -> impl Iterator<Item = Frame> {
 }
 
 fn bytes_of_hex(hex: &str) -> Bytes {
-    let digit = |place: usize| u8::from_str_radix(&hex[place..place + 2], 16).unwrap();
+    let digit = |position: usize| u8::from_str_radix(&hex[position..position + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(digit).collect()
 }
 
@@ -78,11 +78,11 @@ fn every_truncation_of_every_body_is_refused() {
     for frame in frames() {
         let message = of(&all, &frame);
         for length in 0..frame.body.len() {
-            let cut = frame.body.slice(..length);
-            let decoded = (message.decode)(&cut, frame.version);
+            let truncated = frame.body.slice(..length);
+            let decoded = (message.decode)(&truncated, frame.version);
             assert!(
                 decoded.is_err(),
-                "{} v{} cut at {length}",
+                "{} v{} truncated at {length}",
                 frame.name,
                 frame.version
             );

@@ -61,14 +61,14 @@ fn request_headers_are_read_as_written() {
 }
 
 #[test]
-fn headers_cut_anywhere_are_refused() {
+fn every_truncated_header_is_rejected() {
     let whole = Bytes::from_static(&[0, 3, 0, 9, 0, 0, 0, 7, 0, 2, b'm', b'e', 1, 9, 1, 0xaa]);
     assert!(RequestHeader::parse(&whole).is_ok());
     for length in 0..whole.len() {
         let parsed = RequestHeader::parse(&whole.slice(..length));
         assert!(
             matches!(parsed, Err(HeaderError::Malformed(_))),
-            "cut at {length}"
+            "truncated at {length}"
         );
     }
     for client_id in [[0xff, 0xfe], [0x7f, 0xff]] {
@@ -79,7 +79,7 @@ fn headers_cut_anywhere_are_refused() {
 }
 
 #[test]
-fn unknown_keys_and_versions_are_told_apart() {
+fn unknown_keys_and_unknown_versions_are_distinct_errors() {
     let unknown = Bytes::from_static(&[0, 4, 0, 0, 0, 0, 0, 7, 0xff, 0xff]);
     let parsed = RequestHeader::parse(&unknown).unwrap_err();
     assert_eq!(parsed, HeaderError::UnknownKey { key: 4 });
@@ -102,7 +102,7 @@ fn unknown_keys_and_versions_are_told_apart() {
 }
 
 #[test]
-fn api_versions_answers_have_the_short_header_in_every_version() {
+fn api_versions_responses_never_use_the_flexible_header() {
     let header = ResponseHeader { correlation_id: 7 };
     for version in 0..=4 {
         let head = frame::response_head(ApiKey::ApiVersions.api(), version, header, 100).unwrap();
@@ -139,7 +139,7 @@ fn response_frames_are_read_as_written() {
 }
 
 #[test]
-fn request_frames_pass_large_records_along_uncopied() {
+fn request_frames_do_not_copy_large_records() {
     let records = Bytes::from(vec![1; 100_000]);
     let message = produce::Request {
         acks: -1,
@@ -169,7 +169,7 @@ fn request_frames_pass_large_records_along_uncopied() {
 }
 
 #[test]
-fn values_that_a_version_cannot_say_are_refused() {
+fn values_that_a_version_cannot_represent_are_rejected() {
     use wire::{Message, Unencodable};
 
     let request = metadata::Request::default();

@@ -17,25 +17,25 @@ const MEMORY_PER_BYTE_MAX: usize = 32;
 const NESTING_MAX: usize = 4;
 
 /// Returns the body with one length field set to its maximum value.
-fn with_absurd_length(body: &[u8], length: Length) -> Bytes {
-    let absurd: &[u8] = match length.form {
+fn with_huge_length(body: &[u8], length: Length) -> Bytes {
+    let huge: &[u8] = match length.form {
         Form::Varint => &[0xff, 0xff, 0xff, 0xff, 0x07],
         Form::Int16 => &[0x7f, 0xff],
         Form::Int32 => &[0x7f, 0xff, 0xff, 0xff],
     };
     let (before, after) = (&body[..length.start], &body[length.start + length.size..]);
-    [before, absurd, after].concat().into()
+    [before, huge, after].concat().into()
 }
 
 #[test]
-fn absurd_lengths_and_counts_are_refused_everywhere() {
+fn huge_lengths_and_counts_are_rejected_everywhere() {
     let mut count = 0;
     for message in served::all() {
         for version in message.versions() {
             let sample = sample::sample(&message, version, &sample::rich_entropy());
             assert!((message.decode)(&sample.body, version).is_ok());
             for length in sample.lengths {
-                let body = with_absurd_length(&sample.body, length);
+                let body = with_huge_length(&sample.body, length);
                 let decoded = (message.decode)(&body, version);
                 assert!(decoded.is_err(), "{} v{version} {length:?}", message.name);
                 count += 1;
@@ -70,7 +70,7 @@ fn null_is_refused_wherever_the_version_forbids_it() {
 }
 
 #[test]
-fn bombs_of_empty_tagged_fields_cost_no_memory() {
+fn floods_of_empty_tagged_fields_use_no_memory() {
     // The body declares 65,535 tagged fields, each with a size of zero.
     let mut bomb = vec![0xff, 0xff, 0x03];
     for tag in 100..100 + 65_535_u32 {
@@ -118,7 +118,7 @@ fn check_memory(message: &served::Served, version: i16, body: &Bytes) {
     let is_refused_within = |levels| {
         let memory_max = ByteCount::from(MEMORY_PER_BYTE_MAX * levels * body.len());
         let decoded = (message.decode_within)(body, message.layout(version), memory_max);
-        decoded.map_err(|error| error.want == "a message that fits its memory bound")
+        decoded.map_err(|error| error.want == "a message within the memory limit")
     };
     if is_refused_within(1) == Err(true) {
         let whole = is_refused_within(NESTING_MAX);
@@ -127,7 +127,7 @@ fn check_memory(message: &served::Served, version: i16, body: &Bytes) {
 }
 
 #[test]
-fn arrays_that_announce_more_than_comes_book_once_for_each_level() {
+fn truncated_nested_arrays_reserve_memory_once_per_level() {
     let all = served::all();
     let message = all.iter().find(|it| it.name == "DescribeConfigsRequest");
     let message = message.unwrap();
@@ -139,14 +139,14 @@ fn arrays_that_announce_more_than_comes_book_once_for_each_level() {
         (message.decode_within)(&body, message.layout(4), memory_max)
     };
     let error = decode(1).unwrap_err();
-    assert_eq!(error.want, "a message that fits its memory bound");
+    assert_eq!(error.want, "a message within the memory limit");
     let error = decode(NESTING_MAX).unwrap_err();
-    assert_ne!(error.want, "a message that fits its memory bound");
+    assert_ne!(error.want, "a message within the memory limit");
     check_memory(message, 4, &body);
 }
 
 #[test]
-fn the_memory_bound_is_what_refuses_a_message_beyond_it() {
+fn a_message_above_the_memory_limit_is_rejected() {
     // A positive control for `check_memory`.
     let all = served::all();
     let message = all
@@ -157,7 +157,7 @@ fn the_memory_bound_is_what_refuses_a_message_beyond_it() {
     let within = |bytes| (message.decode_within)(&body, message.layout(4), ByteCount(bytes));
     assert_eq!(within(2400), Ok(()));
     let refused = within(2399).unwrap_err();
-    assert_eq!(refused.want, "a message that fits its memory bound");
+    assert_eq!(refused.want, "a message within the memory limit");
 }
 
 proptest! {
@@ -182,15 +182,15 @@ proptest! {
     #[test]
     fn bodies_with_a_byte_changed_never_panic_nor_take_much_memory(
         entropy in proptest::collection::vec(any::<u8>(), 0..200),
-        place in any::<proptest::sample::Index>(),
+        position in any::<proptest::sample::Index>(),
         byte in any::<u8>(),
     ) {
         for message in served::all() {
             for version in message.versions() {
                 let mut body = sample::sample(&message, version, &entropy).body.to_vec();
                 if !body.is_empty() {
-                    let place = place.index(body.len());
-                    body[place] = byte;
+                    let position = position.index(body.len());
+                    body[position] = byte;
                 }
                 check_memory(&message, version, &Bytes::from(body));
             }

@@ -7,7 +7,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "helpers of tests fail the test they help"
+    reason = "a panic in a test helper fails the test"
 )]
 
 mod consumer_protocol;

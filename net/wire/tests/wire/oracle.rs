@@ -18,13 +18,13 @@ use crate::served::{self, Served};
 struct Oracle {
     versions: VersionRange,
     /// Decodes a body and returns its debug output and its re-encoded bytes.
-    round: fn(&Bytes, i16) -> (String, Bytes),
+    round_trip: fn(&Bytes, i16) -> (String, Bytes),
 }
 
 fn oracle<M: Message + Encodable + Decodable + Debug>() -> Oracle {
     Oracle {
         versions: M::VERSIONS,
-        round: |body, version| {
+        round_trip: |body, version| {
             let mut rest = body.clone();
             let message = M::decode(&mut rest, version).unwrap();
             assert!(rest.is_empty(), "the body is read to its end");
@@ -109,7 +109,7 @@ fn check(message: &Served, version: i16, oracle: &Oracle, body: &Bytes) {
     if !(oracle.versions.min..=oracle.versions.max).contains(&version) {
         return;
     }
-    let (debug, bytes) = (oracle.round)(body, version);
+    let (debug, bytes) = (oracle.round_trip)(body, version);
     assert_eq!(bytes, body, "{name}: their bytes");
     let (ours, theirs) = (Tree::parse(&ours.debug), Tree::parse(&debug));
     compare(message.fields, version, &ours, &theirs, &name);
@@ -156,7 +156,7 @@ fn compare_values(kind: Kind, version: i16, ours: &Tree, theirs: &Tree, path: &s
 }
 
 #[test]
-fn the_oracle_knows_all_but_five_of_our_versions() {
+fn the_oracle_supports_all_but_five_of_our_versions() {
     let mut unknown = Vec::new();
     for message in served::all() {
         let versions = oracle_of(&message).versions;

@@ -44,11 +44,11 @@ pub(crate) enum Quirk {
     /// Every known tagged field has an incorrect size prefix.
     WrongTagSizes,
     /// Each U+FFFD is replaced with an invalid UTF-8 byte.
-    Garbled,
+    InvalidUtf8,
     /// True is encoded as 0xff instead of 1.
-    LoudTrue,
+    NonOneTrue,
     /// Null is encoded as the length -2.
-    LowNull,
+    NullAsMinusTwo,
     /// The non-nullable value with this index is encoded as null.
     ForbiddenNull(usize),
 }
@@ -57,9 +57,9 @@ pub(crate) enum Quirk {
 pub(crate) const HARMLESS: [Quirk; 5] = [
     Quirk::UnknownTags,
     Quirk::WrongTagSizes,
-    Quirk::Garbled,
-    Quirk::LoudTrue,
-    Quirk::LowNull,
+    Quirk::InvalidUtf8,
+    Quirk::NonOneTrue,
+    Quirk::NullAsMinusTwo,
 ];
 
 /// The tags that [`Quirk::UnknownTags`] adds.
@@ -72,7 +72,7 @@ pub(crate) fn sample(message: &Served, version: i16, entropy: &[u8]) -> Sample {
 
 /// Generates the same body as [`sample`], with a quirk applied.
 pub(crate) fn quirky(message: &Served, version: i16, entropy: &[u8], quirk: Quirk) -> Sample {
-    let mut maker = Maker {
+    let mut generator = Generator {
         entropy,
         layout: message.layout(version),
         quirk,
@@ -81,11 +81,11 @@ pub(crate) fn quirky(message: &Served, version: i16, entropy: &[u8], quirk: Quir
         never_null_count: 0,
         plain: true,
     };
-    maker.structure(message.fields);
+    generator.structure(message.fields);
     Sample {
-        body: Bytes::from(maker.body),
-        lengths: maker.lengths,
-        never_null_count: maker.never_null_count,
+        body: Bytes::from(generator.body),
+        lengths: generator.lengths,
+        never_null_count: generator.never_null_count,
     }
 }
 
@@ -99,7 +99,7 @@ enum Null {
 
 impl Null {
     fn of(field: &Field, version: i16) -> Self {
-        match (field.null.contains(version), field.place.tag()) {
+        match (field.null.contains(version), field.location.tag()) {
             (false, _) => Self::Forbidden,
             (true, None) => Self::Allowed,
             (true, Some(_)) => Self::Avoided,
@@ -107,7 +107,7 @@ impl Null {
     }
 }
 
-struct Maker<'a> {
+struct Generator<'a> {
     entropy: &'a [u8],
     layout: Layout,
     quirk: Quirk,
@@ -119,7 +119,7 @@ struct Maker<'a> {
     plain: bool,
 }
 
-impl Maker<'_> {
+impl Generator<'_> {
     /// Draws a byte. Once the entropy runs out it returns zeros, which produce null, empty and
     /// false values.
     fn draw(&mut self) -> u8 {
@@ -134,7 +134,7 @@ impl Maker<'_> {
         let (tagged, ordered): (Vec<&Field>, Vec<&Field>) = fields
             .iter()
             .filter(present)
-            .partition(|field| field.place.tag().is_some());
+            .partition(|field| field.location.tag().is_some());
         for field in ordered {
             self.value(field.kind, Null::of(field, version));
         }
@@ -162,7 +162,7 @@ impl Maker<'_> {
     }
 
     fn tagged_field(&mut self, field: &Field) {
-        self.varint(field.place.tag().unwrap());
+        self.varint(field.location.tag().unwrap());
         let (outer, lengths) = (std::mem::take(&mut self.body), self.lengths.len());
         let plain = std::mem::replace(&mut self.plain, false);
         self.value(field.kind, Null::of(field, self.layout.version));
@@ -180,7 +180,7 @@ impl Maker<'_> {
         let null = self.is_null(kind, nullability);
         match kind {
             Kind::Bool => {
-                let truth = if self.quirk == Quirk::LoudTrue {
+                let truth = if self.quirk == Quirk::NonOneTrue {
                     0xff
                 } else {
                     1
@@ -233,7 +233,7 @@ impl Maker<'_> {
         let mut text = Vec::new();
         for _ in 0..self.count(7) {
             match self.character() {
-                char::REPLACEMENT_CHARACTER if self.quirk == Quirk::Garbled => text.push(0xff),
+                char::REPLACEMENT_CHARACTER if self.quirk == Quirk::InvalidUtf8 => text.push(0xff),
                 character => text.extend(character.to_string().as_bytes()),
             }
         }
@@ -284,7 +284,11 @@ impl Maker<'_> {
     }
 
     fn length_or_null(&mut self, form: Form, length: Option<usize>) {
-        let null = if self.quirk == Quirk::LowNull { -2 } else { -1 };
+        let null = if self.quirk == Quirk::NullAsMinusTwo {
+            -2
+        } else {
+            -1
+        };
         let length = length.map_or(null, |length| i64::try_from(length).unwrap());
         let shift = i64::from(form == Form::Varint);
         self.length(form, length + shift);

@@ -16,7 +16,7 @@ use crate::served::{self, Served};
 const SCHEMA: &str = include_str!("../golden/schema.txt");
 
 #[test]
-fn every_field_is_as_kafka_defines_it() {
+fn every_field_matches_kafkas_definition() {
     let theirs = definitions();
     for message in served::all() {
         let definition = &theirs[message.name.as_str()];
@@ -25,7 +25,7 @@ fn every_field_is_as_kafka_defines_it() {
 }
 
 #[test]
-fn what_consumers_tell_each_other_is_as_kafka_defines_it() {
+fn the_consumer_protocol_matches_kafkas_definition() {
     let theirs = definitions();
     for (name, fields) in [
         ("ConsumerProtocolSubscription", Subscription::FIELDS),
@@ -49,7 +49,7 @@ fn compare(fields: &[Field], definition: &Definition, served: Versions) {
 }
 
 #[test]
-fn answers_begin_with_the_throttle_time_but_for_two() {
+fn only_api_versions_and_produce_do_not_begin_with_the_throttle_time() {
     use wire::Message as _;
     use wire::messages::{api_versions, fetch, list_offsets, produce};
     assert!(!list_offsets::Response::begins_with_throttle(1));
@@ -60,7 +60,7 @@ fn answers_begin_with_the_throttle_time_but_for_two() {
 }
 
 #[test]
-fn versions_and_flexibility_are_as_kafka_defines_them() {
+fn version_ranges_and_flexible_versions_match_kafkas_definitions() {
     let theirs = definitions();
     for message in served::all() {
         let definition = &theirs[message.name.as_str()];
@@ -81,9 +81,9 @@ fn versions_and_flexibility_are_as_kafka_defines_them() {
 }
 
 #[test]
-fn tagged_fields_stand_last_in_ascending_order() {
+fn tagged_fields_come_last_in_ascending_order() {
     fn check(name: &str, fields: &[Field]) {
-        let tags: Vec<Option<u32>> = fields.iter().map(|field| field.place.tag()).collect();
+        let tags: Vec<Option<u32>> = fields.iter().map(|field| field.location.tag()).collect();
         assert!(tags.is_sorted(), "{name}: {tags:?}");
         for field in fields {
             let (_, inner) = our_kind(field.kind);
@@ -180,9 +180,9 @@ fn write_ours(fields: &[Field], parent: Versions, path: &str, lines: &mut Vec<St
             "{name} {kind} {} null={} tag={:?} default={} ignorable={}",
             shown(versions),
             shown(both(field.null, versions)),
-            field.place.tag(),
+            field.location.tag(),
             our_default(field.default),
-            field.place.is_ignorable(),
+            field.location.is_ignorable(),
         ));
         write_ours(inner, versions, &format!("{name}."), lines);
     }

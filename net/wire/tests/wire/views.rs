@@ -25,7 +25,7 @@ fn owned(topic: TopicRef<'_>) -> (String, TopicId) {
     }
 }
 
-fn named_as_the_version_does(version: i16, name: &str, id: TopicId) -> TopicRef<'_> {
+fn topic_ref_for(version: i16, name: &str, id: TopicId) -> TopicRef<'_> {
     if version >= 13 {
         TopicRef::Id(id)
     } else {
@@ -127,7 +127,7 @@ fn check_fetch(body: &Bytes, version: i16) {
 }
 
 /// Asserts that the view and the owned struct encode the same response.
-fn check_produce_answer(view: &produce::RequestView, seed: i64) {
+fn check_produce_response(view: &produce::RequestView, seed: i64) {
     let leaders = view.version() >= 10;
     let endpoints: Vec<NodeEndpoint> = (0..i32::from(leaders))
         .map(|node_id| NodeEndpoint {
@@ -161,7 +161,10 @@ fn check_produce_answer(view: &produce::RequestView, seed: i64) {
             partition_responses,
         });
     }
-    let answer = view.answer(&outcomes, 9, &endpoints).unwrap().into_bytes();
+    let encoded = view
+        .encode_response(&outcomes, 9, &endpoints)
+        .unwrap()
+        .into_bytes();
     let response = produce::Response {
         responses,
         throttle_time_ms: 9,
@@ -169,14 +172,14 @@ fn check_produce_answer(view: &produce::RequestView, seed: i64) {
     };
     let version = view.version();
     assert_eq!(
-        answer,
+        encoded,
         response.encode(version).unwrap().into_bytes(),
         "v{version}"
     );
 }
 
 /// Encodes a response with `ResponseWriter`, splitting each partition's records into two payloads.
-fn fetch_answer(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> {
+fn fetch_response(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> {
     let head = fetch::ResponseHead {
         throttle_time_ms: response.throttle_time_ms,
         error_code: response.error_code,
@@ -184,7 +187,7 @@ fn fetch_answer(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> {
     };
     let mut writer = fetch::ResponseWriter::new(version, head, response.responses.len()).unwrap();
     for topic in &response.responses {
-        let topic_ref = named_as_the_version_does(version, &topic.topic, topic.topic_id);
+        let topic_ref = topic_ref_for(version, &topic.topic, topic.topic_id);
         writer.topic(&topic_ref, topic.partitions.len()).unwrap();
         for partition in &topic.partitions {
             let head = fetch::PartitionHead {
@@ -208,7 +211,7 @@ fn fetch_answer(response: &fetch::Response, version: i16) -> Vec<Part<Bytes>> {
     writer.finish(&response.node_endpoints).unwrap()
 }
 
-fn check_fetch_answer(body: &Bytes, version: i16) {
+fn check_fetch_response(body: &Bytes, version: i16) {
     let mut response = fetch::Response::decode(body, version).unwrap();
     for topic in &mut response.responses {
         for partition in &mut topic.partitions {
@@ -217,7 +220,7 @@ fn check_fetch_answer(body: &Bytes, version: i16) {
             partition.snapshot_id = fetch::SnapshotId::default();
         }
     }
-    let parts = fetch_answer(&response, version);
+    let parts = fetch_response(&response, version);
     let mut bytes = Vec::new();
     for part in &parts {
         match part {
@@ -238,31 +241,31 @@ fn check_fetch_answer(body: &Bytes, version: i16) {
 }
 
 #[test]
-fn rich_requests_and_answers_agree() {
+fn views_match_owned_structs_on_fully_populated_messages() {
     let entropy = sample::rich_entropy();
     for version in 3..=13 {
         let body = sample::sample(&named("ProduceRequest"), version, &entropy).body;
         check_produce(&body, version);
         let view = produce::RequestView::parse(body, version).unwrap();
         assert!(view.topics().len() > 0);
-        check_produce_answer(&view, 7);
+        check_produce_response(&view, 7);
     }
     for version in 4..=18 {
         let body = sample::sample(&named("FetchRequest"), version, &entropy).body;
         check_fetch(&body, version);
         let body = sample::sample(&named("FetchResponse"), version, &entropy).body;
-        check_fetch_answer(&body, version);
+        check_fetch_response(&body, version);
     }
 }
 
 #[test]
-fn strange_spellings_are_read_as_the_owned_structures_read_them() {
+fn views_match_owned_structs_on_non_canonical_encodings() {
     let entropy = sample::rich_entropy();
     for quirk in HARMLESS {
         for version in 3..=13 {
             let body = sample::quirky(&named("ProduceRequest"), version, &entropy, quirk).body;
             check_produce(&body, version);
-            check_produce_answer(&produce::RequestView::parse(body, version).unwrap(), 7);
+            check_produce_response(&produce::RequestView::parse(body, version).unwrap(), 7);
         }
         for version in 4..=18 {
             let body = sample::quirky(&named("FetchRequest"), version, &entropy, quirk).body;
@@ -273,7 +276,7 @@ fn strange_spellings_are_read_as_the_owned_structures_read_them() {
 }
 
 #[test]
-fn the_tag_of_the_follower_is_refused_before_version_15() {
+fn the_replica_state_tag_is_rejected_before_version_15() {
     let request = fetch::Request {
         replica_id: 8,
         ..fetch::Request::default()
@@ -306,7 +309,7 @@ fn records_of_a_view_share_the_memory_of_its_frame() {
 }
 
 #[test]
-fn versions_that_are_not_served_are_refused() {
+fn unsupported_versions_are_rejected() {
     for version in [-1, 0, 2, 14] {
         let body = Bytes::from_static(&[0; 64]);
         assert!(produce::RequestView::parse(body, version).is_err());
@@ -320,8 +323,8 @@ fn versions_that_are_not_served_are_refused() {
 }
 
 #[test]
-#[should_panic(expected = "as many topics as announced")]
-fn an_answer_that_lacks_an_announced_topic_is_a_mistake() {
+#[should_panic(expected = "as many topics as declared")]
+fn finishing_a_response_without_a_declared_topic_panics() {
     let head = fetch::ResponseHead::default();
     let writer = fetch::ResponseWriter::<Bytes>::new(4, head, 1).unwrap();
     let _parts = writer.finish(&[]);
@@ -331,32 +334,32 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn generated_requests_and_answers_agree(
+    fn views_match_owned_structs_on_generated_messages(
         entropy in proptest::collection::vec(any::<u8>(), 0..300),
-        place in any::<proptest::sample::Index>(),
+        position in any::<proptest::sample::Index>(),
         byte in any::<u8>(),
-        cut in any::<proptest::sample::Index>(),
+        truncated in any::<proptest::sample::Index>(),
     ) {
         let damaged = |body: &Bytes| {
             let mut bytes = body.to_vec();
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
+            let position = position.index(bytes.len());
+            bytes[position] = byte;
             Bytes::from(bytes)
         };
         for version in 3..=13 {
             let body = sample::sample(&named("ProduceRequest"), version, &entropy).body;
             check_produce(&body, version);
             check_produce(&damaged(&body), version);
-            check_produce(&body.slice(..cut.index(body.len())), version);
-            check_produce_answer(&produce::RequestView::parse(body, version).unwrap(), -1);
+            check_produce(&body.slice(..truncated.index(body.len())), version);
+            check_produce_response(&produce::RequestView::parse(body, version).unwrap(), -1);
         }
         for version in 4..=18 {
             let body = sample::sample(&named("FetchRequest"), version, &entropy).body;
             check_fetch(&body, version);
             check_fetch(&damaged(&body), version);
-            check_fetch(&body.slice(..cut.index(body.len())), version);
+            check_fetch(&body.slice(..truncated.index(body.len())), version);
             let body = sample::sample(&named("FetchResponse"), version, &entropy).body;
-            check_fetch_answer(&body, version);
+            check_fetch_response(&body, version);
         }
     }
 }

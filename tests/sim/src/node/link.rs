@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::connection::{Answer, Connection, Greeted, Outgoing};
-use client::group::{Order, OrderRequest};
-use runtime::{Chunk, ChunkWriter, ConnectionLimits, Elapsed, FrameReader};
+use client::connection::{ClientResponse, Connection, Negotiation, Outgoing};
+use client::group::{GroupRequest, RequestBody};
+use runtime::{Chunk, ChunkWriter, Elapsed, FrameReader};
 use types::limits::FRAME_SIZE_MAX;
 use wire::Call;
 
 use super::context::ClientContext;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How long a client waits for an answer before it gives up the connection.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -71,23 +71,22 @@ impl Link {
     /// Dials until the broker is there.
     pub(super) async fn dial_patiently(
         context: &ClientContext,
-        chance: &mut Chance,
+        rng: &mut Rng,
         version_max: i16,
     ) -> Self {
         loop {
             if let Ok(link) = Self::dial(context, version_max).await {
                 return link;
             }
-            pause(chance, 5, 40).await;
+            pause(rng, 5, 40).await;
         }
     }
 
     async fn dial_and_greet(address: SocketAddr, version_max: i16) -> Result<Self, Lost> {
-        let limits = ConnectionLimits::default();
-        let connection = runtime::timeout(PATIENCE, runtime::connect(address, limits));
+        let connection = runtime::timeout(PATIENCE, runtime::connect(address));
         let (reader, writer) = connection.await??.split();
         let mut protocol = Connection::new("sim");
-        let greeting = protocol.greet()?;
+        let greeting = protocol.start_negotiation()?;
         let mut link = Self {
             protocol,
             reader,
@@ -98,9 +97,9 @@ impl Link {
         link.write(greeting).await?;
         loop {
             let frame = link.read().await?;
-            match link.protocol.greeted(&frame)? {
-                Greeted::Again(greeting) => link.write(greeting).await?,
-                Greeted::Ready => return Ok(link),
+            match link.protocol.continue_negotiation(&frame)? {
+                Negotiation::Retry(greeting) => link.write(greeting).await?,
+                Negotiation::Ready => return Ok(link),
             }
         }
     }
@@ -139,22 +138,22 @@ impl Link {
     pub(super) async fn carry(
         &mut self,
         context: &ClientContext,
-        order: &Order,
-    ) -> Result<Answer, Lost> {
+        order: &GroupRequest,
+    ) -> Result<ClientResponse, Lost> {
         let version_max = self.version_max.min(order.version_max);
         let carried = async {
-            let outgoing = match &order.request {
-                OrderRequest::Coordinator(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Join(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Sync(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Offsets(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Commit(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Heartbeat(it) => self.protocol.request_at_most(it, version_max),
-                OrderRequest::Leave(it) => self.protocol.request_at_most(it, version_max),
+            let outgoing = match &order.body {
+                RequestBody::FindCoordinator(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::JoinGroup(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::SyncGroup(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::OffsetFetch(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::OffsetCommit(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::Heartbeat(it) => self.protocol.request_at_most(it, version_max),
+                RequestBody::LeaveGroup(it) => self.protocol.request_at_most(it, version_max),
             };
             self.write(outgoing?).await?;
             let frame = self.read().await?;
-            Ok(self.protocol.answered(&frame)?)
+            Ok(self.protocol.handle_response(&frame)?)
         };
         carried.await.inspect_err(|lost| tell(context, lost))
     }
@@ -191,7 +190,7 @@ impl Link {
         let sent = async {
             let outgoing = self
                 .protocol
-                .request_unanswered(request, self.version_max)?;
+                .request_without_response(request, self.version_max)?;
             self.write(outgoing).await
         };
         sent.await.inspect_err(|lost| tell(context, lost))
@@ -204,7 +203,7 @@ impl Link {
     ) -> Result<C::Response, Lost> {
         let received = async {
             let frame = self.read().await?;
-            Ok(self.protocol.answered(&frame)?.decode::<C>()?)
+            Ok(self.protocol.handle_response(&frame)?.decode::<C>()?)
         };
         received.await.inspect_err(|lost| tell(context, lost))
     }
@@ -235,9 +234,9 @@ fn tell(context: &ClientContext, lost: &Lost) {
 }
 
 /// Does nothing for a while, drawn in milliseconds.
-pub(super) async fn pause(chance: &mut Chance, least_ms: u64, most_ms: u64) {
+pub(super) async fn pause(rng: &mut Rng, least_ms: u64, most_ms: u64) {
     runtime::sleep(Duration::from_micros(
-        chance.between(least_ms * 1000, most_ms * 1000),
+        rng.between(least_ms * 1000, most_ms * 1000),
     ))
     .await;
 }

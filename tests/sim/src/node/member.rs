@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::admin::{self, Committed, Place};
-use client::connection::Answer;
-use client::group::{GroupEvent as MemberEvent, Member, MemberOptions, Order, OrderRequest};
+use client::admin::{self, Committed, PartitionKey};
+use client::connection::ClientResponse;
+use client::group::{GroupEvent as MemberEvent, GroupRequest, Member, MemberOptions, RequestBody};
 use client::metadata::{self, Metadata};
 use types::{ErrorCode, Monotonic};
 use wire::consumer_protocol::Assignment;
@@ -23,8 +23,8 @@ use super::error_codes::{error_name, is_transient};
 use super::group::{Group, MemberAssignment};
 use super::link::{Link, Lost, pause};
 use super::offsets;
-use crate::chance::Chance;
 use crate::history::{GroupEvent, Mark};
+use crate::rng::Rng;
 
 /// Versions that members restrict themselves to: the newest, the last ones without tagged fields,
 /// and the last with which members need no id to join.
@@ -55,11 +55,11 @@ pub(super) struct MemberSlot {
     group: Rc<Group>,
     number: usize,
     instance_id: Option<String>,
-    chance: Chance,
+    rng: Rng,
     link: Option<Link>,
     metadata: Metadata,
     /// Where to read on in what the member has.
-    positions: BTreeMap<Place, i64>,
+    positions: BTreeMap<PartitionKey, i64>,
     /// Whether the coordinator has told over this connection that it has read its log.
     is_read: bool,
     /// When the last heartbeat was sent over this connection that went well since then. Nothing else
@@ -72,15 +72,15 @@ impl MemberSlot {
         context: &Rc<ClientContext>,
         group: &Rc<Group>,
         number: usize,
-        mut chance: Chance,
+        mut rng: Rng,
     ) -> Self {
-        let instance_id = chance.percent(30).then(|| format!("instance {number}"));
+        let instance_id = rng.percent(30).then(|| format!("instance {number}"));
         Self {
             context: Rc::clone(context),
             group: Rc::clone(group),
             number,
             instance_id,
-            chance,
+            rng,
             link: None,
             metadata: Metadata::default(),
             positions: BTreeMap::new(),
@@ -94,13 +94,13 @@ impl MemberSlot {
         while !self.group.is_over() {
             self.live().await;
             self.clear();
-            let absence_ms = self.chance.pick(&[5, 50, 500]);
+            let absence_ms = self.rng.pick(&[5, 50, 500]);
             let until = runtime::now().after(Duration::from_millis(absence_ms));
             while runtime::now() < until && !self.goes_on() && !self.group.is_over() {
-                pause(&mut self.chance, 1, 10).await;
+                pause(&mut self.rng, 1, 10).await;
             }
             // Some never come back: then it is for their sessions to end.
-            if self.goes_on() && self.number > 0 && self.chance.percent(70) {
+            if self.goes_on() && self.number > 0 && self.rng.percent(70) {
                 self.group.vacate();
                 return;
             }
@@ -126,8 +126,8 @@ impl MemberSlot {
             Some(_) => STATIC_VERSIONS_MAX,
             None => MEMBER_VERSIONS_MAX,
         };
-        let version_max = self.chance.pick(versions);
-        while !member.is_out() {
+        let version_max = self.rng.pick(versions);
+        while !member.has_left() {
             self.take_events(&mut member);
             if self.group.is_over() {
                 member.leave();
@@ -146,7 +146,7 @@ impl MemberSlot {
                 Whim::Leave => member.leave(),
                 Whim::Vanish => return,
                 Whim::Oversleep => runtime::sleep(self.group.session * 3 / 2).await,
-                Whim::Nothing => pause(&mut self.chance, 2, 12).await,
+                Whim::Nothing => pause(&mut self.rng, 2, 12).await,
             }
         }
     }
@@ -158,7 +158,7 @@ impl MemberSlot {
             session_timeout: session,
             rebalance_timeout: rebalance,
             heartbeat_interval: session.min(rebalance) / 5,
-            retry_pause: Duration::from_millis(10),
+            retry_backoff: Duration::from_millis(10),
             ..MemberOptions::new(&self.group.name(), &[&self.group.topic.name])
         }
     }
@@ -167,7 +167,7 @@ impl MemberSlot {
         if self.group.is_over() {
             return Whim::Nothing;
         }
-        let drawn = self.chance.between(1, 200);
+        let drawn = self.rng.between(1, 200);
         match drawn {
             1..=60 => Whim::Commit,
             61..=63 if !self.goes_on() => Whim::Leave,
@@ -188,7 +188,7 @@ impl MemberSlot {
                     self.positions = places.map(|(it, at)| (it, position(at))).collect();
                 }
                 MemberEvent::Revoked(_) => {
-                    if self.chance.percent(50) {
+                    if self.rng.percent(50) {
                         self.commit(member);
                     }
                     self.let_go();
@@ -209,7 +209,7 @@ impl MemberSlot {
         let mut reached = BTreeMap::new();
         let commit = self.context.next_commit();
         for (place, position) in &mut self.positions {
-            *position += self.chance.between(0, STEP_MAX).cast_signed();
+            *position += self.rng.between(0, STEP_MAX).cast_signed();
             reached.insert(place.clone(), offsets::committed(*position, commit));
         }
         if !reached.is_empty() {
@@ -219,7 +219,7 @@ impl MemberSlot {
 
     /// Looks at the topics that a leader must know; returns whether it does.
     async fn learn(&mut self, member: &Member) -> bool {
-        let topics = member.topics_wanted();
+        let topics = member.topics_to_assign();
         if topics.is_empty() {
             return true;
         }
@@ -245,29 +245,29 @@ impl MemberSlot {
         (self.is_read, self.well) = (false, None);
         let dialled = Link::dial(&self.context, i16::MAX).await;
         if dialled.is_err() {
-            pause(&mut self.chance, 2, 30).await;
+            pause(&mut self.rng, 2, 30).await;
         }
         dialled
     }
 
-    async fn carry(&mut self, member: &mut Member, order: &Order) {
+    async fn carry(&mut self, member: &mut Member, order: &GroupRequest) {
         let Ok(mut link) = self.take_link().await else {
-            member.failed(runtime::now(), order.id);
+            member.handle_failure(runtime::now(), order.id);
             return;
         };
         let (asked, sent) = (self.context.mark(), runtime::now());
-        if let OrderRequest::Commit(request) = &order.request
+        if let RequestBody::OffsetCommit(request) = &order.body
             && let Some((_, sent)) = offsets::sent(request)
         {
             self.context.note_group(&self.group, sent);
         }
         let Ok(answer) = link.carry(&self.context, order).await else {
-            member.failed(runtime::now(), order.id);
+            member.handle_failure(runtime::now(), order.id);
             return;
         };
         self.link = Some(link);
         let heard = self.hear(order, &answer, asked, sent);
-        let heard = heard.and_then(|()| member.answered(runtime::now(), order.id, &answer));
+        let heard = heard.and_then(|()| member.handle_response(runtime::now(), order.id, &answer));
         if let Err(error) = heard {
             self.context
                 .unexpected(format!("an answer that makes no sense: {error}"));
@@ -277,14 +277,14 @@ impl MemberSlot {
     /// Puts what an answer says into the history.
     fn hear(
         &mut self,
-        order: &Order,
-        answer: &Answer,
+        order: &GroupRequest,
+        answer: &ClientResponse,
         asked: Mark,
         sent: Monotonic,
     ) -> Result<(), client::Error> {
-        match &order.request {
-            OrderRequest::Coordinator(_) => {}
-            OrderRequest::Join(_) => {
+        match &order.body {
+            RequestBody::FindCoordinator(_) => {}
+            RequestBody::JoinGroup(_) => {
                 let response = answer.decode::<join_group::Request>()?;
                 self.judge("JoinGroup", response.error_code);
                 if response.error_code == 0 {
@@ -293,22 +293,22 @@ impl MemberSlot {
                     self.context.note_group(&self.group, joined);
                 }
             }
-            OrderRequest::Sync(request) => {
+            RequestBody::SyncGroup(request) => {
                 let response = answer.decode::<sync_group::Request>()?;
                 self.judge("SyncGroup", response.error_code);
                 if response.error_code == 0 {
                     self.take_assignment(request, &response, asked);
                 }
             }
-            OrderRequest::Offsets(request) => {
+            RequestBody::OffsetFetch(request) => {
                 let response = answer.decode::<offset_fetch::Request>()?;
                 self.see_offsets(request, response, asked);
             }
-            OrderRequest::Commit(request) => {
+            RequestBody::OffsetCommit(request) => {
                 let response = answer.decode::<offset_commit::Request>()?;
                 self.see_commit(request, response);
             }
-            OrderRequest::Heartbeat(_) => {
+            RequestBody::Heartbeat(_) => {
                 let response = answer.decode::<heartbeat::Request>()?;
                 if response.error_code != 0 {
                     self.judge("Heartbeat", response.error_code);
@@ -317,7 +317,7 @@ impl MemberSlot {
                     self.well = Some(sent);
                 }
             }
-            OrderRequest::Leave(_) => {
+            RequestBody::LeaveGroup(_) => {
                 let response = answer.decode::<leave_group::Request>()?;
                 self.judge("LeaveGroup", response.error_code);
             }

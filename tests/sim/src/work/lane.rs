@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::connection::{Connection, Greeted, Outgoing};
-use runtime::{Chunk, ChunkWriter, ConnectionLimits, FrameReader};
+use client::connection::{Connection, Negotiation, Outgoing};
+use runtime::{Chunk, ChunkWriter, FrameReader};
 use types::limits::FRAME_SIZE_MAX;
 use wire::Call;
 
@@ -40,7 +40,7 @@ impl Lane {
     /// Dials until the node listens, and greets it.
     pub(super) async fn open(address: SocketAddr) -> Result<Self, Failed> {
         let connection = loop {
-            match runtime::connect(address, ConnectionLimits::default()).await {
+            match runtime::connect(address).await {
                 Ok(connection) => break connection,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     runtime::sleep(DIAL_AGAIN).await;
@@ -50,7 +50,7 @@ impl Lane {
         };
         let (reader, writer) = connection.split();
         let mut protocol = Connection::new("work");
-        let mut greeting = protocol.greet()?;
+        let mut greeting = protocol.start_negotiation()?;
         let mut lane = Self {
             protocol,
             reader,
@@ -61,9 +61,9 @@ impl Lane {
         loop {
             lane.write(greeting).await?;
             let answer = lane.read().await?;
-            match lane.protocol.greeted(&answer)? {
-                Greeted::Again(next) => greeting = next,
-                Greeted::Ready => return Ok(lane),
+            match lane.protocol.continue_negotiation(&answer)? {
+                Negotiation::Retry(next) => greeting = next,
+                Negotiation::Ready => return Ok(lane),
             }
         }
     }
@@ -73,7 +73,7 @@ impl Lane {
         let outgoing = self.protocol.request(request)?;
         self.write(outgoing).await?;
         let answer = self.read().await?;
-        Ok(self.protocol.answered(&answer)?.decode::<C>()?)
+        Ok(self.protocol.handle_response(&answer)?.decode::<C>()?)
     }
 
     /// Writes a request, to be sent later.
@@ -85,7 +85,7 @@ impl Lane {
     /// Reads what came for the requests that were prepared.
     pub(super) fn answers<C: Call>(&mut self) -> Result<Vec<C::Response>, Failed> {
         let answers = std::mem::take(&mut self.answers).into_iter();
-        let read = answers.map(|frame| Ok(self.protocol.answered(&frame)?.decode::<C>()?));
+        let read = answers.map(|frame| Ok(self.protocol.handle_response(&frame)?.decode::<C>()?));
         read.collect()
     }
 
@@ -112,7 +112,7 @@ pub(super) async fn send_all(lanes: &mut [Lane], in_flight: usize) -> Result<(),
             }
         }
         for lane in lanes.iter_mut() {
-            while lane.answers.len() + lane.prepared.len() < lane.protocol.unanswered() {
+            while lane.answers.len() + lane.prepared.len() < lane.protocol.in_flight() {
                 let answer = lane.read().await?;
                 lane.answers.push(answer);
             }

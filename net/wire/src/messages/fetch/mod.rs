@@ -7,13 +7,13 @@
 //! See KIP-74 (size limits), KIP-227 (sessions), KIP-320 (epochs), KIP-392 (racks), KIP-516 (topic
 //! IDs) and KIP-951 (leader discovery).
 
-mod answer;
 mod message;
+mod response_writer;
 mod view;
 
-pub use answer::{PartitionHead, ResponseHead, ResponseWriter};
 pub use message::{
     AbortedTransaction, EpochEndOffset, ForgottenTopic, Partition, PartitionResponse, ReplicaState,
     Request, Response, SnapshotId, Topic, TopicResponse,
 };
-pub use view::{Forgotten, ForgottenView, Numbers, Partitions, RequestView, TopicView, Topics};
+pub use response_writer::{PartitionHead, ResponseHead, ResponseWriter};
+pub use view::RequestView;

@@ -5,11 +5,9 @@ use types::size::ByteCount;
 
 use super::message::{Partition, ReplicaState, Request, TOPIC_ID_VERSION};
 use crate::Malformed;
-use crate::messages::topic::TopicRef;
-use crate::primitive::{Checkpoint, Layout, Reader, Text};
+use crate::messages::topic::{PartitionEntry, TopicArray, Topics};
+use crate::primitive::{Layout, Reader, Text};
 use crate::schema::{Message, Structure, layout};
-
-const CHECKED: &str = "the whole structure was walked when the view was made";
 
 /// A Fetch request that is read in place from its frame. [`Self::parse`] validates the whole body,
 /// so iterating over it cannot fail.
@@ -24,15 +22,9 @@ pub struct RequestView {
     isolation_level: i8,
     session_id: i32,
     session_epoch: i32,
-    topics: List,
-    forgotten: List,
+    topics: TopicArray<Partition>,
+    forgotten: TopicArray<i32>,
     rack_id: Option<Text>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct List {
-    start: Checkpoint,
-    count: usize,
 }
 
 impl RequestView {
@@ -41,7 +33,7 @@ impl RequestView {
     pub fn parse(body: Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(&body, ByteCount::ZERO);
         let layout = layout(Request::KEY.api(), version)
-            .ok_or_else(|| reader.malformed("a version that is served"))?;
+            .ok_or_else(|| reader.malformed("a supported version"))?;
         let mut replica = ReplicaState::default();
         if version <= 14 {
             replica.replica_id = reader.int32()?;
@@ -55,8 +47,12 @@ impl RequestView {
             session_id = reader.int32()?;
             session_epoch = reader.int32()?;
         }
-        let topics = walk_topics(&mut reader, layout)?;
-        let forgotten = walk_forgotten(&mut reader, layout)?;
+        let topics = TopicArray::parse(&mut reader, layout)?;
+        let forgotten = if version >= 7 {
+            TopicArray::parse(&mut reader, layout)?
+        } else {
+            TopicArray::empty(&reader)
+        };
         let mut rack_id = None;
         if version >= 11 {
             let text = reader.nullable_text(layout.flexible)?;
@@ -122,46 +118,14 @@ impl RequestView {
     }
 
     /// Iterates over the requested topics in request order.
-    pub fn topics(&self) -> Topics<'_> {
-        let reader = Reader::resume(&self.body, self.topics.start).expect(CHECKED);
-        Topics::new(reader, self.layout, self.topics.count)
+    pub fn topics(&self) -> Topics<'_, Partition> {
+        self.topics.topics(&self.body, self.layout)
     }
 
     /// Iterates over the partitions to remove from the session, grouped by topic.
-    pub fn forgotten(&self) -> Forgotten<'_> {
-        Forgotten {
-            reader: Reader::resume(&self.body, self.forgotten.start).expect(CHECKED),
-            layout: self.layout,
-            left: self.forgotten.count,
-        }
+    pub fn forgotten(&self) -> Topics<'_, i32> {
+        self.forgotten.topics(&self.body, self.layout)
     }
-}
-
-fn walk_topics(reader: &mut Reader<'_>, layout: Layout) -> Result<List, Malformed> {
-    let element_size_min = TopicRef::size_min(layout, TOPIC_ID_VERSION) + 1;
-    let count = reader.count(layout.flexible, element_size_min)?;
-    let start = reader.checkpoint();
-    let mut topics = Topics::new(reader.clone(), layout, count);
-    while topics.read()?.is_some() {}
-    *reader = topics.reader;
-    Ok(List { start, count })
-}
-
-fn walk_forgotten(reader: &mut Reader<'_>, layout: Layout) -> Result<List, Malformed> {
-    let mut count = 0;
-    if layout.version >= 7 {
-        let element_size_min = TopicRef::size_min(layout, TOPIC_ID_VERSION) + 1;
-        count = reader.count(layout.flexible, element_size_min)?;
-    }
-    let start = reader.checkpoint();
-    let mut forgotten = Forgotten {
-        reader: reader.clone(),
-        layout,
-        left: count,
-    };
-    while forgotten.read()?.is_some() {}
-    *reader = forgotten.reader;
-    Ok(List { start, count })
 }
 
 /// Reads the request's tagged fields. Tag 0 is a follower's cluster ID, which is validated and
@@ -179,7 +143,7 @@ fn read_tagged_fields(
             reader.nullable_string(layout.flexible)?;
             Ok(true)
         }
-        1 if layout.version < 15 => Err(reader.malformed("a tag of this version")),
+        1 if layout.version < 15 => Err(reader.malformed("a tag defined in this version")),
         1 => {
             *replica = ReplicaState::decode_fields(reader, layout)?;
             Ok(true)
@@ -188,144 +152,27 @@ fn read_tagged_fields(
     })
 }
 
-#[derive(Clone, Debug)]
-pub struct Topics<'a> {
-    reader: Reader<'a>,
-    layout: Layout,
-    left: usize,
-    unread: Option<usize>,
-}
+impl PartitionEntry for Partition {
+    const TOPIC_ID_VERSION: i16 = TOPIC_ID_VERSION;
 
-impl<'a> Topics<'a> {
-    fn new(reader: Reader<'a>, layout: Layout, count: usize) -> Self {
-        Self {
-            reader,
-            layout,
-            left: count,
-            unread: None,
-        }
+    fn entry_size_min(layout: Layout) -> usize {
+        Self::fields_size_min(layout)
     }
 
-    fn read(&mut self) -> Result<Option<TopicView<'a>>, Malformed> {
-        if let Some(unread) = self.unread.take() {
-            for _ in 0..unread {
-                Partition::decode_fields(&mut self.reader, self.layout)?;
-            }
-            self.reader.skip_tagged_fields(self.layout.flexible)?;
-        }
-        let Some(left) = self.left.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.left = left;
-        let topic = TopicRef::decode(&mut self.reader, self.layout, TOPIC_ID_VERSION)?;
-        let element_size_min = Partition::fields_size_min(self.layout);
-        let count = self.reader.count(self.layout.flexible, element_size_min)?;
-        self.unread = Some(count);
-        let partitions = Partitions {
-            reader: self.reader.clone(),
-            layout: self.layout,
-            left: count,
-        };
-        Ok(Some(TopicView { topic, partitions }))
+    fn read_entry(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, Malformed> {
+        Self::decode_fields(reader, layout)
     }
 }
 
-impl<'a> Iterator for Topics<'a> {
-    type Item = TopicView<'a>;
+/// A forgotten topic lists only partition indexes.
+impl PartitionEntry for i32 {
+    const TOPIC_ID_VERSION: i16 = TOPIC_ID_VERSION;
 
-    fn next(&mut self) -> Option<TopicView<'a>> {
-        if self.left == 0 {
-            return None;
-        }
-        self.read().expect(CHECKED)
+    fn entry_size_min(_: Layout) -> usize {
+        size_of::<Self>()
     }
 
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl ExactSizeIterator for Topics<'_> {}
-
-#[derive(Clone, Debug)]
-pub struct TopicView<'a> {
-    pub topic: TopicRef<'a>,
-    pub partitions: Partitions<'a>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Partitions<'a> {
-    reader: Reader<'a>,
-    layout: Layout,
-    left: usize,
-}
-
-impl Iterator for Partitions<'_> {
-    type Item = Partition;
-
-    fn next(&mut self) -> Option<Partition> {
-        self.left = self.left.checked_sub(1)?;
-        let partition = Partition::decode_fields(&mut self.reader, self.layout);
-        Some(partition.expect(CHECKED))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl ExactSizeIterator for Partitions<'_> {}
-
-#[derive(Clone, Debug)]
-pub struct Forgotten<'a> {
-    reader: Reader<'a>,
-    layout: Layout,
-    left: usize,
-}
-
-impl<'a> Forgotten<'a> {
-    fn read(&mut self) -> Result<Option<ForgottenView<'a>>, Malformed> {
-        let Some(left) = self.left.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.left = left;
-        let topic = TopicRef::decode(&mut self.reader, self.layout, TOPIC_ID_VERSION)?;
-        let count = self.reader.count(self.layout.flexible, size_of::<i32>())?;
-        let partitions = Numbers {
-            reader: self.reader.clone(),
-            left: count,
-        };
-        self.reader.bytes(count * size_of::<i32>())?;
-        self.reader.skip_tagged_fields(self.layout.flexible)?;
-        Ok(Some(ForgottenView { topic, partitions }))
-    }
-}
-
-impl<'a> Iterator for Forgotten<'a> {
-    type Item = ForgottenView<'a>;
-
-    fn next(&mut self) -> Option<ForgottenView<'a>> {
-        self.read().expect(CHECKED)
-    }
-}
-
-#[derive(Clone, Debug)]
-pub struct ForgottenView<'a> {
-    pub topic: TopicRef<'a>,
-    pub partitions: Numbers<'a>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Numbers<'a> {
-    reader: Reader<'a>,
-    left: usize,
-}
-
-impl Iterator for Numbers<'_> {
-    type Item = i32;
-
-    fn next(&mut self) -> Option<i32> {
-        self.left = self.left.checked_sub(1)?;
-        Some(self.reader.int32().expect(CHECKED))
+    fn read_entry(reader: &mut Reader<'_>, _: Layout) -> Result<Self, Malformed> {
+        reader.int32()
     }
 }

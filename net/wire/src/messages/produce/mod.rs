@@ -6,7 +6,6 @@
 //!
 //! A request with `acks=0` gets no response.
 
-mod answer;
 mod message;
 mod view;
 
@@ -14,4 +13,4 @@ pub use message::{
     LEADER_VERSION, PartitionData, PartitionResponse, RecordError, Request, Response, TopicData,
     TopicResponse,
 };
-pub use view::{Partition, Partitions, RequestView, Topic, Topics};
+pub use view::{Partition, RequestView, Topic};

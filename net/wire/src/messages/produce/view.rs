@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use types::size::ByteCount;
 
-use super::message::{PartitionData, Request, TOPIC_ID_VERSION};
-use crate::Malformed;
-use crate::messages::topic::TopicRef;
-use crate::primitive::{Checkpoint, Layout, Reader, Text};
+use super::message::{LEADER_VERSION, PartitionData, PartitionResponse, Request, TOPIC_ID_VERSION};
+use crate::api::ApiKey;
+use crate::messages::leader::{NodeEndpoint, end_with_endpoints};
+use crate::messages::topic::{PartitionEntry, TopicArray, TopicView, Topics};
+use crate::primitive::{Layout, Reader, Text, Writer};
 use crate::schema::{Message, Structure, layout};
-
-const CHECKED: &str = "the whole structure was walked when the view was made";
+use crate::{Malformed, Unencodable};
 
 /// A Produce request that is read in place from its frame. [`Self::parse`] validates the whole
 /// body, so iterating over it cannot fail.
@@ -20,8 +20,7 @@ pub struct RequestView {
     transactional_id: Option<Text>,
     acks: i16,
     timeout_ms: i32,
-    topics_start: Checkpoint,
-    topic_count: usize,
+    topics: TopicArray<Partition>,
 }
 
 impl RequestView {
@@ -30,16 +29,11 @@ impl RequestView {
     pub fn parse(body: Bytes, version: i16) -> Result<Self, Malformed> {
         let mut reader = Reader::new(&body, ByteCount::ZERO);
         let layout = layout(Request::KEY.api(), version)
-            .ok_or_else(|| reader.malformed("a version that is served"))?;
+            .ok_or_else(|| reader.malformed("a supported version"))?;
         let transactional_id = reader.nullable_text(layout.flexible)?;
         let acks = reader.int16()?;
         let timeout_ms = reader.int32()?;
-        let element_size_min = TopicRef::size_min(layout, TOPIC_ID_VERSION) + 1;
-        let topic_count = reader.count(layout.flexible, element_size_min)?;
-        let topics_start = reader.checkpoint();
-        let mut topics = Topics::new(reader, layout, topic_count);
-        while topics.read()?.is_some() {}
-        let mut reader = topics.reader;
+        let topics = TopicArray::parse(&mut reader, layout)?;
         reader.skip_tagged_fields(layout.flexible)?;
         Ok(Self {
             body,
@@ -47,13 +41,8 @@ impl RequestView {
             transactional_id,
             acks,
             timeout_ms,
-            topics_start,
-            topic_count,
+            topics,
         })
-    }
-
-    pub(super) fn layout(&self) -> Layout {
-        self.layout
     }
 
     pub fn version(&self) -> i16 {
@@ -75,89 +64,46 @@ impl RequestView {
     }
 
     /// Iterates over the topics in request order.
-    pub fn topics(&self) -> Topics<'_> {
-        let reader = Reader::resume(&self.body, self.topics_start).expect(CHECKED);
-        Topics::new(reader, self.layout, self.topic_count)
+    pub fn topics(&self) -> Topics<'_, Partition> {
+        self.topics.topics(&self.body, self.layout)
     }
-}
 
-#[derive(Clone, Debug)]
-pub struct Topics<'a> {
-    reader: Reader<'a>,
-    layout: Layout,
-    left: usize,
-    unread: Option<usize>,
-}
-
-impl<'a> Topics<'a> {
-    fn new(reader: Reader<'a>, layout: Layout, count: usize) -> Self {
-        Self {
-            reader,
-            layout,
-            left: count,
-            unread: None,
+    /// Encodes the response body into a single buffer, identifying topics the same way as the
+    /// request.
+    ///
+    /// `outcomes` must have one entry for each partition of the request, in request order across
+    /// all topics. Panics otherwise. Fails if an error message is longer than 32,767 bytes.
+    pub fn encode_response(
+        &self,
+        outcomes: &[PartitionResponse],
+        throttle_time_ms: i32,
+        node_endpoints: &[NodeEndpoint],
+    ) -> Result<Writer, Unencodable> {
+        let layout = self.layout;
+        let mut writer =
+            Writer::with_capacity(64 + 48 * outcomes.len()).for_response(ApiKey::Produce);
+        let mut left = outcomes.iter();
+        let topics = self.topics();
+        writer.nullable_count(Some(topics.len()), layout.flexible)?;
+        for topic in topics {
+            topic.topic.encode(&mut writer, layout)?;
+            writer.nullable_count(Some(topic.partitions.len()), layout.flexible)?;
+            for partition in topic.partitions {
+                let outcome = left.next().expect("an outcome for every partition");
+                assert_eq!(outcome.index, partition.index, "outcomes in request order");
+                outcome.encode_fields(&mut writer, layout)?;
+            }
+            writer.no_tagged_fields(layout.flexible);
         }
-    }
-
-    fn read(&mut self) -> Result<Option<Topic<'a>>, Malformed> {
-        if let Some(unread) = self.unread.take() {
-            self.skip_partitions(unread)?;
-        }
-        let Some(left) = self.left.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.left = left;
-        let topic = TopicRef::decode(&mut self.reader, self.layout, TOPIC_ID_VERSION)?;
-        let element_size_min = PartitionData::fields_size_min(self.layout);
-        let count = self.reader.count(self.layout.flexible, element_size_min)?;
-        self.unread = Some(count);
-        let partitions = Partitions {
-            reader: self.reader.clone(),
-            layout: self.layout,
-            left: count,
-        };
-        Ok(Some(Topic { topic, partitions }))
-    }
-
-    fn skip_partitions(&mut self, count: usize) -> Result<(), Malformed> {
-        for _ in 0..count {
-            self.reader.int32()?;
-            self.reader.skip_records(self.layout.flexible)?;
-            self.reader.skip_tagged_fields(self.layout.flexible)?;
-        }
-        self.reader.skip_tagged_fields(self.layout.flexible)
+        assert!(left.next().is_none(), "a partition for every outcome");
+        writer.int32(throttle_time_ms);
+        end_with_endpoints(&mut writer, node_endpoints, LEADER_VERSION, layout)?;
+        Ok(writer)
     }
 }
 
-impl<'a> Iterator for Topics<'a> {
-    type Item = Topic<'a>;
-
-    fn next(&mut self) -> Option<Topic<'a>> {
-        if self.left == 0 {
-            return None;
-        }
-        self.read().expect(CHECKED)
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl ExactSizeIterator for Topics<'_> {}
-
-#[derive(Clone, Debug)]
-pub struct Topic<'a> {
-    pub topic: TopicRef<'a>,
-    pub partitions: Partitions<'a>,
-}
-
-#[derive(Clone, Debug)]
-pub struct Partitions<'a> {
-    reader: Reader<'a>,
-    layout: Layout,
-    left: usize,
-}
+/// One topic of a Produce request.
+pub type Topic<'a> = TopicView<'a, Partition>;
 
 /// One partition of a Produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,26 +114,26 @@ pub struct Partition {
     pub records: Option<Bytes>,
 }
 
-impl Partitions<'_> {
-    fn read(&mut self) -> Result<Partition, Malformed> {
-        let index = self.reader.int32()?;
-        let records = self.reader.nullable_bytes(self.layout.flexible)?;
-        self.reader.skip_tagged_fields(self.layout.flexible)?;
-        Ok(Partition { index, records })
+impl PartitionEntry for Partition {
+    const TOPIC_ID_VERSION: i16 = TOPIC_ID_VERSION;
+
+    fn entry_size_min(layout: Layout) -> usize {
+        PartitionData::fields_size_min(layout)
+    }
+
+    #[inline]
+    fn read_entry(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, Malformed> {
+        let index = reader.int32()?;
+        let records = reader.nullable_bytes(layout.flexible)?;
+        reader.skip_tagged_fields(layout.flexible)?;
+        Ok(Self { index, records })
+    }
+
+    /// Avoids the reference count update that slicing the records would cost.
+    #[inline]
+    fn skip_entry(reader: &mut Reader<'_>, layout: Layout) -> Result<(), Malformed> {
+        reader.int32()?;
+        reader.skip_records(layout.flexible)?;
+        reader.skip_tagged_fields(layout.flexible)
     }
 }
-
-impl Iterator for Partitions<'_> {
-    type Item = Partition;
-
-    fn next(&mut self) -> Option<Partition> {
-        self.left = self.left.checked_sub(1)?;
-        Some(self.read().expect(CHECKED))
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl ExactSizeIterator for Partitions<'_> {}

@@ -2,27 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use record::BuildError;
 use types::{ErrorCode, Monotonic};
 use wire::messages::produce;
 
-use super::batch::{Batch, RecordNumber};
-use super::machine::{Identity, Producer};
-use super::order::{OrderId, Place};
-use super::outcome::Outcome;
+use super::batch::{Batch, Outcome, RecordNumber};
+use super::machine::{Producer, ProducerIdState};
 use crate::error::BrokerError;
 use crate::metadata::Metadata;
+use crate::request::{RequestId, SharedPartitionKey};
+
+/// A record fails if it is not delivered within this time after it was pushed.
+const DELIVERY_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Producer {
-    pub fn answered(
+    pub fn handle_response(
         &mut self,
         now: Monotonic,
-        id: OrderId,
+        id: RequestId,
         response: &produce::Response,
         metadata: &Metadata,
     ) {
-        let mut told = BTreeMap::new();
+        let mut by_partition = BTreeMap::new();
         for topic in &response.responses {
             let name = if topic.topic_id.is_zero() {
                 Some(topic.name.as_str())
@@ -30,13 +33,13 @@ impl Producer {
                 metadata.name_of(topic.topic_id)
             };
             for partition in &topic.partition_responses {
-                told.insert((name, partition.index), partition);
+                by_partition.insert((name, partition.index), partition);
             }
         }
-        for (place, first) in self.orders.remove(&id).unwrap_or_default() {
-            match told.get(&(Some(&*place.0), place.1)) {
+        for (partition_key, first) in self.in_flight.remove(&id).unwrap_or_default() {
+            match by_partition.get(&(Some(&*partition_key.0), partition_key.1)) {
                 Some(partition) if partition.error_code == ErrorCode::None.code() => {
-                    self.delivered(&place, first, Some(partition.base_offset));
+                    self.delivered(&partition_key, first, Some(partition.base_offset));
                 }
                 Some(partition) => {
                     let message = partition.error_message.clone();
@@ -44,28 +47,28 @@ impl Producer {
                         code: partition.error_code,
                         message,
                     };
-                    self.refused(now, &place, first, refusal);
+                    self.handle_error(now, &partition_key, first, refusal);
                 }
-                None => self.refused(now, &place, first, no_answer()),
+                None => self.handle_error(now, &partition_key, first, no_response()),
             }
         }
     }
 
     /// Reports that a request will get no response because its connection failed.
-    pub fn failed(&mut self, now: Monotonic, id: OrderId) {
+    pub fn handle_failure(&mut self, now: Monotonic, id: RequestId) {
         self.metadata_is_stale = true;
-        for (place, first) in self.orders.remove(&id).unwrap_or_default() {
-            self.refused(now, &place, first, no_answer());
+        for (partition_key, first) in self.in_flight.remove(&id).unwrap_or_default() {
+            self.handle_error(now, &partition_key, first, no_response());
         }
     }
 
     pub(super) fn delivered(
         &mut self,
-        place: &Place,
+        partition_key: &SharedPartitionKey,
         first: RecordNumber,
         base_offset: Option<i64>,
     ) {
-        let Some(queue) = self.queues.get_mut(place) else {
+        let Some(queue) = self.queues.get_mut(partition_key) else {
             return;
         };
         let Some((batch, _)) = queue.take(first) else {
@@ -73,32 +76,41 @@ impl Producer {
         };
         // The broker appends sequence numbers in order, so any older batches that are waiting for a
         // retry must have been appended too.
-        let implied = queue.take_returned_before(first);
-        queue.settle();
+        let implied = queue.take_retries_before(first);
+        queue.requeue_retries();
         for batch in implied {
-            self.deliver(place, batch, None);
+            self.deliver(partition_key, batch, None);
         }
-        self.deliver(place, batch, base_offset.filter(|&offset| offset >= 0));
+        self.deliver(
+            partition_key,
+            batch,
+            base_offset.filter(|&offset| offset >= 0),
+        );
     }
 
-    fn deliver(&mut self, place: &Place, batch: Batch, base_offset: Option<i64>) {
+    fn deliver(
+        &mut self,
+        partition_key: &SharedPartitionKey,
+        batch: Batch,
+        base_offset: Option<i64>,
+    ) {
         self.release(&batch);
         self.outcomes.push_back(Outcome::Delivered {
-            topic: Arc::clone(&place.0),
-            partition: place.1,
+            topic: Arc::clone(&partition_key.0),
+            partition: partition_key.1,
             base_offset,
             records: batch.numbers,
         });
     }
 
-    fn refused(
+    fn handle_error(
         &mut self,
         now: Monotonic,
-        place: &Place,
+        partition_key: &SharedPartitionKey,
         first: RecordNumber,
         refusal: BrokerError,
     ) {
-        let Some(queue) = self.queues.get_mut(place) else {
+        let Some(queue) = self.queues.get_mut(partition_key) else {
             return;
         };
         let Some((mut batch, older_remain)) = queue.take(first) else {
@@ -106,32 +118,32 @@ impl Producer {
         };
         let known = refusal.known();
         if known == Some(ErrorCode::DuplicateSequenceNumber) {
-            queue.under_way.push_front(batch);
-            self.delivered(place, first, None);
+            queue.in_flight.push_front(batch);
+            self.delivered(partition_key, first, None);
             return;
         }
         // A sequence gap is expected if an older batch is being retried or has failed.
-        let is_echo = known == Some(ErrorCode::OutOfOrderSequenceNumber)
-            && (older_remain || self.identity == Identity::Spent);
-        batch.ambiguous |= leaves_doubt(known);
-        let expired = now.since(batch.since) > self.options.delivery_timeout;
-        if (refusal.is_retriable() || is_echo) && !expired {
+        let is_expected_gap = known == Some(ErrorCode::OutOfOrderSequenceNumber)
+            && (older_remain || self.producer_id == ProducerIdState::Stale);
+        batch.ambiguous |= is_ambiguous(known);
+        let expired = now.since(batch.since) > DELIVERY_TIMEOUT;
+        if (refusal.is_retriable() || is_expected_gap) && !expired {
             batch.refusal = Some(refusal);
-            queue.give_back(batch, now.after(self.options.retry_pause));
-            queue.settle();
-            self.metadata_is_stale |= !is_echo;
+            queue.push_retry(batch, now.after(self.options.retry_backoff));
+            queue.requeue_retries();
+            self.metadata_is_stale |= !is_expected_gap;
             return;
         }
-        queue.settle();
+        queue.requeue_retries();
         self.break_sequence();
-        self.fail(place, batch, refusal);
+        self.fail(partition_key, batch, refusal);
     }
 
-    fn fail(&mut self, place: &Place, batch: Batch, refusal: BrokerError) {
+    fn fail(&mut self, partition_key: &SharedPartitionKey, batch: Batch, refusal: BrokerError) {
         self.release(&batch);
         self.outcomes.push_back(Outcome::Failed {
-            topic: Arc::clone(&place.0),
-            partition: place.1,
+            topic: Arc::clone(&partition_key.0),
+            partition: partition_key.1,
             refusal,
             records: batch.numbers,
         });
@@ -140,15 +152,15 @@ impl Producer {
     /// Marks the producer ID for replacement, because a failed batch has left a gap in the sequence
     /// numbers.
     fn break_sequence(&mut self) {
-        if matches!(self.identity, Identity::Known(..)) {
-            self.identity = Identity::Spent;
+        if matches!(self.producer_id, ProducerIdState::Known(..)) {
+            self.producer_id = ProducerIdState::Stale;
         }
     }
 
-    pub(super) fn fail_front(&mut self, place: &Place, error: &BuildError) {
+    pub(super) fn fail_front(&mut self, partition_key: &SharedPartitionKey, error: &BuildError) {
         let batch = self
             .queues
-            .get_mut(place)
+            .get_mut(partition_key)
             .and_then(|queue| queue.ready.pop_front());
         if let Some(batch) = batch {
             let code = ErrorCode::InvalidRecord.code();
@@ -156,40 +168,39 @@ impl Producer {
                 code,
                 message: Some(error.to_string()),
             };
-            self.fail(place, batch, refusal);
+            self.fail(partition_key, batch, refusal);
         }
     }
 
     fn release(&mut self, batch: &Batch) {
-        self.held -= batch.body_size();
+        self.buffered -= batch.body_size();
     }
 
     /// Fails queued batches that have exceeded the delivery timeout. Batches in flight are checked
     /// when their request completes.
     pub(super) fn expire(&mut self, now: Monotonic) {
-        let timeout = self.options.delivery_timeout;
         let Some(oldest) = now
             .since_start()
-            .checked_sub(timeout)
+            .checked_sub(DELIVERY_TIMEOUT)
             .map(Monotonic::from_start)
         else {
             return;
         };
         let mut expired = Vec::new();
-        for (place, queue) in &mut self.queues {
+        for (partition_key, queue) in &mut self.queues {
             expired.extend(
                 queue
                     .expire(oldest)
                     .into_iter()
-                    .map(|batch| (place.clone(), batch)),
+                    .map(|batch| (partition_key.clone(), batch)),
             );
         }
-        for (place, mut batch) in expired {
-            if batch.written.is_some() {
+        for (partition_key, mut batch) in expired {
+            if batch.encoded.is_some() {
                 self.break_sequence();
             }
-            let refusal = batch.refusal.take().unwrap_or_else(no_answer);
-            self.fail(&place, batch, refusal);
+            let refusal = batch.refusal.take().unwrap_or_else(no_response);
+            self.fail(&partition_key, batch, refusal);
         }
     }
 
@@ -197,23 +208,23 @@ impl Producer {
     /// the old ID are failed, to avoid duplicates.
     pub(super) fn restart_sequences(&mut self) {
         let mut ambiguous = Vec::new();
-        for (place, queue) in &mut self.queues {
+        for (partition_key, queue) in &mut self.queues {
             ambiguous.extend(
                 queue
                     .restart()
                     .into_iter()
-                    .map(|batch| (place.clone(), batch)),
+                    .map(|batch| (partition_key.clone(), batch)),
             );
         }
-        for (place, mut batch) in ambiguous {
-            let refusal = batch.refusal.take().unwrap_or_else(no_answer);
-            self.fail(&place, batch, refusal);
+        for (partition_key, mut batch) in ambiguous {
+            let refusal = batch.refusal.take().unwrap_or_else(no_response);
+            self.fail(&partition_key, batch, refusal);
         }
     }
 }
 
 /// Returns the retriable error that represents a missing response.
-fn no_answer() -> BrokerError {
+fn no_response() -> BrokerError {
     BrokerError {
         code: ErrorCode::Network.code(),
         message: None,
@@ -221,7 +232,7 @@ fn no_answer() -> BrokerError {
 }
 
 /// Returns whether the records may have been appended despite this error.
-fn leaves_doubt(code: Option<ErrorCode>) -> bool {
+fn is_ambiguous(code: Option<ErrorCode>) -> bool {
     matches!(
         code,
         None | Some(

@@ -58,7 +58,7 @@ impl Default for PartitionHead {
 
 /// A payload to insert at position `at_bytes` of the writer's output.
 #[derive(Debug)]
-struct PlacedPayload<P> {
+struct InsertedPayload<P> {
     at_bytes: usize,
     payload: P,
     size: usize,
@@ -75,7 +75,7 @@ struct PlacedPayload<P> {
 pub struct ResponseWriter<P> {
     layout: Layout,
     writer: Writer,
-    payloads: Vec<PlacedPayload<P>>,
+    payloads: Vec<InsertedPayload<P>>,
     topics_left: usize,
     partitions_left: usize,
 }
@@ -88,7 +88,7 @@ impl<P> ResponseWriter<P> {
             message: api.name,
             version,
         })?;
-        let mut writer = Writer::with_capacity(256).response_of(Request::KEY);
+        let mut writer = Writer::with_capacity(256).for_response(Request::KEY);
         writer.int32(head.throttle_time_ms);
         if version >= 7 {
             writer.int16(head.error_code);
@@ -113,10 +113,14 @@ impl<P> ResponseWriter<P> {
         topic: &TopicRef<'_>,
         partition_count: usize,
     ) -> Result<(), Unencodable> {
-        assert_eq!(self.partitions_left, 0, "the topic before is complete"); // invariant 1
-        assert!(self.topics_left > 0, "no more topics than announced"); // invariant 1
+        assert_eq!(self.partitions_left, 0, "the previous topic is complete"); // invariant 1
+        assert!(self.topics_left > 0, "no more topics than declared"); // invariant 1
         let by_id = self.layout.version >= TOPIC_ID_VERSION;
-        assert_eq!(by_id, matches!(topic, TopicRef::Id(_)), "named as asked");
+        assert_eq!(
+            by_id,
+            matches!(topic, TopicRef::Id(_)),
+            "the topic reference matches the version"
+        );
         self.topics_left -= 1;
         self.partitions_left = partition_count;
         topic.encode(&mut self.writer, self.layout)?;
@@ -133,7 +137,7 @@ impl<P> ResponseWriter<P> {
         head: &PartitionHead,
         records: Vec<(P, usize)>,
     ) -> Result<(), Unencodable> {
-        assert!(self.partitions_left > 0, "no more than announced"); // invariant 1
+        assert!(self.partitions_left > 0, "no more partitions than declared"); // invariant 1
         self.partitions_left -= 1;
         self.write_head(head)?;
         let size = records.iter().map(|(_, size)| size).sum();
@@ -141,7 +145,7 @@ impl<P> ResponseWriter<P> {
             .nullable_count(Some(size), self.layout.flexible)?;
         let at_bytes = self.writer.size();
         for (payload, size) in records {
-            self.payloads.push(PlacedPayload {
+            self.payloads.push(InsertedPayload {
                 at_bytes,
                 payload,
                 size,
@@ -154,7 +158,7 @@ impl<P> ResponseWriter<P> {
 
     /// Finishes the response. Panics if any declared topic or partition was not written.
     pub fn finish(mut self, node_endpoints: &[NodeEndpoint]) -> Result<Vec<Part<P>>, Unencodable> {
-        assert_eq!(self.topics_left, 0, "as many topics as announced"); // invariant 1
+        assert_eq!(self.topics_left, 0, "as many topics as declared"); // invariant 1
         assert_eq!(self.partitions_left, 0, "the last topic is complete"); // invariant 1
         end_with_endpoints(
             &mut self.writer,
@@ -165,12 +169,16 @@ impl<P> ResponseWriter<P> {
         let mut parts = Vec::with_capacity(2 * self.payloads.len() + 1);
         let mut rest = self.writer.into_bytes();
         let mut start = 0;
-        for placed in self.payloads.into_iter().filter(|placed| placed.size > 0) {
-            if placed.at_bytes > start {
-                parts.push(Part::Bytes(rest.split_to(placed.at_bytes - start)));
-                start = placed.at_bytes;
+        for inserted in self
+            .payloads
+            .into_iter()
+            .filter(|inserted| inserted.size > 0)
+        {
+            if inserted.at_bytes > start {
+                parts.push(Part::Bytes(rest.split_to(inserted.at_bytes - start)));
+                start = inserted.at_bytes;
             }
-            parts.push(Part::Payload(placed.payload, placed.size));
+            parts.push(Part::Payload(inserted.payload, inserted.size));
         }
         if !rest.is_empty() {
             parts.push(Part::Bytes(rest));

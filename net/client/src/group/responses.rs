@@ -7,53 +7,71 @@ use wire::messages::{
     find_coordinator, heartbeat, join_group, leave_group, offset_commit, offset_fetch, sync_group,
 };
 
-use super::machine::{GroupEvent, Member, Phase};
-use super::order::{Asked, OrderId};
-use crate::admin::{self, Place};
-use crate::connection::Answer;
+use super::machine::{GroupEvent, Member, Phase, RequestKind};
+use crate::admin::{self, PartitionKey};
+use crate::connection::ClientResponse;
 use crate::error::{BrokerError, Error};
+use crate::request::RequestId;
 
 impl Member {
     /// Handles the response to a request. If the response is malformed, returns the error and
     /// treats the request as failed.
-    pub fn answered(&mut self, now: Monotonic, id: OrderId, answer: &Answer) -> Result<(), Error> {
-        let Some(asked) = self.take(id) else {
+    pub fn handle_response(
+        &mut self,
+        now: Monotonic,
+        id: RequestId,
+        received: &ClientResponse,
+    ) -> Result<(), Error> {
+        let Some(kind) = self.take(id) else {
             return Ok(());
         };
-        let taken = self.take_answer(now, asked, answer);
-        if taken.is_err() {
-            self.look_for_coordinator(now);
+        let result = self.decode_response(now, kind, received);
+        if result.is_err() {
+            self.rediscover_coordinator(now);
         }
-        taken
+        result
     }
 
-    fn take_answer(&mut self, now: Monotonic, asked: Asked, answer: &Answer) -> Result<(), Error> {
-        match asked {
-            Asked::Coordinator => {
-                let response = answer.decode::<find_coordinator::Request>()?;
+    fn decode_response(
+        &mut self,
+        now: Monotonic,
+        kind: RequestKind,
+        received: &ClientResponse,
+    ) -> Result<(), Error> {
+        match kind {
+            RequestKind::FindCoordinator => {
+                let response = received.decode::<find_coordinator::Request>()?;
                 match admin::coordinator_found(response) {
                     Ok(node) => self.coordinator = Some(node),
-                    Err(refusal) => self.refuse(now, refusal),
+                    Err(refusal) => self.handle_error(now, refusal),
                 }
             }
-            Asked::Join => self.joined(now, answer.decode::<join_group::Request>()?),
-            Asked::Sync => self.synced(now, &answer.decode::<sync_group::Request>()?),
-            Asked::Offsets => self.located(now, answer.decode::<offset_fetch::Request>()?),
-            Asked::Commit => self.committed(now, answer.decode::<offset_commit::Request>()?),
-            Asked::Heartbeat => {
-                let response = answer.decode::<heartbeat::Request>()?;
+            RequestKind::JoinGroup => {
+                self.handle_join(now, received.decode::<join_group::Request>()?)
+            }
+            RequestKind::SyncGroup => {
+                self.handle_sync(now, &received.decode::<sync_group::Request>()?)
+            }
+            RequestKind::OffsetFetch => {
+                self.handle_offsets(now, received.decode::<offset_fetch::Request>()?)
+            }
+            RequestKind::OffsetCommit => {
+                self.handle_commit(now, received.decode::<offset_commit::Request>()?)
+            }
+            RequestKind::Heartbeat => {
+                let response = received.decode::<heartbeat::Request>()?;
                 self.heartbeat_next = now.after(self.options.heartbeat_interval);
                 self.check(now, response.error_code);
             }
-            Asked::Leave => {
-                answer.decode::<leave_group::Request>()?;
-                self.phase = Phase::Out;
+            RequestKind::LeaveGroup => {
+                received.decode::<leave_group::Request>()?;
+                self.phase = Phase::Left;
             }
         }
         Ok(())
     }
 
-    fn joined(&mut self, now: Monotonic, response: join_group::Response) {
+    fn handle_join(&mut self, now: Monotonic, response: join_group::Response) {
         if response.error_code == ErrorCode::MemberIdRequired.code() {
             self.id = response.member_id;
             return;
@@ -81,52 +99,53 @@ impl Member {
         }
     }
 
-    fn synced(&mut self, now: Monotonic, response: &sync_group::Response) {
-        let may_go_on = matches!(self.phase, Phase::Assigning(_) | Phase::Syncing);
-        if !self.check(now, response.error_code) || !may_go_on {
+    fn handle_sync(&mut self, now: Monotonic, response: &sync_group::Response) {
+        let is_syncing = matches!(self.phase, Phase::Assigning(_) | Phase::Syncing);
+        if !self.check(now, response.error_code) || !is_syncing {
             return;
         }
         self.heartbeat_next = now.after(self.options.heartbeat_interval);
-        let places = admin::places(&response.assignment);
-        if places.is_empty() {
-            self.phase = Phase::Reading;
+        let partitions = admin::assigned_partitions(&response.assignment);
+        if partitions.is_empty() {
+            self.phase = Phase::Stable;
         } else {
-            self.phase = Phase::Locating(places);
+            self.phase = Phase::FetchingOffsets(partitions);
         }
     }
 
-    fn located(&mut self, now: Monotonic, response: offset_fetch::Response) {
-        let Phase::Locating(places) = &self.phase else {
+    fn handle_offsets(&mut self, now: Monotonic, response: offset_fetch::Response) {
+        let Phase::FetchingOffsets(partitions) = &self.phase else {
             return;
         };
-        let told = admin::committed_offsets(response);
-        let refusal = match &told {
+        let fetched = admin::committed_offsets(response);
+        let refusal = match &fetched {
             Ok(results) => results.values().find_map(|result| result.as_ref().err()),
             Err(refusal) => Some(refusal),
         };
         if let Some(refusal) = refusal.cloned() {
-            self.refuse(now, refusal);
+            self.handle_error(now, refusal);
             return;
         }
-        let mut told = told.unwrap_or_default();
-        let located = |place: &Place| {
-            let committed = told.remove(place).and_then(Result::ok);
-            (place.clone(), committed)
+        let mut fetched = fetched.unwrap_or_default();
+        let with_offset = |key: &PartitionKey| {
+            let committed = fetched.remove(key).and_then(Result::ok);
+            (key.clone(), committed)
         };
-        let assigned = places.iter().map(located).collect();
-        self.places.clone_from(places);
-        self.phase = Phase::Reading;
+        let assigned = partitions.iter().map(with_offset).collect();
+        self.assignment.clone_from(partitions);
+        self.phase = Phase::Stable;
         self.events.push_back(GroupEvent::Assigned(assigned));
     }
 
-    fn committed(&mut self, now: Monotonic, response: offset_commit::Response) {
+    fn handle_commit(&mut self, now: Monotonic, response: offset_commit::Response) {
         let results = admin::offsets_committed(response);
         let refusals = results.values().filter_map(|result| result.as_ref().err());
-        let of_the_member = |refusal: &&BrokerError| refusal.known().is_some_and(is_of_the_member);
-        let refusal = refusals.clone().find(of_the_member).cloned();
+        let is_about_membership =
+            |refusal: &&BrokerError| refusal.known().is_some_and(is_membership_error);
+        let refusal = refusals.clone().find(is_about_membership).cloned();
         self.events.push_back(GroupEvent::Committed(results));
         if let Some(refusal) = refusal {
-            self.refuse(now, refusal);
+            self.handle_error(now, refusal);
         }
     }
 
@@ -135,21 +154,21 @@ impl Member {
         match BrokerError::check(code, None) {
             Ok(()) => true,
             Err(refusal) => {
-                self.refuse(now, refusal);
+                self.handle_error(now, refusal);
                 false
             }
         }
     }
 
-    fn refuse(&mut self, now: Monotonic, refusal: BrokerError) {
+    fn handle_error(&mut self, now: Monotonic, refusal: BrokerError) {
         use ErrorCode as Code;
         match refusal.known() {
             Some(Code::CoordinatorNotAvailable | Code::NotCoordinator) => {
-                self.look_for_coordinator(now);
+                self.rediscover_coordinator(now);
             }
             Some(Code::RebalanceInProgress) => {
                 self.revoke();
-                self.join_again();
+                self.rejoin();
             }
             Some(Code::IllegalGeneration) => self.lose(),
             Some(Code::UnknownMemberId) => {
@@ -159,7 +178,7 @@ impl Member {
             _ if refusal.is_retriable() => self.pause(now),
             _ => {
                 self.lose();
-                self.phase = Phase::Out;
+                self.phase = Phase::Left;
                 self.events.push_back(GroupEvent::Failed(refusal));
             }
         }
@@ -167,28 +186,28 @@ impl Member {
 
     /// Drops out of the current generation. The partitions may already belong to another member.
     fn lose(&mut self) {
-        let places = std::mem::take(&mut self.places);
-        if !places.is_empty() {
-            self.events.push_back(GroupEvent::Lost(places));
+        let partitions = std::mem::take(&mut self.assignment);
+        if !partitions.is_empty() {
+            self.events.push_back(GroupEvent::Lost(partitions));
         }
         self.generation = GENERATION_NONE;
         self.commit = None; // invariant 3
-        self.join_again();
+        self.rejoin();
     }
 
-    fn join_again(&mut self) {
+    fn rejoin(&mut self) {
         // A leaving member is finished once the coordinator has removed it from the generation.
         if !matches!(self.phase, Phase::Leaving) {
             self.phase = Phase::Joining;
         } else if self.generation == GENERATION_NONE {
-            self.phase = Phase::Out;
+            self.phase = Phase::Left;
         }
     }
 }
 
 /// Returns whether a commit error concerns the membership or the coordinator rather than a
 /// partition.
-fn is_of_the_member(code: ErrorCode) -> bool {
+fn is_membership_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::IllegalGeneration

@@ -19,7 +19,7 @@ impl Text {
     }
 
     pub fn as_str(&self) -> &str {
-        str::from_utf8(&self.0).expect("checked when it was made")
+        str::from_utf8(&self.0).expect("validated on construction")
     }
 }
 
@@ -66,12 +66,33 @@ fn repaired(bytes: &[u8]) -> String {
     text
 }
 
+/// An IEEE 754 double that is compared bit by bit.
+///
+/// NaN equals itself, and -0 differs from 0. A message therefore always equals its decoded copy,
+/// whatever value a client sent.
+#[derive(Clone, Copy, Default)]
+pub struct Float64(pub f64);
+
+impl PartialEq for Float64 {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Eq for Float64 {}
+
+impl fmt::Debug for Float64 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_are_not_utf_8_are_no_text() {
+    fn text_rejects_invalid_utf_8() {
         assert_eq!(Text::new(Bytes::from_static(b"\xff")), None);
         assert_eq!(
             Text::new(Bytes::from_static("é".as_bytes())).as_deref(),
@@ -82,7 +103,7 @@ mod tests {
     /// The expected values come from Java 17's `new String(bytes, UTF_8)`, with `_` in place of
     /// U+FFFD.
     #[test]
-    fn what_is_not_utf_8_is_repaired_as_java_does_it() {
+    fn invalid_utf_8_is_replaced_as_in_java() {
         for (bytes, want) in [
             (&b"M\xfcller"[..], "M_ller"),
             (b"\x80\xbf", "__"),
@@ -107,5 +128,12 @@ mod tests {
             assert_eq!(text_of(bytes), want.replace('_', "\u{fffd}"), "{bytes:x?}");
         }
         assert!(matches!(text_of("é".as_bytes()), Cow::Borrowed("é")));
+    }
+
+    #[test]
+    fn floats_are_compared_bit_by_bit() {
+        assert_eq!(Float64(1.5), Float64(1.5));
+        assert_eq!(Float64(f64::NAN), Float64(f64::NAN));
+        assert_ne!(Float64(0.0), Float64(-0.0));
     }
 }
