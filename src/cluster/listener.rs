@@ -84,7 +84,7 @@ impl<S: Shards + 'static> NodeListener<S> {
                 let node = admitted.peer.node;
                 let connected = admitted.into_connected()?;
                 self.service.connected(node);
-                peer::answer_calls(connected, Rc::clone(&self.service)).await;
+                peer::serve_calls(connected, Rc::clone(&self.service)).await;
                 self.service.disconnected(node).await;
             }
             Purpose::Replication => self.shards.adopt(admitted).await,

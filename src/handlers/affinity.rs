@@ -43,14 +43,14 @@ pub(super) fn note_group(
         Asked::There(owner, _) => *owner,
         Asked::Refused(_) => return,
     };
-    if !request.alone {
+    if !request.is_only_in_flight {
         return;
     }
     if let Some(owner) = attraction(shard.id(), session, asker, std::iter::once(owner)) {
         let admitted = match asker {
             // It costs little more there than it does already.
-            Asker::Member => shard.mesh.has_time(owner),
-            Asker::Other => shard.mesh.admits(owner),
+            Asker::Member => shard.mesh.has_capacity(owner),
+            Asker::Other => shard.mesh.try_admit(owner),
         };
         if admitted {
             session.move_to(owner);
@@ -61,7 +61,7 @@ pub(super) fn note_group(
 /// Notes which shards serve a request.
 pub(super) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item = ShardId>) {
     if let Some(owner) = attraction(shard.id(), session, Asker::Other, owners)
-        && shard.mesh.admits(owner)
+        && shard.mesh.try_admit(owner)
     {
         session.move_to(owner);
     }
@@ -76,15 +76,15 @@ fn attraction(
 ) -> Option<ShardId> {
     let owner = owners.next()?;
     if owner == own || owners.next().is_some() {
-        session.settled();
+        session.note_local_request();
         return None;
     }
-    let enough = if asker == Asker::Member && !session.has_settled() {
+    let enough = if asker == Asker::Member && !session.has_affinity() {
         1
     } else {
         DRAWN_MIN << session.moves().min(DOUBLINGS_MAX)
     };
-    (session.drawn(owner) >= enough).then_some(owner)
+    (session.note_remote_request(owner) >= enough).then_some(owner)
 }
 
 #[cfg(test)]

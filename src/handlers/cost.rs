@@ -27,11 +27,11 @@ const STATE_SIZE: usize = 192 << 10;
 pub(super) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2] {
     let work = decoded_size(request);
     let work = (work + described_size(shard, request)).min(WORK_SIZE_MAX);
-    let reserved = request.room.for_work(ByteCount::from(work)).await;
+    let reserved = request.budget.for_work(ByteCount::from(work)).await;
     // Metadata is built without waiting, so only its response stays in memory beside that of other requests.
     let response = (work + metadata_size(shard, request)) / ENCODING_GAIN;
     let response = request
-        .room
+        .budget
         .for_response(ByteCount::from(response), ByteCount::ZERO);
     [reserved, response.await]
 }

@@ -47,7 +47,7 @@ impl Service for Handlers {
 async fn serve(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: Request) -> Reply {
     match request.key {
         ApiKey::Fetch => {
-            session.settled();
+            session.note_local_request();
             fetch::fetch(shard, session, meter, request)
         }
         // Boxed: this future is part of its connection's task, and an idle connection is small.

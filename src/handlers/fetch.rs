@@ -17,7 +17,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Chunk;
-use server::{Answer, Outcome, Refusal, Reply, Request, Reservation, Response, Room, Session};
+use server::{
+    DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget, Session,
+};
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic};
 use wire::frame::Part;
@@ -60,11 +62,11 @@ pub fn fetch(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: R
         Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
     };
     let Some(entries) = entry_count(&view) else {
-        return Reply::Close(Refusal::Unanswerable(ErrorCode::InvalidRequest));
+        return Reply::Close(Refusal::NoResponse(ErrorCode::InvalidRequest));
     };
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     let deadline = deadline(&view, request.received);
-    let room = request.room;
+    let room = request.budget;
     // The plan is made when the fetch has its turn, so that a connection has one at a time.
     Reply::later(async move {
         let in_session = shard
@@ -75,10 +77,10 @@ pub fn fetch(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: R
         let _work = room.for_work(work).await;
         let plan = match plan(&shard, &view) {
             Ok(plan) => plan,
-            Err(code) => return Answer::Response(session_error(view.version(), code)),
+            Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
         };
         let (gathered, _memory) = gather(&shard, &meter, &view, &plan, &room, deadline).await;
-        Answer::Response(respond(&shard, &session, &meter, &view, &plan, gathered).await)
+        DeferredReply::Response(respond(&shard, &session, &meter, &view, &plan, gathered).await)
     })
 }
 
@@ -154,7 +156,7 @@ async fn gather(
     meter: &Meter,
     view: &RequestView,
     plan: &Plan,
-    room: &Room,
+    room: &ResponseBudget,
     deadline: Deadline,
 ) -> (Gathered, Reservation) {
     let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);

@@ -1,5 +1,5 @@
 //! What becomes of a producer's batches behind one that was refused ([`server::FirstBatches`],
-//! [`server::RefusedBatches`]).
+//! [`server::RejectedBatches`]).
 
 use record::{BatchHeader, Producer};
 use server::Session;
@@ -29,7 +29,7 @@ pub(super) fn first_sequence(
     let mut first_batches = session.first_batches();
     if producer.base_sequence == Sequence::ZERO {
         first_batches.note(topic, data.index, received);
-    } else if first_batches.is_open(topic, data.index, received) {
+    } else if first_batches.is_unresolved(topic, data.index, received) {
         return FirstSequence::Zero;
     }
     FirstSequence::Any
@@ -45,7 +45,7 @@ pub(super) fn explain<'a>(
     mut outcomes: impl Iterator<Item = &'a mut PartitionResponse>,
 ) {
     let image = shard.image();
-    let mut refused = session.refused_batches();
+    let mut refused = session.rejected_batches();
     let mut first_batches = session.first_batches();
     for topic in view.topics() {
         let id = resolve(&image, &topic.topic).map(|topic| topic.id);
@@ -53,11 +53,11 @@ pub(super) fn explain<'a>(
             let Some(code) = ErrorCode::from_wire(outcome.error_code) else {
                 continue;
             };
-            first_batches.answered(&topic.topic, asked.index, code);
+            first_batches.record_result(&topic.topic, asked.index, code);
             if let Ok(topic) = id
                 && let Some(partition) = PartitionIndex::new(asked.index)
             {
-                let answered = refused.answer(TopicPartition { topic, partition }, code);
+                let answered = refused.record_result(TopicPartition { topic, partition }, code);
                 if answered != code {
                     outcome.error_code = answered.code();
                     outcome.error_message = None;

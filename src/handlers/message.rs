@@ -1,6 +1,6 @@
 //! Control-plane requests in and out: decode the body, encode the answer.
 
-use server::{Answer, Outcome, Refusal, Reply, Request, Response};
+use server::{DeferredReply, Outcome, Refusal, Reply, Request, Response};
 use types::ErrorCode;
 use wire::{Call, Message};
 
@@ -22,10 +22,14 @@ pub(super) fn answer<M: Message>(message: &M, version: i16, outcome: Outcome) ->
 }
 
 /// Writes an answer that comes later, as [`answer`] does.
-pub(super) fn answer_later<M: Message>(message: &M, version: i16, outcome: Outcome) -> Answer {
+pub(super) fn answer_later<M: Message>(
+    message: &M,
+    version: i16,
+    outcome: Outcome,
+) -> DeferredReply {
     match written(message, version, outcome) {
-        Ok(response) => Answer::Response(response),
-        Err(refusal) => Answer::Close(refusal),
+        Ok(response) => DeferredReply::Response(response),
+        Err(refusal) => DeferredReply::Close(refusal),
     }
 }
 
@@ -34,14 +38,14 @@ fn written<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Re
         Ok(body) => {
             let response = Response::from(body.into_bytes()).with_outcome(outcome);
             Ok(if M::begins_with_throttle(version) {
-                response.beginning_with_throttle()
+                response.with_leading_throttle_time()
             } else {
                 response
             })
         }
         Err(error) => {
             tracing::error!(api = M::KEY.api().name, version, %error, "a response cannot be encoded");
-            Err(Refusal::Unanswerable(ErrorCode::UnknownServerError))
+            Err(Refusal::NoResponse(ErrorCode::UnknownServerError))
         }
     }
 }

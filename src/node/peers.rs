@@ -50,7 +50,7 @@ pub(super) async fn serve(node: Rc<Worker>) {
                     break;
                 }
             }
-            ShardRequest::Adopt(arrival) => adopt(&node, arrival, responder),
+            ShardRequest::Adopt(incoming) => adopt(&node, incoming, responder),
             ShardRequest::Replicate(admitted) => replicate(&shard, admitted, responder),
             ShardRequest::Apply(change) => {
                 shard.follow(&change);
@@ -99,12 +99,16 @@ pub(super) async fn serve(node: Rc<Worker>) {
 }
 
 /// Serves a client's connection to its end.
-fn adopt(node: &Rc<Worker>, arrival: Box<IncomingConnection>, responder: Responder<ShardResponse>) {
+fn adopt(
+    node: &Rc<Worker>,
+    incoming: Box<IncomingConnection>,
+    responder: Responder<ShardResponse>,
+) {
     let tasks = &node.shard.tasks;
     let node = Rc::clone(node);
     // A task of its own size: there may be many thousands.
     tasks.spawn(Queue::Latency, async move {
-        node.serve_connection(arrival).await;
+        node.serve_connection(incoming).await;
         responder.respond(ShardResponse::Done);
     });
 }

@@ -90,7 +90,7 @@ impl BatchBuilder {
     }
 
     /// Returns the current uncompressed size of the batch in bytes, including the header.
-    pub fn plain_size(&self) -> usize {
+    pub fn uncompressed_size(&self) -> usize {
         BATCH_HEADER_SIZE + self.body.len()
     }
 
@@ -110,9 +110,9 @@ impl BatchBuilder {
         let offset_delta = self.record_count;
         let length =
             record_length(record, timestamp_delta, offset_delta).ok_or(BuildError::Full)?;
-        // The record's length prefix takes at most five bytes. `plain_size` includes the 12 header
+        // The record's length prefix takes at most five bytes. `uncompressed_size` includes the 12 header
         // bytes that the batch length does not count, which leaves room for it.
-        let fits = i32::try_from(self.plain_size())
+        let fits = i32::try_from(self.uncompressed_size())
             .ok()
             .and_then(|size| size.checked_add(length))
             .is_some();
@@ -147,7 +147,7 @@ impl BatchBuilder {
         if self.is_empty() {
             return Err(BuildError::Empty);
         }
-        let mut batch = Vec::with_capacity(self.plain_size());
+        let mut batch = Vec::with_capacity(self.uncompressed_size());
         batch.extend_from_slice(&[0; BATCH_HEADER_SIZE]);
         compress(self.compression, &self.body, &mut batch).map_err(BuildError::Compression)?;
         seal(batch, self.header())
@@ -199,7 +199,7 @@ pub(crate) fn seal(mut batch: Vec<u8>, mut header: BatchHeader) -> Result<Bytes,
 fn write_header(batch: &mut [u8], header: &BatchHeader) {
     let (target, _) = batch
         .split_first_chunk_mut::<BATCH_HEADER_SIZE>()
-        .expect("a batch is built behind room for its header");
+        .expect("the buffer starts with space for the header");
     target.copy_from_slice(header.as_bytes());
 }
 

@@ -46,7 +46,7 @@ pub struct CheckedBatch<'a> {
     batch: Batch<'a>,
     offset_count: u32,
     largest: LargestTimestamp,
-    copy: Option<&'a Copied>,
+    copy: Option<&'a EarlyCopy>,
 }
 
 /// The max timestamp of a batch and, if the records were parsed, the first record that has it.
@@ -58,7 +58,7 @@ pub(crate) struct LargestTimestamp {
 
 /// A mutable copy of a batch, made ahead of the append. `None` if there is none or it has been
 /// taken.
-type Copied = RefCell<Option<BytesMut>>;
+type EarlyCopy = RefCell<Option<BytesMut>>;
 
 /// A [`CheckedBatch`] that owns its bytes.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub struct OwnedBatch {
     bytes: Bytes,
     offset_count: u32,
     largest: LargestTimestamp,
-    copy: Copied,
+    copy: EarlyCopy,
 }
 
 impl OwnedBatch {
@@ -207,8 +207,8 @@ impl<'a> CheckedBatch<'a> {
         let Some(mut copied) = self.copy.and_then(RefCell::take) else {
             return copy(&header, self.body());
         };
-        let place = copied.first_chunk_mut().expect("a batch holds its header");
-        *place = header;
+        let target = copied.first_chunk_mut().expect("a batch holds its header");
+        *target = header;
         copied.freeze()
     }
 }
@@ -230,14 +230,14 @@ pub fn check_stored(batch: Batch<'_>) -> Result<CheckedBatch<'_>, Damaged> {
 
 /// The streaming form of [`check_stored`], for a batch that is never in memory all at once.
 #[derive(Clone, Debug)]
-pub struct PieceCheck {
+pub struct StreamingCheck {
     header: BatchHeader,
     crc: u32,
     /// The number of upcoming bytes that precede the range covered by the CRC.
     uncovered: usize,
 }
 
-impl PieceCheck {
+impl StreamingCheck {
     /// Starts checking the batch with this header. The header's bytes must still be passed to
     /// `add`.
     pub fn new(header: &BatchHeader) -> Self {

@@ -64,7 +64,7 @@ mod tests {
     use crate::{BatchBuilder, Compression, NewRecord};
 
     #[test]
-    fn pieces_of_any_size_are_combined_as_the_library_does() {
+    fn combine_matches_the_crc32c_crate_for_any_size() {
         for size in (1..32).flat_map(|bit| [1 << bit, (1 << bit) - 1]) {
             let (first, second) = (0xDEAD_BEEF, 0x1234_5678);
             let expected = crc32c::crc32c_combine(first, second, size);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_over_batches_is_that_of_their_bytes() {
+    fn crc_over_batches_equals_crc_of_their_bytes() {
         let (mut all, mut crc) = (Vec::new(), 0);
         for size in [COMBINED_SIZE_MIN, 0, 65_000, 100, 1_000_003] {
             let mut builder = BatchBuilder::new(Compression::None);

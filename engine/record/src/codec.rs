@@ -18,7 +18,7 @@ pub enum Compression {
 
 /// An unrecognized codec ID or name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("there is no such codec")]
+#[error("unknown compression codec")]
 pub struct UnknownCodec;
 
 impl Compression {

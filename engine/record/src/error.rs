@@ -13,7 +13,7 @@ pub enum Malformed {
     #[error("batch length {length} is shorter than a header")]
     LengthTooSmall { length: i32 },
     /// The input ends before the batch does.
-    #[error("batch of {size} bytes is cut off after {available}")]
+    #[error("batch of {size} bytes is truncated after {available} bytes")]
     Truncated {
         /// The size in bytes according to the length field.
         size: usize,
@@ -61,7 +61,7 @@ pub enum Damaged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordFault {
     /// A field extends past the end of its record, or a record past the end of the body.
-    #[error("record is cut off")]
+    #[error("record is truncated")]
     Truncated,
     /// A varint or varlong has more bits than its type.
     #[error("variable-length number is too long")]

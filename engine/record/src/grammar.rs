@@ -10,8 +10,7 @@
 //! A record's attributes byte is unused, so any value is accepted, as in Kafka.
 
 use crate::error::RecordFault;
-use crate::short::Fields;
-use crate::source::Source;
+use crate::source::{Fields, Source};
 
 /// The fields of one record. `S` is the source's slice type.
 pub(crate) struct RawRecord<S> {
@@ -40,7 +39,7 @@ pub(crate) fn read_record<S: Source>(source: &mut S) -> Result<RawRecord<S::Slic
     for _ in 0..header_count {
         read_header(source)?;
     }
-    if !source.record_is_spent() {
+    if !source.at_end_of_record() {
         return Err(RecordFault::TrailingBytes.into());
     }
     Ok(RawRecord {
@@ -92,18 +91,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::short::read_short;
-    use crate::source::SliceSource;
+    use crate::source::{SliceSource, read_short};
 
     /// Reads the first record with the general parser.
-    fn read_whole(body: &[u8]) -> Option<(Fields, &[u8])> {
+    fn read_general(body: &[u8]) -> Option<(Fields, &[u8])> {
         let mut source = SliceSource::new(body);
         let fields = read_fields(&mut source).ok()?;
-        Some((fields, source.behind()))
+        Some((fields, source.rest_of_body()))
     }
 
     #[test]
-    fn plain_record_is_short() {
+    fn typical_record_takes_the_fast_path() {
         let body = [0x14, 0, 0x80, 1, 2, 4, b'k', b'y', 2, b'v', 0, 0xff, 7];
         let fields = Fields {
             timestamp_delta: 64,
@@ -111,36 +109,36 @@ mod tests {
             has_key: true,
         };
         assert_eq!(read_short(&body), Some((fields, &[0xff, 7][..])));
-        assert_eq!(read_short(&body), read_whole(&body));
+        assert_eq!(read_short(&body), read_general(&body));
     }
 
     #[test]
-    fn record_with_headers_or_long_numbers_is_not_short_but_read() {
+    fn record_with_headers_or_long_varints_needs_the_general_parser() {
         let with_header = [0x12, 0, 0, 0, 1, 1, 2, 2, b'k', 1];
         assert_eq!(read_short(&with_header), None);
-        assert!(read_whole(&with_header).is_some());
-        let three_bytes_of_time = [0x10, 0, 0x80, 0x80, 1, 0, 1, 1, 0];
-        assert_eq!(read_short(&three_bytes_of_time), None);
-        assert!(read_whole(&three_bytes_of_time).is_some());
+        assert!(read_general(&with_header).is_some());
+        let three_byte_timestamp = [0x10, 0, 0x80, 0x80, 1, 0, 1, 1, 0];
+        assert_eq!(read_short(&three_byte_timestamp), None);
+        assert!(read_general(&three_byte_timestamp).is_some());
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(20_000))]
 
         #[test]
-        fn short_record_is_read_as_the_grammar_reads_it(
+        fn fast_path_agrees_with_the_general_parser(
             fields in vec(0..6_u8, 0..12),
             high_bits in any::<u16>(),
         ) {
             let mut body = vec![u8::try_from(fields.len() * 2).expect("short")];
             body.extend(fields);
-            for (place, byte) in body.iter_mut().enumerate() {
-                if (high_bits >> place) & 0b11 == 0b11 {
+            for (index, byte) in body.iter_mut().enumerate() {
+                if (high_bits >> index) & 0b11 == 0b11 {
                     *byte |= 0x80;
                 }
             }
             if let Some(short) = read_short(&body) {
-                prop_assert_eq!(Some(short), read_whole(&body));
+                prop_assert_eq!(Some(short), read_general(&body));
             }
         }
     }

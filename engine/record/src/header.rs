@@ -86,14 +86,14 @@ impl BatchHeader {
     /// May panic if the header did not come from [`BatchHeader::read`].
     pub fn total_size(&self) -> usize {
         self.checked_total_size()
-            .expect("a header that was read has a length that holds it")
+            .expect("`read` checked the length")
     }
 
     /// Returns the offset of the first record.
     ///
     /// May panic if the header did not come from [`BatchHeader::read`].
     pub fn base_offset(&self) -> Offset {
-        Offset::new(self.base_offset.get()).expect("a header that was read has a base offset")
+        Offset::new(self.base_offset.get()).expect("`read` checked the base offset")
     }
 
     /// Returns the partition leader epoch, or `None` if no leader has stamped the batch yet.

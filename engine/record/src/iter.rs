@@ -39,7 +39,7 @@ pub struct Header<'a> {
 /// [`Records`] has already checked that `bytes` holds exactly `remaining` headers.
 #[derive(Clone, Debug)]
 pub struct Headers<'a> {
-    left: u32,
+    remaining: u32,
     bytes: SliceSource<'a>,
 }
 
@@ -47,15 +47,15 @@ impl<'a> Iterator for Headers<'a> {
     type Item = Header<'a>;
 
     fn next(&mut self) -> Option<Header<'a>> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         let (key, value) =
-            read_header(&mut self.bytes).expect("the record's headers were read before");
+            read_header(&mut self.bytes).expect("the headers were validated with the record");
         Some(Header { key, value })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
-        (left, Some(left))
+        let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        (remaining, Some(remaining))
     }
 }
 
@@ -68,7 +68,7 @@ impl FusedIterator for Headers<'_> {}
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     base: Base,
-    left: u32,
+    remaining: u32,
     source: SliceSource<'a>,
 }
 
@@ -80,29 +80,29 @@ impl<'a> Records<'a> {
     pub fn new(header: &BatchHeader, body: &'a [u8]) -> Self {
         Self {
             base: Base::of(header),
-            left: u32::try_from(header.record_count()).unwrap_or(0),
+            remaining: u32::try_from(header.record_count()).unwrap_or(0),
             source: SliceSource::new(body),
         }
     }
 
     /// Resumes iteration. `rest` must hold exactly the last `remaining` records of the batch.
-    pub fn resume(header: &BatchHeader, rest: &'a [u8], left: u32) -> Self {
+    pub fn resume(header: &BatchHeader, rest: &'a [u8], remaining: u32) -> Self {
         Self {
-            left,
+            remaining,
             ..Self::new(header, rest)
         }
     }
 
     /// Returns the unread bytes and the number of records in them, for [`Records::resume`].
     pub fn rest(&self) -> (&'a [u8], u32) {
-        (self.source.behind(), self.left)
+        (self.source.rest_of_body(), self.remaining)
     }
 
     fn read(&mut self) -> Result<Record<'a>, RecordFault> {
         let raw = read_record(&mut self.source)?;
         let offset = self.base.offset(raw.offset_delta)?;
         let timestamp = self.base.timestamp(raw.timestamp_delta)?;
-        if self.left == 0 && !self.source.body_is_spent()? {
+        if self.remaining == 0 && !self.source.at_end_of_body()? {
             return Err(RecordFault::TrailingRecords);
         }
         Ok(Record {
@@ -111,7 +111,7 @@ impl<'a> Records<'a> {
             key: raw.key,
             value: raw.value,
             headers: Headers {
-                left: raw.header_count,
+                remaining: raw.header_count,
                 bytes: SliceSource::within_record(raw.headers),
             },
         })
@@ -122,10 +122,10 @@ impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordFault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         let record = self.read();
         if record.is_err() {
-            self.left = 0;
+            self.remaining = 0;
         }
         Some(record)
     }

@@ -44,9 +44,9 @@ pub enum Retained {
 }
 
 /// A summary of the records to retain.
-struct Survey {
+struct Selection {
     /// Whether to keep each record, in batch order.
-    stays: Vec<bool>,
+    keep: Vec<bool>,
     count: i32,
     has_tombstones: bool,
     earliest: TimestampMs,
@@ -65,23 +65,23 @@ pub fn retain(
     batch: &CheckedBatch<'_>,
     horizon: TimestampMs,
     size_max: ByteCount,
-    stays: impl FnMut(&Record<'_>) -> bool,
+    keep: impl FnMut(&Record<'_>) -> bool,
 ) -> Result<Retained, RetainError> {
     let header = batch.header();
     let body = decompress(&batch.batch(), DECOMPRESSED_SIZE_MAX)?;
-    let survey = survey(header, &body, stays)?;
-    if survey.count == 0 {
+    let selection = select(header, &body, keep)?;
+    if selection.count == 0 {
         return Ok(Retained::Nothing);
     }
-    if let Some(base) = survey.new_base(header, horizon)
-        && let Some(changed) = rewrite(header, &body, &survey, Some(base), size_max)?
+    if let Some(base) = selection.new_base(header, horizon)
+        && let Some(changed) = rewrite(header, &body, &selection, Some(base), size_max)?
     {
         return Ok(Retained::Changed(changed));
     }
-    if survey.count == header.record_count() {
+    if selection.count == header.record_count() {
         return Ok(Retained::Unchanged);
     }
-    let changed = rewrite(header, &body, &survey, None, size_max)?;
+    let changed = rewrite(header, &body, &selection, None, size_max)?;
     Ok(changed.map_or(Retained::Unchanged, Retained::Changed))
 }
 
@@ -89,11 +89,11 @@ pub fn retain(
 fn rewrite(
     header: &BatchHeader,
     body: &[u8],
-    survey: &Survey,
+    selection: &Selection,
     new_base: Option<TimestampMs>,
     size_max: ByteCount,
 ) -> Result<Option<Bytes>, RetainError> {
-    let records = write_records(header, body, survey, new_base)?;
+    let records = write_records(header, body, selection, new_base)?;
     if ByteCount::of(&records) > DECOMPRESSED_SIZE_MAX {
         return Ok(None);
     }
@@ -105,9 +105,9 @@ fn rewrite(
         return Ok(None);
     }
     let mut new = *header;
-    new.record_count = I32::new(survey.count);
+    new.record_count = I32::new(selection.count);
     if header.attributes().timestamp_type() == TimestampType::CreateTime {
-        new.max_timestamp = I64::new(survey.latest.0);
+        new.max_timestamp = I64::new(selection.latest.0);
     }
     if let Some(base) = new_base {
         new.base_timestamp = I64::new(base.0);
@@ -150,13 +150,13 @@ pub fn empty_batch(first: Offset, count: u32, epoch: LeaderEpoch) -> Bytes {
     without_records(&header)
 }
 
-fn survey(
+fn select(
     header: &BatchHeader,
     body: &[u8],
-    mut stays: impl FnMut(&Record<'_>) -> bool,
-) -> Result<Survey, RecordFault> {
-    let mut survey = Survey {
-        stays: Vec::new(),
+    mut keep: impl FnMut(&Record<'_>) -> bool,
+) -> Result<Selection, RecordFault> {
+    let mut selection = Selection {
+        keep: Vec::new(),
         count: 0,
         has_tombstones: false,
         earliest: TimestampMs(i64::MAX),
@@ -164,27 +164,27 @@ fn survey(
     };
     for record in Records::new(header, body) {
         let record = record?;
-        let stays = stays(&record);
-        survey.stays.push(stays);
-        if stays {
-            survey.count += 1;
-            survey.has_tombstones |= record.value.is_none();
-            survey.earliest = survey.earliest.min(record.timestamp);
-            survey.latest = survey.latest.max(record.timestamp);
+        let keep = keep(&record);
+        selection.keep.push(keep);
+        if keep {
+            selection.count += 1;
+            selection.has_tombstones |= record.value.is_none();
+            selection.earliest = selection.earliest.min(record.timestamp);
+            selection.latest = selection.latest.max(record.timestamp);
         }
     }
-    Ok(survey)
+    Ok(selection)
 }
 
-impl Survey {
+impl Selection {
     /// Returns the delete horizon to store as the new base timestamp, if the batch needs one.
     ///
     /// If a timestamp delta from the horizon would overflow, the batch keeps its base timestamp,
     /// and its tombstones are never removed.
     fn new_base(&self, header: &BatchHeader, horizon: TimestampMs) -> Option<TimestampMs> {
-        let is_due = self.has_tombstones && !header.attributes().has_delete_horizon();
-        let is_near = |timestamp: TimestampMs| timestamp.0.checked_sub(horizon.0).is_some();
-        (is_due && is_near(self.earliest) && is_near(self.latest)).then_some(horizon)
+        let needs_horizon = self.has_tombstones && !header.attributes().has_delete_horizon();
+        let delta_fits = |timestamp: TimestampMs| timestamp.0.checked_sub(horizon.0).is_some();
+        (needs_horizon && delta_fits(self.earliest) && delta_fits(self.latest)).then_some(horizon)
     }
 }
 
@@ -192,7 +192,7 @@ impl Survey {
 fn write_records(
     header: &BatchHeader,
     body: &[u8],
-    survey: &Survey,
+    selection: &Selection,
     new_base: Option<TimestampMs>,
 ) -> Result<Vec<u8>, RetainError> {
     let shift = match header.attributes().timestamp_type() {
@@ -202,14 +202,14 @@ fn write_records(
     };
     let mut target = Vec::with_capacity(body.len());
     let mut source = SliceSource::new(body);
-    for &stays in &survey.stays {
-        let before = source.behind();
+    for &keep in &selection.keep {
+        let before = source.rest_of_body();
         source.open_record()?;
-        if !stays {
+        if !keep {
             continue;
         }
         let Some((old, new)) = shift else {
-            let size = before.len() - source.behind().len();
+            let size = before.len() - source.rest_of_body().len();
             target.extend_from_slice(before.get(..size).unwrap_or_default());
             continue;
         };

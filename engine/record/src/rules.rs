@@ -49,7 +49,7 @@ impl TimestampWindow {
     }
 
     #[inline]
-    pub(crate) fn takes(&self, timestamp: TimestampMs) -> bool {
+    pub(crate) fn accepts(&self, timestamp: TimestampMs) -> bool {
         (self.earliest <= timestamp && timestamp <= self.latest) || timestamp == TimestampMs::NONE
     }
 }

@@ -10,7 +10,6 @@ use types::ByteCount;
 
 use crate::compression::Decoder;
 use crate::error::RecordFault;
-use crate::short::{Fields, read_short};
 use crate::varint::{VARINT_SIZE_MAX, VARLONG_SIZE_MAX, unzigzag, unzigzag_32};
 
 /// The size of the buffer for decompressed data, in bytes.
@@ -31,10 +30,10 @@ pub(crate) trait Source {
     fn open_record(&mut self) -> Result<(), Self::Error>;
 
     /// Returns whether the current record has been read completely.
-    fn record_is_spent(&self) -> bool;
+    fn at_end_of_record(&self) -> bool;
 
     /// Returns whether the body has been read completely. Call only at the end of a record.
-    fn body_is_spent(&mut self) -> Result<bool, Self::Error>;
+    fn at_end_of_body(&mut self) -> Result<bool, Self::Error>;
 
     fn byte(&mut self) -> Result<u8, Self::Error>;
 
@@ -75,10 +74,10 @@ fn long_varint<E: From<RecordFault>>(
     mut next: impl FnMut() -> Result<u8, E>,
 ) -> Result<u64, E> {
     let mut number = u64::from(first & 0x7f);
-    for place in 1..size_max {
+    for index in 1..size_max {
         let byte = next()?;
         let bits = u64::from(byte & 0x7f);
-        let shift = 7 * place;
+        let shift = 7 * index;
         // Only one bit of the tenth byte fits in a `u64`.
         if shift == 63 && bits > 1 {
             break;
@@ -95,27 +94,27 @@ fn long_varint<E: From<RecordFault>>(
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SliceSource<'a> {
     record: &'a [u8],
-    behind: &'a [u8],
+    rest_of_body: &'a [u8],
 }
 
 impl<'a> SliceSource<'a> {
     pub(crate) fn new(body: &'a [u8]) -> Self {
         Self {
             record: &[],
-            behind: body,
+            rest_of_body: body,
         }
     }
 
     /// Returns the part of the body after the current record.
-    pub(crate) fn behind(&self) -> &'a [u8] {
-        self.behind
+    pub(crate) fn rest_of_body(&self) -> &'a [u8] {
+        self.rest_of_body
     }
 
     /// Starts in the middle of a record whose unread bytes are `fields`.
     pub(crate) fn within_record(fields: &'a [u8]) -> Self {
         Self {
             record: fields,
-            behind: &[],
+            rest_of_body: &[],
         }
     }
 }
@@ -126,16 +125,16 @@ impl<'a> Source for SliceSource<'a> {
 
     #[inline]
     fn short_record(&mut self) -> Option<Fields> {
-        let (fields, behind) = read_short(self.behind)?;
-        self.behind = behind;
+        let (fields, rest_of_body) = read_short(self.rest_of_body)?;
+        self.rest_of_body = rest_of_body;
         Some(fields)
     }
 
     fn open_record(&mut self) -> Result<(), RecordFault> {
-        self.record = self.behind;
+        self.record = self.rest_of_body;
         let length = self.varint()?;
         let length = usize::try_from(length).map_err(|_| RecordFault::NegativeLength { length })?;
-        (self.record, self.behind) = self
+        (self.record, self.rest_of_body) = self
             .record
             .split_at_checked(length)
             .ok_or(RecordFault::Truncated)?;
@@ -143,12 +142,12 @@ impl<'a> Source for SliceSource<'a> {
     }
 
     #[inline]
-    fn record_is_spent(&self) -> bool {
+    fn at_end_of_record(&self) -> bool {
         self.record.is_empty()
     }
 
-    fn body_is_spent(&mut self) -> Result<bool, RecordFault> {
-        Ok(self.behind.is_empty())
+    fn at_end_of_body(&mut self) -> Result<bool, RecordFault> {
+        Ok(self.rest_of_body.is_empty())
     }
 
     #[inline]
@@ -198,7 +197,7 @@ pub(crate) struct StreamSource<'a> {
     /// The number of bytes that the decoder may still produce.
     budget: u64,
     /// The unread bytes of the current record, or `usize::MAX` while its length is being read.
-    record_left: usize,
+    record_remaining: usize,
 }
 
 impl<'a> StreamSource<'a> {
@@ -210,7 +209,7 @@ impl<'a> StreamSource<'a> {
             start: 0,
             end: 0,
             budget: max.0,
-            record_left: 0,
+            record_remaining: 0,
         }
     }
 
@@ -246,49 +245,107 @@ impl Source for StreamSource<'_> {
     }
 
     fn open_record(&mut self) -> Result<(), StreamFault> {
-        self.record_left = usize::MAX;
+        self.record_remaining = usize::MAX;
         let length = self.varint()?;
-        self.record_left =
+        self.record_remaining =
             usize::try_from(length).map_err(|_| RecordFault::NegativeLength { length })?;
         Ok(())
     }
 
-    fn record_is_spent(&self) -> bool {
-        self.record_left == 0
+    fn at_end_of_record(&self) -> bool {
+        self.record_remaining == 0
     }
 
-    fn body_is_spent(&mut self) -> Result<bool, StreamFault> {
+    fn at_end_of_body(&mut self) -> Result<bool, StreamFault> {
         Ok(!self.has_bytes()?)
     }
 
     #[inline]
     fn byte(&mut self) -> Result<u8, StreamFault> {
-        if self.record_left == 0 || !self.has_bytes()? {
+        if self.record_remaining == 0 || !self.has_bytes()? {
             return Err(RecordFault::Truncated.into());
         }
         let byte = self.window.get(self.start).copied();
         self.start += 1;
-        self.record_left -= 1;
+        self.record_remaining -= 1;
         Ok(byte.expect("the window holds a byte"))
     }
 
     #[inline]
     fn take(&mut self, count: usize) -> Result<(), StreamFault> {
-        self.record_left = self
-            .record_left
+        self.record_remaining = self
+            .record_remaining
             .checked_sub(count)
             .ok_or(RecordFault::Truncated)?;
-        let mut left = count;
-        while left > 0 {
+        let mut remaining = count;
+        while remaining > 0 {
             if !self.has_bytes()? {
                 return Err(RecordFault::Truncated.into());
             }
-            let step = left.min(self.end - self.start);
+            let step = remaining.min(self.end - self.start);
             self.start += step;
-            left -= step;
+            remaining -= step;
         }
         Ok(())
     }
 
     fn rest_of_record(&self) {}
+}
+
+/// The record fields needed for validation and timestamp lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fields {
+    pub(crate) timestamp_delta: i64,
+    pub(crate) offset_delta: i32,
+    pub(crate) has_key: bool,
+}
+
+/// Parses the first record of `body` if it is short, and returns it with the rest of the body.
+///
+/// This is the fast path for nearly all records. A short record has no headers and no varint longer
+/// than two bytes, which allows values of up to 8 KiB and batches of up to 8,192 records within
+/// eight seconds. Any other record, including a malformed one, returns `None` and is left to
+/// `grammar.rs`. The two parsers must agree.
+///
+/// It takes about 8 ns per record, against 12 ns for the general parser (benchmark `record_check`,
+/// 100-byte records, one core of an EPYC VM). Parsing 64 records of 1 KiB takes a fifth as long as
+/// their CRC.
+#[inline]
+pub(crate) fn read_short(body: &[u8]) -> Option<(Fields, &[u8])> {
+    let (length, rest) = short_varint(body)?;
+    let (record, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+    let (_attributes, rest) = record.split_first()?;
+    let (timestamp_delta, rest) = short_varint(rest)?;
+    let (offset_delta, rest) = short_varint(rest)?;
+    let (key_length, rest) = short_varint(rest)?;
+    let rest = skip_nullable(key_length, rest)?;
+    let (value_length, rest) = short_varint(rest)?;
+    let header_count = skip_nullable(value_length, rest)?;
+    let fields = Fields {
+        timestamp_delta: timestamp_delta.into(),
+        offset_delta,
+        has_key: key_length >= 0,
+    };
+    (header_count == [0]).then_some((fields, after))
+}
+
+/// Reads a varint of one or two bytes.
+#[inline]
+fn short_varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
+    let (zigzag, rest) = match bytes {
+        [first, rest @ ..] if *first < 0x80 => (i32::from(*first), rest),
+        [first, second, rest @ ..] if *second < 0x80 => {
+            (i32::from(*first & 0x7f) | i32::from(*second) << 7, rest)
+        }
+        _ => return None,
+    };
+    Some(((zigzag >> 1) ^ -(zigzag & 1), rest))
+}
+
+#[inline]
+fn skip_nullable(length: i32, bytes: &[u8]) -> Option<&[u8]> {
+    match length {
+        -1 => Some(bytes),
+        length => bytes.get(usize::try_from(length).ok()?..),
+    }
 }

@@ -70,13 +70,13 @@ pub(crate) fn stamped_header(
     let covered_changed = header.max_timestamp != batch.header().max_timestamp
         || header.attributes != batch.header().attributes;
     if covered_changed {
-        header.crc.set(crc_under(&header, batch));
+        header.crc.set(crc_with_header(&header, batch));
     }
     zerocopy::transmute!(header)
 }
 
 /// Computes the CRC that `batch` would have with `header` in place of its own.
-fn crc_under(header: &BatchHeader, batch: &Batch<'_>) -> u32 {
+fn crc_with_header(header: &BatchHeader, batch: &Batch<'_>) -> u32 {
     let covered =
         |header: &BatchHeader| crc32c::crc32c(header.as_bytes().split_at(CRC_COVER_START).1);
     let (new, body) = (covered(header), batch.body());
@@ -97,7 +97,7 @@ fn set_log_append_time(header: &mut BatchHeader, now: TimestampMs) {
 
 fn header_mut(batch: &mut [u8]) -> &mut BatchHeader {
     let Ok((header, _)) = BatchHeader::mut_from_prefix(batch) else {
-        unreachable!("a batch that is stamped holds its header");
+        unreachable!("the batch is shorter than a header");
     };
     assert_eq!(header.magic, MAGIC);
     header

@@ -77,7 +77,7 @@ fn run<S: Source>(
             return Ok(());
         }
     }
-    if count == 0 || source.body_is_spent()? {
+    if count == 0 || source.at_end_of_body()? {
         Ok(())
     } else {
         Err(RecordFault::TrailingRecords.into())

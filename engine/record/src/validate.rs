@@ -19,17 +19,18 @@
 use bytes::Bytes;
 use types::{ByteCount, TimestampMs};
 
+use crate::builder::{BuildError, length_of, seal};
 use crate::checked::{CheckedBatch, OwnedBatch};
 use crate::codec::Compression;
 use crate::compression::{DECOMPRESSED_SIZE_MAX, Decoder, DecompressError};
-use crate::error::Malformed;
-use crate::header::{BatchHeader, TimestampType};
+use crate::error::{Malformed, RecordFault};
+use crate::header::{BATCH_HEADER_SIZE, BatchHeader, TimestampType};
 use crate::invalid::Invalid;
-use crate::renumber::{RenumberError, renumber};
 use crate::rules::Rules;
-use crate::source::{SliceSource, StreamSource};
+use crate::source::{SliceSource, Source, StreamSource};
+use crate::validator::RecordValidator;
+use crate::varint::{put_varint, put_varlong, varlong_size};
 use crate::view::Batch;
-use crate::walk::Walk;
 
 /// Validates the records that a client sent for one partition.
 ///
@@ -56,12 +57,14 @@ pub fn validate_owned(
         })
     };
     match check(bytes.clone()) {
-        Err(Invalid::OffsetDelta { .. }) if is_plain(bytes) => check(renumbered(bytes, rules)?),
+        Err(Invalid::OffsetDelta { .. }) if is_uncompressed(bytes) => {
+            check(renumbered(bytes, rules)?)
+        }
         checked => checked,
     }
 }
 
-fn is_plain(bytes: &[u8]) -> bool {
+fn is_uncompressed(bytes: &[u8]) -> bool {
     let header = BatchHeader::read(bytes);
     header.is_ok_and(|header| header.attributes().compression() == Ok(Compression::None))
 }
@@ -80,12 +83,10 @@ fn renumbered(bytes: &[u8], rules: &Rules) -> Result<Bytes, Invalid> {
 
 /// Returns the only batch in `bytes`. As in Kafka, an incomplete batch after it is ignored.
 fn only_batch(bytes: &[u8]) -> Result<Batch<'_>, Malformed> {
-    let (batch, behind) = Batch::split_first(bytes)?;
-    match Batch::split_first(behind) {
+    let (batch, after) = Batch::split_first(bytes)?;
+    match Batch::split_first(after) {
         Err(Malformed::HeaderTruncated { .. } | Malformed::Truncated { .. }) => Ok(batch),
-        Ok(_) | Err(_) => Err(Malformed::TrailingBytes {
-            count: behind.len(),
-        }),
+        Ok(_) | Err(_) => Err(Malformed::TrailingBytes { count: after.len() }),
     }
 }
 
@@ -114,12 +115,12 @@ pub fn validate_produced_within<'a>(
     let record_count = check_header(header)?;
     let compression = header.attributes().compression()?;
     check_timestamp_type(header, rules)?;
-    let mut walk = Walk::new(header, rules);
+    let mut validator = RecordValidator::new(header, rules);
     match Decoder::new(compression, batch.body(), decompressed_max) {
-        Ok(None) => walk.run(record_count, &mut SliceSource::new(batch.body()))?,
+        Ok(None) => validator.run(record_count, &mut SliceSource::new(batch.body()))?,
         Ok(Some(decoder)) => {
             let mut source = StreamSource::new(decoder, decompressed_max);
-            walk.run(record_count, &mut source)?;
+            validator.run(record_count, &mut source)?;
         }
         Err(DecompressError::Corrupt(cause)) => return Err(Invalid::Decompression(cause)),
         Err(DecompressError::UnknownCodec(unknown)) => return Err(unknown.into()),
@@ -127,7 +128,8 @@ pub fn validate_produced_within<'a>(
             return Err(Invalid::DecompressedTooLarge { max });
         }
     }
-    walk.finish()
+    validator
+        .finish()
         .map(|largest| CheckedBatch::new(batch, record_count, largest))
 }
 
@@ -137,9 +139,9 @@ pub fn validate_produced_within<'a>(
 /// This matches Kafka's `LogValidator.validateTimestamp`, which accepts the flag on records that
 /// have a timestamp.
 fn check_timestamp_type(header: &BatchHeader, rules: &Rules) -> Result<(), Invalid> {
-    let counts = rules.timestamp_type == TimestampType::LogAppendTime
+    let flag_applies = rules.timestamp_type == TimestampType::LogAppendTime
         || header.max_timestamp() == TimestampMs::NONE;
-    if counts && header.attributes().timestamp_type() == TimestampType::LogAppendTime {
+    if flag_applies && header.attributes().timestamp_type() == TimestampType::LogAppendTime {
         return Err(Invalid::TimestampType);
     }
     Ok(())
@@ -159,11 +161,11 @@ fn check_header(header: &BatchHeader) -> Result<u32, Invalid> {
     if header.attributes().is_control() {
         return Err(Invalid::ControlBatch);
     }
-    let fields_fit = match header.producer_id() {
+    let fields_are_valid = match header.producer_id() {
         Some(_) => header.producer_epoch().0 >= 0 && header.base_sequence().is_some(),
         None => !header.attributes().is_transactional(),
     };
-    if fields_fit {
+    if fields_are_valid {
         Ok(record_count)
     } else {
         Err(Invalid::ProducerFields {
@@ -172,4 +174,69 @@ fn check_header(header: &BatchHeader) -> Result<u32, Invalid> {
             base_sequence: header.base_sequence.get(),
         })
     }
+}
+
+/// An error from [`renumber`].
+enum RenumberError {
+    Record {
+        batch_index: u32,
+        fault: RecordFault,
+    },
+    /// The batch size would overflow the length field.
+    Full,
+}
+
+/// Rewrites an uncompressed batch so that its offset deltas are 0, 1, 2, ...
+///
+/// Some clients number records differently. Kafka stores such a batch unchanged, and its consumers
+/// then see duplicate or missing offsets.
+fn renumber(batch: &Batch<'_>, record_count: u32) -> Result<Bytes, RenumberError> {
+    let mut target = Vec::with_capacity(batch.bytes().len());
+    target.resize(BATCH_HEADER_SIZE, 0);
+    let mut source = SliceSource::new(batch.body());
+    for batch_index in 0..record_count {
+        put_record(&mut source, &mut target, batch_index).map_err(|error| match error {
+            RewriteError::Fault(fault) => RenumberError::Record { batch_index, fault },
+            RewriteError::Full => RenumberError::Full,
+        })?;
+    }
+    target.extend_from_slice(source.rest_of_body());
+    seal(target, *batch.header()).map_err(|_| RenumberError::Full)
+}
+
+enum RewriteError {
+    Fault(RecordFault),
+    Full,
+}
+
+impl From<RecordFault> for RewriteError {
+    fn from(fault: RecordFault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl From<BuildError> for RewriteError {
+    fn from(_: BuildError) -> Self {
+        Self::Full
+    }
+}
+
+fn put_record(
+    source: &mut SliceSource<'_>,
+    target: &mut Vec<u8>,
+    batch_index: u32,
+) -> Result<(), RewriteError> {
+    source.open_record()?;
+    let attributes = source.byte()?;
+    let timestamp_delta = source.varlong()?;
+    source.varint()?;
+    let rest = source.rest_of_record();
+    let offset_delta = i32::try_from(batch_index).map_err(|_| RewriteError::Full)?;
+    let numbers = varlong_size(timestamp_delta) + varlong_size(offset_delta.into());
+    put_varint(target, length_of(1 + numbers + rest.len())?);
+    target.push(attributes);
+    put_varlong(target, timestamp_delta);
+    put_varint(target, offset_delta);
+    target.extend_from_slice(rest);
+    Ok(())
 }

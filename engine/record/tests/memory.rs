@@ -115,12 +115,12 @@ fn bomb(compression: Compression, value_size: u64) -> io::Result<Vec<u8>> {
 
 /// Returns the peak RSS of this process since the last [`reset_peak`], in KiB.
 fn peak_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("linux has it");
+    let status = std::fs::read_to_string("/proc/self/status").expect("procfs is mounted");
     let peak = status
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:"))
         .and_then(|rest| rest.trim().strip_suffix("kB"))
-        .expect("linux writes it so");
+        .expect("the status file has a VmHWM line");
     peak.trim().parse().expect("a number")
 }
 
@@ -130,13 +130,13 @@ fn reset_peak() {
 }
 
 #[test]
-fn decompression_bomb_is_walked_through_a_window_and_cut_off_at_the_bound() {
+fn decompression_bomb_is_streamed_and_rejected_at_the_limit() {
     const WINDOW_KIB_MAX: u64 = 4 << 10;
     for compression in &Compression::ALL[1..] {
         let fits = bomb(*compression, 24 << 20).expect("memory suffices");
         reset_peak();
         let before = peak_kib();
-        let checked = validate_produced(&fits, &RULES).expect("large, but sound");
+        let checked = validate_produced(&fits, &RULES).expect("large but valid");
         assert_eq!(checked.offset_count(), 1);
         let held = peak_kib() - before;
         assert!(held < WINDOW_KIB_MAX, "{compression} held {held} KiB");
@@ -169,7 +169,10 @@ fn decompression_bomb_is_walked_through_a_window_and_cut_off_at_the_bound() {
     assert!(too_large.len() < 64 << 10);
     reset_peak();
     let before = peak_kib();
-    let refused = validate_produced(&too_large, &RULES);
-    assert!(matches!(refused, Err(Invalid::DecompressedTooLarge { .. })));
+    let rejected = validate_produced(&too_large, &RULES);
+    assert!(matches!(
+        rejected,
+        Err(Invalid::DecompressedTooLarge { .. })
+    ));
     assert!(peak_kib() - before < WINDOW_KIB_MAX);
 }

@@ -62,9 +62,9 @@ impl TopicId {
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = u128::from_be_bytes(self.0);
-        for place in 0..22 {
+        for position in 0..22 {
             // 22 digits hold 132 bits, so the last digit has 2 bits of the number and 4 of padding.
-            let shift = 122 - 6 * place;
+            let shift = 122 - 6 * position;
             let digit = if shift >= 0 {
                 number >> shift
             } else {
@@ -103,13 +103,13 @@ impl FromStr for TopicId {
             return Err(InvalidTopicId);
         }
         let mut number: u128 = 0;
-        for (place, byte) in text.bytes().enumerate() {
+        for (position, byte) in text.bytes().enumerate() {
             let digit = BASE64_URL
                 .iter()
                 .position(|&known| known == byte)
                 .ok_or(InvalidTopicId)?;
             let digit = u128::try_from(digit).expect("a digit is below 64");
-            number = if place < 21 {
+            number = if position < 21 {
                 (number << 6) | digit
             } else {
                 (number << 2) | (digit >> 4)
@@ -216,12 +216,36 @@ impl Sequence {
     }
 }
 
+/// Identifies one registration of a broker. A later registration has a higher epoch, which fences
+/// requests from earlier ones (KIP-903).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BrokerEpoch(pub i64);
+
+impl fmt::Display for BrokerEpoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Counts the changes to a partition's leader or replicas, starting at 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PartitionEpoch(pub i32);
+
+impl PartitionEpoch {
+    /// Returns the next epoch. Panics after 2^31 - 1 changes.
+    #[must_use]
+    pub fn next(self) -> Self {
+        let next = self.0.checked_add(1);
+        Self(next.expect("partition epochs stay below 2^31"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn topic_id_text_is_kafkas() {
+    fn topic_id_text_matches_kafka() {
         // `org.apache.kafka.common.Uuid` prints this text for the same 16 bytes.
         let id = TopicId(*b"\x00\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f");
         assert_eq!(id.to_string(), "AAECAwQFBgcICQoLDA0ODw");
@@ -230,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_id_text_with_padding_bits_is_refused() {
+    fn topic_id_text_with_padding_bits_is_rejected() {
         assert_eq!(
             "AAECAwQFBgcICQoLDA0ODx".parse::<TopicId>(),
             Err(InvalidTopicId)
@@ -243,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn random_topic_id_is_a_version_4_uuid_that_is_no_option() {
+    fn random_topic_id_is_a_version_4_uuid_without_a_leading_dash() {
         assert_eq!(TopicId::from_random([0xfb; 16]), None);
         let id = TopicId::from_random([0x11; 16]).expect("starts with E");
         assert_eq!(id.0[6] >> 4, 4);

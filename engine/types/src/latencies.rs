@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_duration_falls_into_the_first_bucket_that_ends_behind_it() {
+    fn every_duration_falls_into_the_first_bucket_that_ends_after_it() {
         for micros in [0, 1, 2, 3, 4, 1000, 1023, 1024, 16_777_215] {
             let mut latencies = Latencies::default();
             let duration = Duration::from_micros(micros);

@@ -4,7 +4,6 @@
 //! The crate has no dependencies, no `unsafe`, no clock and no I/O. Numbers with different meanings
 //! get different types, so the compiler catches mix-ups.
 
-pub mod epochs;
 pub mod error_code;
 pub mod ids;
 pub mod latencies;
@@ -16,11 +15,10 @@ pub mod quorum;
 pub mod size;
 pub mod time;
 
-pub use epochs::{BrokerEpoch, PartitionEpoch};
 pub use error_code::ErrorCode;
 pub use ids::{
-    Incarnation, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, ShardId, TopicId,
-    TopicPartition,
+    BrokerEpoch, Incarnation, NodeId, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId,
+    Sequence, ShardId, TopicId, TopicPartition,
 };
 pub use latencies::{LATENCY_BUCKETS, Latencies};
 pub use name::{ClientId, InvalidTopicName, TopicName};

@@ -81,8 +81,8 @@ impl FromStr for TopicName {
         if text.len() > TOPIC_NAME_LENGTH_MAX {
             return Err(InvalidTopicName::TooLong { length: text.len() });
         }
-        let strange = |c: &char| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
-        if let Some(found) = text.chars().find(strange) {
+        let is_illegal = |c: &char| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
+        if let Some(found) = text.chars().find(is_illegal) {
             return Err(InvalidTopicName::Character { found });
         }
         Ok(Self(Arc::from(text)))
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_names_are_kafkas() {
+    fn topic_name_rules_match_kafka() {
         for good in ["a", "A.b_c-9", "...", &"x".repeat(249)] {
             assert!(good.parse::<TopicName>().is_ok(), "{good}");
         }

@@ -91,13 +91,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn negative_offsets_and_epochs_do_not_exist() {
+    fn negative_offsets_and_epochs_are_rejected() {
         assert_eq!(Offset::new(-1), None);
         assert_eq!(LeaderEpoch::new(-1), None);
     }
 
     #[test]
-    fn since_counts_half_open() {
+    fn since_counts_a_half_open_range() {
         let start = Offset::ZERO.advance(3);
         let end = start.advance(4);
         assert_eq!(end.since(start), Some(4));

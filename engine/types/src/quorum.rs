@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_directory_of_every_node_is_a_member_of_its_own() {
+    fn each_node_and_directory_has_a_distinct_voter_id() {
         let (one, other) = ([0; 16], [7; 16]);
         let ids = [
             VoterId::new(NodeId(0), one),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_membership_that_can_be_is_read() {
+    fn only_a_valid_membership_is_decoded() {
         let membership = Membership {
             voters: voters(&[1, 5]),
             outgoing: voters(&[1, 2, 3]),
@@ -285,9 +285,9 @@ mod tests {
             };
             assert_eq!(Membership::decode(&wrong.encode()), None, "{wrong:?}");
         }
-        let not_rising = [2, 5, 5, 0, 0, 0].map(u64::to_le_bytes).concat();
-        assert_eq!(Membership::decode(&not_rising), None);
-        let endless = [u64::MAX, 5, 0, 0, 0].map(u64::to_le_bytes).concat();
-        assert_eq!(Membership::decode(&endless), None);
+        let not_ascending = [2, 5, 5, 0, 0, 0].map(u64::to_le_bytes).concat();
+        assert_eq!(Membership::decode(&not_ascending), None);
+        let huge_count = [u64::MAX, 5, 0, 0, 0].map(u64::to_le_bytes).concat();
+        assert_eq!(Membership::decode(&huge_count), None);
     }
 }

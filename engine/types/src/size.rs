@@ -30,13 +30,13 @@ impl ByteCount {
 
     /// Converts to `usize`, which cannot fail on the supported 64-bit targets.
     pub fn as_usize(self) -> usize {
-        usize::try_from(self.0).expect("memory is addressed with 64 bits")
+        usize::try_from(self.0).expect("usize has 64 bits")
     }
 }
 
 impl From<usize> for ByteCount {
     fn from(count: usize) -> Self {
-        Self(u64::try_from(count).expect("memory is addressed with 64 bits"))
+        Self(u64::try_from(count).expect("usize has 64 bits"))
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounding_says_which_way() {
+    fn block_floor_rounds_down_and_block_ceil_rounds_up() {
         assert_eq!((block_floor(4095), block_ceil(4095)), (0, 4096));
         assert_eq!((block_floor(4096), block_ceil(4096)), (4096, 4096));
         assert_eq!((block_floor(4097), block_ceil(4097)), (4096, 8192));

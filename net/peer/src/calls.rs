@@ -35,7 +35,7 @@ pub struct Caller {
 
 struct Calls {
     outgoing: LocalQueue<(u64, Bytes)>,
-    waiting: RefCell<BTreeMap<u64, Sender<Bytes>>>,
+    pending: RefCell<BTreeMap<u64, Sender<Bytes>>>,
     next: Cell<u64>,
 }
 
@@ -43,7 +43,7 @@ impl Calls {
     /// Fails all pending and future calls.
     fn end(&self) {
         self.outgoing.close();
-        self.waiting.borrow_mut().clear();
+        self.pending.borrow_mut().clear();
     }
 }
 
@@ -57,12 +57,12 @@ impl Caller {
         } = connected;
         let shared = Rc::new(Calls {
             outgoing: LocalQueue::new(QUEUED_MAX),
-            waiting: RefCell::default(),
+            pending: RefCell::default(),
             next: Cell::new(0),
         });
         let tasks = TaskGroup::new();
-        tasks.spawn(Queue::Latency, hear(Rc::clone(&shared), reader));
-        tasks.spawn(Queue::Latency, say(Rc::clone(&shared), writer));
+        tasks.spawn(Queue::Latency, read_responses(Rc::clone(&shared), reader));
+        tasks.spawn(Queue::Latency, write_requests(Rc::clone(&shared), writer));
         Self {
             peer,
             version,
@@ -87,43 +87,43 @@ impl Caller {
 
     /// Sends a request and waits for its response.
     pub async fn call(&self, body: Bytes) -> Result<Bytes, Lost> {
-        let number = self.shared.next.replace(self.shared.next.get() + 1);
+        let request_id = self.shared.next.replace(self.shared.next.get() + 1);
         let (sender, response) = oneshot();
-        self.shared.waiting.borrow_mut().insert(number, sender);
-        let given_up = GivenUp(&self.shared, number);
-        let sent = self.shared.outgoing.push((number, body)).await;
+        self.shared.pending.borrow_mut().insert(request_id, sender);
+        let guard = PendingGuard(&self.shared, request_id);
+        let sent = self.shared.outgoing.push((request_id, body)).await;
         sent.map_err(|_| Lost)?;
         let response = response.await.map_err(|_| Lost);
-        drop(given_up);
+        drop(guard);
         response
     }
 }
 
 /// Removes a call from the pending map when its future is dropped.
-struct GivenUp<'a>(&'a Calls, u64);
+struct PendingGuard<'a>(&'a Calls, u64);
 
-impl Drop for GivenUp<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        self.0.waiting.borrow_mut().remove(&self.1);
+        self.0.pending.borrow_mut().remove(&self.1);
     }
 }
 
-async fn hear(calls: Rc<Calls>, mut reader: FrameReader) {
-    while let Some((number, body)) = next_frame(&mut reader).await {
-        let waiting = calls.waiting.borrow_mut().remove(&number);
-        if let Some(waiting) = waiting {
+async fn read_responses(calls: Rc<Calls>, mut reader: FrameReader) {
+    while let Some((request_id, body)) = next_frame(&mut reader).await {
+        let pending = calls.pending.borrow_mut().remove(&request_id);
+        if let Some(pending) = pending {
             // The caller may have been cancelled.
-            let _unwanted = waiting.send(body);
+            let _ignored = pending.send(body);
         }
     }
     calls.end();
 }
 
-async fn say(calls: Rc<Calls>, mut writer: ChunkWriter) {
-    while let Some((number, body)) = calls.outgoing.pop().await {
-        queue_call(&mut writer, number, [Chunk::Memory(body)]);
-        while let Some((number, body)) = calls.outgoing.try_pop() {
-            queue_call(&mut writer, number, [Chunk::Memory(body)]);
+async fn write_requests(calls: Rc<Calls>, mut writer: ChunkWriter) {
+    while let Some((request_id, body)) = calls.outgoing.pop().await {
+        queue_call(&mut writer, request_id, [Chunk::Memory(body)]);
+        while let Some((request_id, body)) = calls.outgoing.try_pop() {
+            queue_call(&mut writer, request_id, [Chunk::Memory(body)]);
         }
         if writer.flush().await.is_err() {
             break;
@@ -134,12 +134,12 @@ async fn say(calls: Rc<Calls>, mut writer: ChunkWriter) {
 
 async fn next_frame(reader: &mut FrameReader) -> Option<(u64, Bytes)> {
     let mut frame = reader.frame(FRAME_SIZE_MAX).await.ok()??;
-    let number = frame.try_get_u64().ok()?;
-    Some((number, frame))
+    let request_id = frame.try_get_u64().ok()?;
+    Some((request_id, frame))
 }
 
-fn queue_call(writer: &mut ChunkWriter, number: u64, body: impl IntoIterator<Item = Chunk>) {
-    let head = Chunk::Memory(Bytes::copy_from_slice(&number.to_be_bytes()));
+fn queue_call(writer: &mut ChunkWriter, request_id: u64, body: impl IntoIterator<Item = Chunk>) {
+    let head = Chunk::Memory(Bytes::copy_from_slice(&request_id.to_be_bytes()));
     queue_frame(writer, std::iter::once(head).chain(body));
 }
 
@@ -155,38 +155,38 @@ pub trait Service: 'static {
 }
 
 /// Serves RPCs on one connection until it closes.
-pub async fn answer_calls<S: Service>(connected: Connected, service: Rc<S>) {
+pub async fn serve_calls<S: Service>(connected: Connected, service: Rc<S>) {
     let Connected {
         peer,
         version,
         mut reader,
         mut writer,
     } = connected;
-    let answers: Rc<LocalQueue<(u64, Vec<Chunk>)>> = Rc::new(LocalQueue::new(QUEUED_MAX));
+    let responses: Rc<LocalQueue<(u64, Vec<Chunk>)>> = Rc::new(LocalQueue::new(QUEUED_MAX));
     let calls = TaskGroup::new();
-    let places = Rc::new(Semaphore::new(CALLS_MAX));
-    let to_send = Rc::clone(&answers);
+    let permits = Rc::new(Semaphore::new(CALLS_MAX));
+    let to_send = Rc::clone(&responses);
     let writing = runtime::spawn(Queue::Latency, async move {
-        while let Some((number, body)) = to_send.pop().await {
-            queue_call(&mut writer, number, body);
+        while let Some((request_id, body)) = to_send.pop().await {
+            queue_call(&mut writer, request_id, body);
             if writer.flush().await.is_err() {
                 to_send.close();
             }
         }
     });
     loop {
-        let place = places.acquire(1).await;
-        let Some((number, request)) = next_frame(&mut reader).await else {
+        let permit = permits.acquire(1).await;
+        let Some((request_id, request)) = next_frame(&mut reader).await else {
             break;
         };
-        let (service, answers) = (Rc::clone(&service), Rc::clone(&answers));
+        let (service, responses) = (Rc::clone(&service), Rc::clone(&responses));
         calls.spawn(Queue::Latency, async move {
-            let answer = service.call(&peer, version, request).await;
+            let response = service.call(&peer, version, request).await;
             // The connection may have closed in the meantime.
-            let _unwanted = answers.push((number, answer)).await;
-            drop(place);
+            let _ignored = responses.push((request_id, response)).await;
+            drop(permit);
         });
     }
-    answers.close();
+    responses.close();
     drop(writing);
 }

@@ -2,20 +2,47 @@
 
 use std::net::SocketAddr;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
-use runtime::{
-    Accepted, Chunk, ChunkWriter, Connection, ConnectionLimits, Either, FrameReader, race,
-};
+use hmac::{Hmac, Mac as _};
+use runtime::{Accepted, Chunk, ChunkWriter, Connection, Either, FrameReader, race};
+use sha2::Sha256;
 use types::{ByteCount, NodeId, ShardId};
 use wire::api::VersionRange;
 use wire::cluster::{Challenge, Hello, Proof, VERSION_MAX, VERSION_MIN, Verdict, decode, encode};
 use wire::schema::Structure;
 
-use crate::error::Error;
-use crate::secret::{Secret, Side};
+/// A failure to connect to another node. Both sides log its `Display` text.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the connection failed")]
+    Io(#[from] io::Error),
+    /// The peer does not speak this protocol, or it closed the connection.
+    #[error("the peer is not a riverrun node, or it closed the connection")]
+    NotAPeer,
+    #[error("the handshake timed out")]
+    TimedOut,
+    #[error("the shared secrets differ (cluster.secret.file)")]
+    SecretMismatch,
+    #[error("node {node} belongs to another cluster")]
+    ClusterMismatch { node: NodeId },
+    #[error("both nodes have the same ID, {node} (node.id)")]
+    DuplicateNodeId { node: NodeId },
+    #[error("node {node} has no cluster protocol version in common with this node")]
+    NoCommonVersion { node: NodeId },
+    /// The peer rejected the connection for the given reason.
+    #[error("the node refused the connection: {reason}")]
+    Refused { reason: String },
+}
 
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+impl From<wire::Malformed> for Error {
+    fn from(_: wire::Malformed) -> Self {
+        Self::NotAPeer
+    }
+}
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that is unresponsive for this long is dropped and replaced. TCP backs off
 /// exponentially between retransmissions, so after a network fault the old connection could
@@ -25,7 +52,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The maximum size of a handshake frame.
 const HANDSHAKE_SIZE_MAX: ByteCount = ByteCount::kib(4);
 
-const SPOKEN: VersionRange = VersionRange {
+const SUPPORTED_VERSIONS: VersionRange = VersionRange {
     min: VERSION_MIN,
     max: VERSION_MAX,
 };
@@ -88,7 +115,7 @@ pub struct Admitted {
 impl Admitted {
     /// Registers the connection with the calling shard.
     pub fn into_connected(self) -> Result<Connected, Error> {
-        let connection = self.accepted.into_connection(ConnectionLimits::default())?;
+        let connection = self.accepted.into_connection()?;
         let (reader, writer) = connection.split();
         Ok(Connected {
             peer: self.peer,
@@ -120,12 +147,12 @@ pub async fn dial(
     purpose: Purpose,
     shard: ShardId,
 ) -> Result<Connected, Error> {
-    in_time(async {
-        let connection = runtime::connect(address, ConnectionLimits::default()).await?;
-        let mut ends = Ends::new(connection)?;
+    with_timeout(async {
+        let connection = runtime::connect(address).await?;
+        let mut handshake = Handshake::new(connection)?;
         let hello = Hello {
-            version_min: SPOKEN.min,
-            version_max: SPOKEN.max,
+            version_min: SUPPORTED_VERSIONS.min,
+            version_max: SUPPORTED_VERSIONS.max,
             node_id: own.node.0,
             cluster_id: own.cluster.unwrap_or_default(),
             shards: own.shards.into(),
@@ -133,37 +160,37 @@ pub async fn dial(
             shard: shard.0.into(),
             nonce: runtime::random_bytes(),
         };
-        let said = ends.send(&hello).await?;
-        let (challenge, heard) = ends.receive::<Challenge>().await?;
+        let sent = handshake.send(&hello).await?;
+        let (challenge, received) = handshake.receive::<Challenge>().await?;
         let peer = identity(challenge.node_id, challenge.cluster_id, challenge.shards);
         if let Some(reason) = challenge.refusal {
             return Err(Error::Refused { reason });
         }
-        let (theirs, _) = ends.receive::<Proof>().await?;
-        let handshake = [said, heard];
-        if !secret.accepts(Side::Listens, &handshake, &theirs.proof) {
+        let (peer_proof, _) = handshake.receive::<Proof>().await?;
+        let transcript = [sent, received];
+        if !secret.accepts(Side::Listener, &transcript, &peer_proof.proof) {
             // Send an empty proof. The peer learns that the secrets differ, but nothing about ours.
-            ends.send(&Proof::default()).await?;
+            handshake.send(&Proof::default()).await?;
             // Wait for the verdict, because closing with unread data could reset the connection and
             // lose the proof.
-            let _refused = ends.receive::<Verdict>().await;
-            return Err(Error::SecretDiffers);
+            let _verdict = handshake.receive::<Verdict>().await;
+            return Err(Error::SecretMismatch);
         }
-        let proof = secret.prove(Side::Dials, &handshake);
-        ends.send(&Proof { proof }).await?;
-        let verdict = ends.receive::<Verdict>().await;
+        let proof = secret.prove(Side::Dialer, &transcript);
+        handshake.send(&Proof { proof }).await?;
+        let verdict = handshake.receive::<Verdict>().await;
         // Check only now, so that the peer also detects the mismatch and closes the connection.
         check(own, &peer)?;
-        if !SPOKEN.contains(challenge.version) {
-            return Err(Error::NoVersion { node: peer.node });
+        if !SUPPORTED_VERSIONS.contains(challenge.version) {
+            return Err(Error::NoCommonVersion { node: peer.node });
         }
         match verdict?.0.refusal {
             Some(reason) => Err(Error::Refused { reason }),
             None => Ok(Connected {
                 peer,
                 version: challenge.version,
-                reader: ends.reader,
-                writer: ends.writer,
+                reader: handshake.reader,
+                writer: handshake.writer,
             }),
         }
     })
@@ -173,43 +200,43 @@ pub async fn dial(
 /// Performs the server side of the handshake. On failure, sends the reason if possible and closes
 /// the connection.
 pub async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Result<Admitted, Error> {
-    in_time(async {
-        let connection = accepted.into_connection(ConnectionLimits::default())?;
-        let mut ends = Ends::new(connection)?;
-        let (hello, heard) = ends.receive::<Hello>().await?;
+    with_timeout(async {
+        let connection = accepted.into_connection()?;
+        let mut handshake = Handshake::new(connection)?;
+        let (hello, received) = handshake.receive::<Hello>().await?;
         let peer = identity(hello.node_id, hello.cluster_id, hello.shards);
         let range = VersionRange {
             min: hello.version_min,
             max: hello.version_max,
         };
         let (version, purpose) = (
-            SPOKEN.highest_common(range),
+            SUPPORTED_VERSIONS.highest_common(range),
             Purpose::from_code(hello.purpose),
         );
-        let unspoken = Error::NoVersion { node: peer.node };
+        let unsupported = Error::NoCommonVersion { node: peer.node };
         let challenge = Challenge {
-            version: version.unwrap_or(SPOKEN.max),
+            version: version.unwrap_or(SUPPORTED_VERSIONS.max),
             node_id: own.node.0,
             cluster_id: own.cluster.unwrap_or_default(),
             shards: own.shards.into(),
             nonce: runtime::random_bytes(),
-            refusal: (version.is_none() || purpose.is_none()).then(|| unspoken.to_string()),
+            refusal: (version.is_none() || purpose.is_none()).then(|| unsupported.to_string()),
         };
-        let said = ends.send(&challenge).await?;
+        let sent = handshake.send(&challenge).await?;
         let (Some(version), Some(purpose)) = (version, purpose) else {
-            return Err(unspoken);
+            return Err(unsupported);
         };
-        let handshake = [heard, said];
-        let proof = secret.prove(Side::Listens, &handshake);
-        ends.send(&Proof { proof }).await?;
-        let (theirs, _) = ends.receive::<Proof>().await?;
-        let checked = if secret.accepts(Side::Dials, &handshake, &theirs.proof) {
+        let transcript = [received, sent];
+        let proof = secret.prove(Side::Listener, &transcript);
+        handshake.send(&Proof { proof }).await?;
+        let (peer_proof, _) = handshake.receive::<Proof>().await?;
+        let checked = if secret.accepts(Side::Dialer, &transcript, &peer_proof.proof) {
             check(own, &peer)
         } else {
-            Err(Error::SecretDiffers)
+            Err(Error::SecretMismatch)
         };
         let refusal = checked.as_ref().err().map(ToString::to_string);
-        ends.send(&Verdict { refusal }).await?;
+        handshake.send(&Verdict { refusal }).await?;
         checked?;
         let shard = u16::try_from(hello.shard).unwrap_or(0) % own.shards;
         Ok(Admitted {
@@ -217,14 +244,14 @@ pub async fn admit(accepted: Accepted, own: &Identity, secret: &Secret) -> Resul
             version,
             purpose,
             shard: ShardId(shard),
-            accepted: Accepted::reunite(ends.reader, ends.writer).await?,
+            accepted: Accepted::reunite(handshake.reader, handshake.writer).await?,
         })
     })
     .await
 }
 
-async fn in_time<T>(handshake: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    match race(runtime::sleep(HANDSHAKE_TIME_MAX), handshake).await {
+async fn with_timeout<T>(handshake: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    match race(runtime::sleep(HANDSHAKE_TIMEOUT), handshake).await {
         Either::Left(()) => Err(Error::TimedOut),
         Either::Right(done) => done,
     }
@@ -242,30 +269,31 @@ fn identity(node: i32, cluster: [u8; 16], shards: i32) -> Identity {
 fn check(own: &Identity, peer: &Identity) -> Result<(), Error> {
     let node = peer.node;
     if node == own.node {
-        return Err(Error::SameNode { node });
+        return Err(Error::DuplicateNodeId { node });
     }
     match (own.cluster, peer.cluster) {
-        (Some(own), Some(other)) if own != other => Err(Error::OtherCluster { node }),
+        (Some(own), Some(other)) if own != other => Err(Error::ClusterMismatch { node }),
         _ => Ok(()),
     }
 }
 
 /// A connection during its handshake.
-struct Ends {
+struct Handshake {
     reader: FrameReader,
     writer: ChunkWriter,
 }
 
-impl Ends {
+impl Handshake {
     fn new(connection: Connection) -> Result<Self, Error> {
-        connection.limit_silence(SILENCE_MAX)?;
+        connection.set_dead_peer_timeout(SILENCE_MAX)?;
         let (reader, writer) = connection.split();
         Ok(Self { reader, writer })
     }
 
     /// Sends `message` and returns its encoded bytes, which both sides include in their proofs.
     async fn send<M: Structure>(&mut self, message: &M) -> Result<Bytes, Error> {
-        let body = encode(message, VERSION_MIN).expect("the handshake fits its first version");
+        let body = encode(message, VERSION_MIN)
+            .expect("handshake messages are encodable in the lowest version");
         let body = body.into_bytes();
         queue_frame(&mut self.writer, [Chunk::Memory(body.clone())]);
         self.writer.flush().await?;
@@ -274,8 +302,56 @@ impl Ends {
 
     async fn receive<M: Structure>(&mut self) -> Result<(M, Bytes), Error> {
         let frame = self.reader.frame(HANDSHAKE_SIZE_MAX).await;
-        let frame = frame.map_err(|_| Error::NoNode)?.ok_or(Error::NoNode)?;
+        let frame = frame.map_err(|_| Error::NotAPeer)?.ok_or(Error::NotAPeer)?;
         let (message, _) = decode(&frame, VERSION_MIN)?;
         Ok((message, frame))
+    }
+}
+
+/// The shared secret that a node must know to join the cluster. `Debug` does not print it.
+#[derive(Clone)]
+pub struct Secret(Vec<u8>);
+
+/// The side that makes a proof. It is part of the HMAC input, which prevents reflection attacks.
+#[derive(Clone, Copy, Debug)]
+enum Side {
+    Dialer,
+    Listener,
+}
+
+impl Secret {
+    pub fn new(text: &str) -> Self {
+        Self(text.as_bytes().to_vec())
+    }
+
+    /// Computes the proof of the secret for one handshake.
+    fn prove(&self, side: Side, transcript: &[Bytes]) -> Bytes {
+        let proof = self.mac(side, transcript).finalize().into_bytes();
+        Bytes::copy_from_slice(&proof)
+    }
+
+    /// Verifies the peer's proof in constant time.
+    fn accepts(&self, side: Side, transcript: &[Bytes], proof: &[u8]) -> bool {
+        self.mac(side, transcript).verify_slice(proof).is_ok()
+    }
+
+    fn mac(&self, side: Side, transcript: &[Bytes]) -> Hmac<Sha256> {
+        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key may have any length");
+        mac.update(match side {
+            Side::Dialer => b"riverrun dials",
+            Side::Listener => b"riverrun listens",
+        });
+        for part in transcript {
+            let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
+            mac.update(&length.to_be_bytes());
+            mac.update(part);
+        }
+        mac
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
     }
 }

@@ -16,11 +16,9 @@
 //! connection.
 
 mod calls;
-mod error;
 mod handshake;
-mod secret;
 
-pub use calls::{Caller, Lost, Service, answer_calls};
-pub use error::Error;
-pub use handshake::{Admitted, Connected, Identity, Purpose, admit, dial, queue_frame};
-pub use secret::Secret;
+pub use calls::{Caller, Lost, Service, serve_calls};
+pub use handshake::{
+    Admitted, Connected, Error, Identity, Purpose, Secret, admit, dial, queue_frame,
+};

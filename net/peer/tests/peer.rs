@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use peer::{Admitted, Caller, Connected, Error, Identity, Purpose, Secret, Service, admit, dial};
-use runtime::{Chunk, ConnectionLimits, Listener, Queue};
+use runtime::{Chunk, Listener, Queue};
 use types::{NodeId, ShardId};
 
 fn node(node: i32, cluster: u8) -> Identity {
@@ -17,27 +17,27 @@ fn node(node: i32, cluster: u8) -> Identity {
 }
 
 /// Connects one node to another and returns the result on each side.
-async fn meet(
-    (dials, its_secret): (Identity, &str),
-    (listens, secret): (Identity, &str),
+async fn handshake(
+    (dialer, dialer_secret): (Identity, &str),
+    (listening, secret): (Identity, &str),
 ) -> (Result<Connected, Error>, Result<Admitted, Error>) {
     let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0)));
     let listener = listener.expect("a port is free");
     let address = listener.local_addr();
     let secret = Secret::new(secret);
     let admitted = runtime::spawn(Queue::Latency, async move {
-        let accepted = listener.accept().await.expect("somebody connects");
-        admit(accepted, &listens, &secret).await
+        let accepted = listener.accept().await.expect("the dialer connects");
+        admit(accepted, &listening, &secret).await
     });
-    let its_secret = Secret::new(its_secret);
-    let connected = dial(address, &dials, &its_secret, Purpose::Calls, ShardId(1)).await;
+    let dialer_secret = Secret::new(dialer_secret);
+    let connected = dial(address, &dialer, &dialer_secret, Purpose::Calls, ShardId(1)).await;
     (connected, admitted.await)
 }
 
-runtime::both_arms!(nodes_of_one_cluster_know_each_other, |_| async {
+runtime::both_backends!(nodes_of_one_cluster_authenticate_each_other, |_| async {
     for (one, other) in [(7, 7), (0, 7), (7, 0), (0, 0)] {
         let (connected, admitted) =
-            meet((node(1, one), "secret"), (node(2, other), "secret")).await;
+            handshake((node(1, one), "secret"), (node(2, other), "secret")).await;
         let (connected, admitted) = (connected.unwrap(), admitted.unwrap());
         assert_eq!(connected.peer, node(2, other));
         assert_eq!(admitted.peer, node(1, one));
@@ -48,7 +48,7 @@ runtime::both_arms!(nodes_of_one_cluster_know_each_other, |_| async {
     }
 });
 
-runtime::both_arms!(each_side_says_why_it_refuses_the_other, |_| async {
+runtime::both_backends!(both_sides_report_why_the_handshake_failed, |_| async {
     let cases = [
         (
             node(1, 7),
@@ -72,8 +72,8 @@ runtime::both_arms!(each_side_says_why_it_refuses_the_other, |_| async {
             "both nodes have the same ID, 2 (node.id)",
         ),
     ];
-    for (one, its_secret, other, secret, reason) in cases {
-        let (connected, admitted) = meet((one, its_secret), (other, secret)).await;
+    for (one, dialer_secret, other, secret, reason) in cases {
+        let (connected, admitted) = handshake((one, dialer_secret), (other, secret)).await;
         let connected = connected.unwrap_err().to_string();
         assert!(connected.contains(reason), "{connected}");
         let admitted = admitted.unwrap_err().to_string();
@@ -81,7 +81,7 @@ runtime::both_arms!(each_side_says_why_it_refuses_the_other, |_| async {
     }
 });
 
-runtime::both_arms!(whoever_speaks_something_else_is_sent_away, |_| async {
+runtime::both_backends!(other_protocols_are_rejected, |_| async {
     for sent in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &[0, 0, 0, 2, 9, 9],
@@ -90,7 +90,7 @@ runtime::both_arms!(whoever_speaks_something_else_is_sent_away, |_| async {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr();
         let stranger = runtime::spawn(Queue::Latency, async move {
-            let connection = runtime::connect(address, ConnectionLimits::default()).await;
+            let connection = runtime::connect(address).await;
             let (reader, mut writer) = connection.unwrap().split();
             writer.queue(Chunk::Memory(Bytes::from_static(sent)));
             writer.flush().await.unwrap();
@@ -98,7 +98,7 @@ runtime::both_arms!(whoever_speaks_something_else_is_sent_away, |_| async {
         });
         let accepted = listener.accept().await.unwrap();
         let admitted = admit(accepted, &node(1, 0), &Secret::new("secret")).await;
-        assert!(matches!(admitted, Err(Error::NoNode)), "{admitted:?}");
+        assert!(matches!(admitted, Err(Error::NotAPeer)), "{admitted:?}");
         drop(stranger);
     }
 });
@@ -109,30 +109,33 @@ struct Echo;
 impl Service for Echo {
     async fn call(&self, from: &Identity, _: i16, request: Bytes) -> Vec<Chunk> {
         runtime::sleep(std::time::Duration::from_millis(request.len() as u64)).await;
-        let whose = Bytes::copy_from_slice(&from.node.0.to_be_bytes());
-        vec![Chunk::Memory(whose), Chunk::Memory(request)]
+        let caller_id = Bytes::copy_from_slice(&from.node.0.to_be_bytes());
+        vec![Chunk::Memory(caller_id), Chunk::Memory(request)]
     }
 }
 
-runtime::both_arms!(calls_are_answered_in_any_order_until_the_end, |_| async {
-    let (connected, admitted) = meet((node(1, 7), "s"), (node(2, 7), "s")).await;
-    let caller = Caller::new(connected.unwrap());
-    let serving = admitted.unwrap().into_connected().unwrap();
-    let serving = runtime::spawn(Queue::Latency, peer::answer_calls(serving, Rc::new(Echo)));
-    let (long, short) = (Bytes::from(vec![1; 30]), Bytes::from(vec![2; 3]));
-    let long = async { (caller.call(long).await.unwrap().len(), runtime::now()) };
-    let short = async { (caller.call(short).await.unwrap().len(), runtime::now()) };
-    let mut answers = runtime::join_all::<std::pin::Pin<Box<dyn Future<Output = _>>>>(vec![
-        Box::pin(long),
-        Box::pin(short),
-    ])
-    .await;
-    answers.sort_by_key(|&(_, at)| at);
-    assert_eq!(
-        answers.iter().map(|&(size, _)| size).collect::<Vec<_>>(),
-        [7, 34]
-    );
-    drop(serving);
-    assert_eq!(caller.call(Bytes::new()).await, Err(peer::Lost));
-    assert!(caller.is_lost());
-});
+runtime::both_backends!(
+    responses_arrive_in_any_order_until_the_connection_closes,
+    |_| async {
+        let (connected, admitted) = handshake((node(1, 7), "s"), (node(2, 7), "s")).await;
+        let caller = Caller::new(connected.unwrap());
+        let serving = admitted.unwrap().into_connected().unwrap();
+        let serving = runtime::spawn(Queue::Latency, peer::serve_calls(serving, Rc::new(Echo)));
+        let (long, short) = (Bytes::from(vec![1; 30]), Bytes::from(vec![2; 3]));
+        let long = async { (caller.call(long).await.unwrap().len(), runtime::now()) };
+        let short = async { (caller.call(short).await.unwrap().len(), runtime::now()) };
+        let mut responses = runtime::join_all::<std::pin::Pin<Box<dyn Future<Output = _>>>>(vec![
+            Box::pin(long),
+            Box::pin(short),
+        ])
+        .await;
+        responses.sort_by_key(|&(_, at)| at);
+        assert_eq!(
+            responses.iter().map(|&(size, _)| size).collect::<Vec<_>>(),
+            [7, 34]
+        );
+        drop(serving);
+        assert_eq!(caller.call(Bytes::new()).await, Err(peer::Lost));
+        assert!(caller.is_lost());
+    }
+);

@@ -23,7 +23,7 @@ pub struct ConnectionBounds {
 /// A permit for one open connection. It must be returned to [`crate::Acceptor::closed`] when the
 /// connection ends.
 #[derive(Debug)]
-#[must_use = "a permit that does not come back is a connection that counts for ever"]
+#[must_use = "a permit that is not returned counts as an open connection forever"]
 pub struct ConnectionPermit {
     shard: ShardId,
     address: IpAddr,
@@ -39,8 +39,8 @@ impl ConnectionPermit {
 /// The limit that caused a connection to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    TotalSpent,
-    AddressSpent,
+    TotalLimit,
+    AddressLimit,
 }
 
 /// Counts the outstanding permits.
@@ -51,7 +51,7 @@ pub(crate) struct Admission {
     total: usize,
     /// The shard at which the search for the least loaded shard starts. It rotates, so ties are
     /// broken round-robin.
-    turn: usize,
+    next_shard: usize,
 }
 
 impl Admission {
@@ -63,7 +63,7 @@ impl Admission {
             per_shard: vec![0; usize::from(shards)],
             per_address: BTreeMap::new(),
             total: 0,
-            turn: 0,
+            next_shard: 0,
         }
     }
 
@@ -71,35 +71,35 @@ impl Admission {
     pub(crate) fn admit(&mut self, address: IpAddr) -> Result<ConnectionPermit, Refused> {
         let address = address.to_canonical();
         if self.total >= self.bounds.total_max {
-            return Err(Refused::TotalSpent);
+            return Err(Refused::TotalLimit);
         }
         let from_address = self.per_address.get(&address).copied().unwrap_or(0);
         if from_address >= self.bounds.per_address_max {
-            return Err(Refused::AddressSpent);
+            return Err(Refused::AddressLimit);
         }
         let shards = self.per_shard.len();
-        let emptiest = (0..shards)
-            .map(|step| (self.turn + step) % shards)
+        let least_loaded = (0..shards)
+            .map(|step| (self.next_shard + step) % shards)
             .min_by_key(|&shard| self.per_shard[shard])
             .expect("a node has at least one shard");
-        self.turn = (emptiest + 1) % shards;
-        self.per_shard[emptiest] += 1;
+        self.next_shard = (least_loaded + 1) % shards;
+        self.per_shard[least_loaded] += 1;
         self.per_address.insert(address, from_address + 1);
         self.total += 1;
-        let shard = u16::try_from(emptiest).expect("the shards were counted by a u16");
+        let shard = u16::try_from(least_loaded).expect("the shard count is a u16");
         Ok(ConnectionPermit {
             shard: ShardId(shard),
             address,
         })
     }
 
-    pub(crate) fn leave(&mut self, permit: &ConnectionPermit) {
+    pub(crate) fn release(&mut self, permit: &ConnectionPermit) {
         self.per_shard[permit.shard.index()] -= 1; // Invariant 1 rules out underflow.
         self.total -= 1;
         let from_address = self
             .per_address
             .get_mut(&permit.address)
-            .expect("a permit's address is counted until it comes back");
+            .expect("an outstanding permit's address has an entry");
         *from_address -= 1;
         if *from_address == 0 {
             self.per_address.remove(&permit.address); // Invariant 3.
@@ -138,8 +138,8 @@ mod tests {
             .collect();
         let shards: Vec<_> = permits.iter().map(|permit| permit.shard().0).collect();
         assert_eq!(shards, [0, 1, 2, 0, 1, 2]);
-        admission.leave(&permits[1]);
-        admission.leave(&permits[4]);
+        admission.release(&permits[1]);
+        admission.release(&permits[4]);
         assert_eq!(admission.admit(address(1)).unwrap().shard(), ShardId(1));
         assert_eq!(admission.admit(address(1)).unwrap().shard(), ShardId(1));
     }
@@ -151,24 +151,24 @@ mod tests {
         let _second = admission.admit(address(1)).unwrap();
         assert_eq!(
             admission.admit(address(1)).unwrap_err(),
-            Refused::AddressSpent
+            Refused::AddressLimit
         );
         let _third = admission.admit(address(2)).unwrap();
         assert_eq!(
             admission.admit(address(3)).unwrap_err(),
-            Refused::TotalSpent
+            Refused::TotalLimit
         );
-        admission.leave(&first);
+        admission.release(&first);
         assert_eq!(admission.total(), 2);
         let _fourth = admission.admit(address(1)).unwrap();
     }
 
     #[test]
-    fn a_mapped_address_is_the_address() {
+    fn an_ipv4_mapped_address_counts_as_its_ipv4_address() {
         let mut admission = admission(10, 1, 1);
         let _permit = admission.admit(address(1)).unwrap();
         let mapped: IpAddr = "::ffff:127.0.0.1".parse().unwrap();
-        assert_eq!(admission.admit(mapped).unwrap_err(), Refused::AddressSpent);
+        assert_eq!(admission.admit(mapped).unwrap_err(), Refused::AddressLimit);
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let mut admission = admission(10, 10, 1);
         for last in 0..100 {
             let permit = admission.admit(address(last)).unwrap();
-            admission.leave(&permit);
+            admission.release(&permit);
         }
         assert!(admission.per_address.is_empty());
         assert_eq!(admission.total(), 0);

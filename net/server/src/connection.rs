@@ -47,5 +47,5 @@ pub(crate) struct Pending {
     pub(crate) charge: Charge,
     /// The memory of a large response that is ready but still queued. Charging it stops a client
     /// that does not read from piling up responses. It is released when the response is written.
-    pub(crate) waiting: Option<Charge>,
+    pub(crate) queued_charge: Option<Charge>,
 }

@@ -18,18 +18,18 @@ pub enum Refusal {
     /// A request that has no response (`acks=0`) failed. Closing the connection is the only way to
     /// signal the error.
     #[error("the request failed with {}, and the client expects no response", .0.name())]
-    Unanswerable(ErrorCode),
+    NoResponse(ErrorCode),
 }
 
 impl Refusal {
     /// Converts an error position relative to the body into one relative to the frame.
-    pub(crate) fn behind(self, header_size: usize) -> Self {
+    pub(crate) fn offset_by_header(self, header_size: usize) -> Self {
         match self {
             Self::Malformed(malformed) => Self::Malformed(Malformed {
                 at_bytes: header_size + malformed.at_bytes,
                 ..malformed
             }),
-            Self::Unanswerable(_) => self,
+            Self::NoResponse(_) => self,
         }
     }
 }
@@ -37,14 +37,14 @@ impl Refusal {
 /// The first three fields of a request header, unvalidated. They identify a request in log
 /// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestName {
+pub struct RequestSummary {
     /// The API key, which may be unknown.
     pub key: i16,
     pub version: i16,
     pub correlation_id: i32,
 }
 
-impl RequestName {
+impl RequestSummary {
     /// The encoded size of the three fields.
     pub(crate) const SIZE: usize = 8;
 
@@ -60,7 +60,7 @@ impl RequestName {
     }
 }
 
-impl fmt::Display for RequestName {
+impl fmt::Display for RequestSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match ApiKey::from_wire(self.key) {
             Some(key) => write!(f, "{key}")?,
@@ -103,20 +103,20 @@ pub enum Error {
     #[error("{cause}")]
     Header {
         /// `None` if the frame is too short to identify the request.
-        request: Option<RequestName>,
+        request: Option<RequestSummary>,
         cause: HeaderError,
     },
     /// The service refused a request.
     #[error("{refusal}")]
     Refused {
-        request: RequestName,
+        request: RequestSummary,
         /// Any byte position in it is relative to the start of the frame, after the length prefix.
         refusal: Refusal,
     },
     #[error("the connection failed")]
     Io(#[from] io::Error),
     /// The server shut down before this connection's responses had been sent.
-    #[error("closed at the end of the shutdown")]
+    #[error("closed by the server shutdown")]
     Shutdown,
 }
 
@@ -141,7 +141,7 @@ impl Error {
     }
 
     /// Returns the request that caused the error, if any.
-    pub fn request(&self) -> Option<RequestName> {
+    pub fn request(&self) -> Option<RequestSummary> {
         match self {
             Self::Header { request, .. } => *request,
             Self::Refused { request, .. } => Some(*request),
@@ -150,7 +150,7 @@ impl Error {
     }
 
     /// Returns whether the client misbehaved, in which case the error is logged as a warning.
-    pub(crate) fn is_clients_doing(&self) -> bool {
+    pub(crate) fn is_client_error(&self) -> bool {
         match self {
             Self::SlowWriter { .. }
             | Self::SlowReader { .. }

@@ -41,15 +41,15 @@ impl FirstBatches {
 
     /// Returns whether a batch received at `received` follows a first batch that may still be
     /// retried.
-    pub fn is_open(&self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) -> bool {
+    pub fn is_unresolved(&self, topic: &TopicRef<'_>, partition: i32, received: Monotonic) -> bool {
         let is_recent = |&first: &Monotonic| received.since(first) < IN_FLIGHT_MAX;
         !self.is_empty() && self.0.get(&key(topic, partition)).is_some_and(is_recent)
     }
 
     /// Records the result of the partition's next batch, and forgets the partition unless the
     /// client will retry.
-    pub fn answered(&mut self, topic: &TopicRef<'_>, partition: i32, code: ErrorCode) {
-        let is_sent_again = matches!(
+    pub fn record_result(&mut self, topic: &TopicRef<'_>, partition: i32, code: ErrorCode) {
+        let will_be_retried = matches!(
             code,
             ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
@@ -60,7 +60,7 @@ impl FirstBatches {
                 | ErrorCode::RequestTimedOut
                 | ErrorCode::OutOfOrderSequenceNumber
         );
-        if !is_sent_again && !self.is_empty() {
+        if !will_be_retried && !self.is_empty() {
             self.0.remove(&key(topic, partition));
         }
     }
@@ -83,28 +83,28 @@ mod tests {
     }
 
     #[test]
-    fn a_first_batch_is_open_until_it_is_stored_or_refused_for_good() {
+    fn a_first_batch_is_unresolved_until_it_is_stored_or_fails_permanently() {
         for last in [ErrorCode::None, ErrorCode::MessageTooLarge] {
             let mut batches = FirstBatches::default();
             batches.note(&topic("a"), 0, NOW);
-            assert!(!batches.is_open(&topic("a"), 1, NOW));
-            assert!(!batches.is_open(&topic("b"), 0, NOW));
-            batches.answered(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
-            batches.answered(&topic("a"), 0, ErrorCode::OutOfOrderSequenceNumber);
-            batches.answered(&topic("b"), 0, last);
-            assert!(batches.is_open(&topic("a"), 0, NOW));
-            batches.answered(&topic("a"), 0, last);
+            assert!(!batches.is_unresolved(&topic("a"), 1, NOW));
+            assert!(!batches.is_unresolved(&topic("b"), 0, NOW));
+            batches.record_result(&topic("a"), 0, ErrorCode::NotLeaderOrFollower);
+            batches.record_result(&topic("a"), 0, ErrorCode::OutOfOrderSequenceNumber);
+            batches.record_result(&topic("b"), 0, last);
+            assert!(batches.is_unresolved(&topic("a"), 0, NOW));
+            batches.record_result(&topic("a"), 0, last);
             assert!(batches.is_empty());
         }
     }
 
     #[test]
-    fn a_first_batch_is_open_for_30_seconds_at_most() {
+    fn a_first_batch_is_unresolved_for_at_most_30_seconds() {
         let mut batches = FirstBatches::default();
         batches.note(&topic("a"), 0, NOW);
         let after = |millis| NOW.after(Duration::from_millis(millis));
-        assert!(batches.is_open(&topic("a"), 0, after(29_999)));
-        assert!(!batches.is_open(&topic("a"), 0, after(30_000)));
+        assert!(batches.is_unresolved(&topic("a"), 0, after(29_999)));
+        assert!(!batches.is_unresolved(&topic("a"), 0, after(30_000)));
     }
 
     #[test]

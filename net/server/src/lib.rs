@@ -42,7 +42,6 @@
 //!    releases its memory and its counts.
 
 mod admission;
-mod arrival;
 mod connection;
 mod error;
 mod first_batches;
@@ -53,9 +52,9 @@ mod metrics;
 mod options;
 pub mod quota;
 mod reading;
-mod refusals;
+mod rejected_batches;
 mod report;
-mod room;
+mod reservation;
 mod server;
 mod service;
 mod session;
@@ -63,14 +62,13 @@ mod window;
 mod writing;
 
 pub use admission::{ConnectionBounds, ConnectionPermit};
-pub use arrival::{Arrival, Served};
-pub use error::{Error, Refusal, RequestName};
+pub use error::{Error, Refusal, RequestSummary};
 pub use first_batches::FirstBatches;
 pub use listener::{Acceptor, AcceptorMetrics};
 pub use metrics::{ApiMetrics, Metrics};
 pub use options::ServerOptions;
-pub use refusals::RefusedBatches;
-pub use room::{Reservation, Room};
-pub use server::Server;
-pub use service::{Answer, Outcome, Reply, Request, Response, Service};
+pub use rejected_batches::RejectedBatches;
+pub use reservation::{Reservation, ResponseBudget};
+pub use server::{IncomingConnection, Served, Server};
+pub use service::{DeferredReply, Outcome, Reply, Request, Response, Service};
 pub use session::{ClientSoftware, Session};

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
 
-use runtime::{Accepted, Listener, Seldom};
+use runtime::{Accepted, Listener, LogRateLimiter};
 
 use crate::admission::{Admission, ConnectionBounds, ConnectionPermit, Refused};
 
@@ -31,7 +31,7 @@ pub struct Acceptor {
 #[derive(Debug, Default)]
 struct Refusals {
     count: Cell<u64>,
-    warning: Seldom,
+    warning: LogRateLimiter,
 }
 
 impl Refusals {
@@ -74,11 +74,11 @@ impl Acceptor {
             let admitted = self.admission.borrow_mut().admit(accepted.peer_addr().ip());
             let (refusals, reason) = match admitted {
                 Ok(permit) => return Ok((accepted, permit)),
-                Err(Refused::TotalSpent) => (
+                Err(Refused::TotalLimit) => (
                     &self.refused_total,
                     "the number of connections has reached connections.max or the limit on open files",
                 ),
-                Err(Refused::AddressSpent) => (
+                Err(Refused::AddressLimit) => (
                     &self.refused_address,
                     "an address has reached connections.per.address.max",
                 ),
@@ -95,9 +95,12 @@ impl Acceptor {
     }
 
     /// Releases the permit of a closed connection.
-    #[expect(clippy::needless_pass_by_value, reason = "a permit comes back once")]
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "taking ownership prevents a double release"
+    )]
     pub fn closed(&self, permit: ConnectionPermit) {
-        self.admission.borrow_mut().leave(&permit);
+        self.admission.borrow_mut().release(&permit);
     }
 
     pub fn metrics(&self) -> AcceptorMetrics {

@@ -36,13 +36,16 @@ use types::{ByteCount, Monotonic};
 use crate::error::Error;
 use crate::memory::Pressure;
 use crate::options::ServerOptions;
-use crate::window::{remember, wake};
+use crate::window::{store_waker, wake};
+
+/// The minimum bytes per second at which a frame must arrive while others wait for its memory.
+const FRAME_RATE_MIN: ByteCount = ByteCount::kib(16);
 
 /// The state of the reading half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
     /// Waiting for the start of the next frame.
-    Quiet { since: Monotonic },
+    Idle { since: Monotonic },
     /// Waiting for the rest of a frame.
     Frame {
         since: Monotonic,
@@ -59,7 +62,7 @@ pub(crate) enum Reading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writing {
     /// Waiting for a response to send.
-    Resting { since: Monotonic },
+    Idle { since: Monotonic },
     /// Waiting for the client to read.
     Sending {
         since: Monotonic,
@@ -70,9 +73,9 @@ pub(crate) enum Writing {
 
 /// The other inputs to a timeout check, besides the states of the two halves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct ConnectionStatus {
     /// The number of requests that were read but have no response yet.
-    pub(crate) unanswered: usize,
+    pub(crate) in_flight: usize,
     /// The end of the latest mute.
     pub(crate) muted_until: Monotonic,
     /// The shard's memory pressure.
@@ -81,24 +84,24 @@ pub(crate) struct Standing {
 
 /// The socket's byte counts at the last sweep, and the time at which each last changed.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct Progress {
     counts: Transferred,
     received_at: Monotonic,
-    taken_at: Monotonic,
+    acked_at: Monotonic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Open,
     Draining,
-    Cut,
+    Aborted,
 }
 
 /// The timeout and shutdown state of one connection.
 pub(crate) struct Liveness {
     pub(crate) reading: Cell<Reading>,
     pub(crate) writing: Cell<Writing>,
-    seen: Cell<Seen>,
+    progress: Cell<Progress>,
     stage: Cell<Stage>,
     cause: RefCell<Option<Error>>,
     reading_waker: RefCell<Option<Waker>>,
@@ -108,12 +111,12 @@ pub(crate) struct Liveness {
 impl Liveness {
     pub(crate) fn new(now: Monotonic) -> Self {
         Self {
-            reading: Cell::new(Reading::Quiet { since: now }),
-            writing: Cell::new(Writing::Resting { since: now }),
-            seen: Cell::new(Seen {
+            reading: Cell::new(Reading::Idle { since: now }),
+            writing: Cell::new(Writing::Idle { since: now }),
+            progress: Cell::new(Progress {
                 counts: Transferred::default(),
                 received_at: now,
-                taken_at: now,
+                acked_at: now,
             }),
             stage: Cell::new(Stage::Open),
             cause: RefCell::new(None),
@@ -128,9 +131,9 @@ impl Liveness {
     }
 
     /// Closes the connection immediately.
-    pub(crate) fn cut(&self, cause: Error) {
+    pub(crate) fn abort(&self, cause: Error) {
         self.cause.borrow_mut().get_or_insert(cause); // Invariant 2.
-        self.advance(Stage::Cut);
+        self.advance(Stage::Aborted);
     }
 
     /// Takes the cause of the abort, if there was one.
@@ -144,78 +147,78 @@ impl Liveness {
     }
 
     /// Resolves when the reading half must stop immediately.
-    pub(crate) async fn reading_cut(&self) {
-        poll_fn(|context| self.poll_stage(Stage::Cut, &self.reading_waker, context)).await;
+    pub(crate) async fn reading_aborted(&self) {
+        poll_fn(|context| self.poll_stage(Stage::Aborted, &self.reading_waker, context)).await;
     }
 
     /// Resolves when the writing half must stop immediately.
-    pub(crate) async fn writing_cut(&self) {
-        poll_fn(|context| self.poll_stage(Stage::Cut, &self.writing_waker, context)).await;
+    pub(crate) async fn writing_aborted(&self) {
+        poll_fn(|context| self.poll_stage(Stage::Aborted, &self.writing_waker, context)).await;
     }
 
     /// Samples the socket's byte counts if the connection is waiting for the client.
     ///
     /// This costs a system call only while a frame or a response is being transferred.
-    pub(crate) fn look(&self, now: Monotonic, traffic: &Traffic) {
+    pub(crate) fn sample_progress(&self, now: Monotonic, traffic: &Traffic) {
         let sends = matches!(self.writing.get(), Writing::Sending { .. });
         let receives = matches!(self.reading.get(), Reading::Frame { .. });
         if sends || receives {
-            self.see(now, traffic.now());
+            self.record_progress(now, traffic.now());
         }
     }
 
-    fn see(&self, now: Monotonic, counts: Transferred) {
-        let mut seen = self.seen.get();
-        if counts.received != seen.counts.received {
-            seen.received_at = now;
+    fn record_progress(&self, now: Monotonic, counts: Transferred) {
+        let mut progress = self.progress.get();
+        if counts.received != progress.counts.received {
+            progress.received_at = now;
         }
-        if counts.taken != seen.counts.taken {
-            seen.taken_at = now;
+        if counts.acknowledged != progress.counts.acknowledged {
+            progress.acked_at = now;
         }
-        seen.counts = counts;
-        self.seen.set(seen);
+        progress.counts = counts;
+        self.progress.set(progress);
     }
 
     /// Returns the timeout that has expired at `now`, if any.
-    pub(crate) fn overdue(
+    pub(crate) fn timed_out(
         &self,
         now: Monotonic,
         options: &ServerOptions,
-        standing: Standing,
+        status: ConnectionStatus,
     ) -> Option<Error> {
-        let Standing {
-            unanswered,
+        let ConnectionStatus {
+            in_flight,
             muted_until,
             pressure,
-        } = standing;
+        } = status;
         let write_timeout = match pressure {
-            Pressure::Answers => options.write_timeout.min(options.pressed_timeout),
+            Pressure::Responses => options.write_timeout.min(options.pressure_timeout),
             Pressure::Frames | Pressure::None => options.write_timeout,
         };
-        let rested = match self.writing.get() {
+        let writer_idle_since = match self.writing.get() {
             Writing::Sending { since, queued } => {
-                if now.since(since.max(self.seen.get().taken_at)) > write_timeout {
+                if now.since(since.max(self.progress.get().acked_at)) > write_timeout {
                     return Some(Error::SlowReader { queued: queued.0 });
                 }
-                return self.frame_overdue(now, options, pressure);
+                return self.frame_timed_out(now, options, pressure);
             }
-            Writing::Resting { since } => since,
+            Writing::Idle { since } => since,
         };
         match self.reading.get() {
-            Reading::Quiet { since } if unanswered == 0 => {
+            Reading::Idle { since } if in_flight == 0 => {
                 // A throttled client is expected to be silent, so the mute does not count as idle
                 // time.
-                let quiet_since = since.max(rested).max(muted_until);
-                (now.since(quiet_since) > options.idle_timeout).then_some(Error::Idle)
+                let idle_since = since.max(writer_idle_since).max(muted_until);
+                (now.since(idle_since) > options.idle_timeout).then_some(Error::Idle)
             }
             Reading::Ended { since } => {
                 (now.since(since) > options.write_timeout).then_some(Error::HalfClosed)
             }
-            _ => self.frame_overdue(now, options, pressure),
+            _ => self.frame_timed_out(now, options, pressure),
         }
     }
 
-    fn frame_overdue(
+    fn frame_timed_out(
         &self,
         now: Monotonic,
         options: &ServerOptions,
@@ -224,15 +227,15 @@ impl Liveness {
         let Reading::Frame { since, length } = self.reading.get() else {
             return None;
         };
-        let rests = now.since(since.max(self.seen.get().received_at));
-        let overdue = if pressure == Pressure::Frames {
-            let at_lowest_rate = Duration::from_secs(length.0 / options.frame_rate_min.0.max(1));
-            let timeout = options.frame_timeout.min(options.pressed_timeout);
-            rests > timeout || now.since(since) > timeout + at_lowest_rate
+        let stalled_for = now.since(since.max(self.progress.get().received_at));
+        let timed_out = if pressure == Pressure::Frames {
+            let at_lowest_rate = Duration::from_secs(length.0 / FRAME_RATE_MIN.0);
+            let timeout = options.frame_timeout.min(options.pressure_timeout);
+            stalled_for > timeout || now.since(since) > timeout + at_lowest_rate
         } else {
-            rests > options.frame_timeout
+            stalled_for > options.frame_timeout
         };
-        overdue.then_some(Error::SlowWriter { length: length.0 })
+        timed_out.then_some(Error::SlowWriter { length: length.0 })
     }
 
     fn advance(&self, stage: Stage) {
@@ -252,7 +255,7 @@ impl Liveness {
         if self.stage.get() >= awaited {
             return Poll::Ready(());
         }
-        remember(&mut waker.borrow_mut(), context);
+        store_waker(&mut waker.borrow_mut(), context);
         Poll::Pending
     }
 }
@@ -268,32 +271,30 @@ mod tests {
     fn label(
         liveness: &Liveness,
         at: u64,
-        unanswered: usize,
+        in_flight: usize,
         pressure: Pressure,
     ) -> Option<&'static str> {
         let options = ServerOptions::default();
-        let standing = Standing {
-            unanswered,
+        let status = ConnectionStatus {
+            in_flight,
             muted_until: Monotonic::ZERO,
             pressure,
         };
-        let overdue = liveness.overdue(second(at), &options, standing);
-        overdue.map(|error| error.label())
+        let timed_out = liveness.timed_out(second(at), &options, status);
+        timed_out.map(|error| error.label())
     }
 
     #[test]
-    fn a_quiet_connection_is_idle_from_its_last_request_or_answer() {
+    fn idle_time_counts_from_the_last_request_or_response() {
         let liveness = Liveness::new(second(0));
         assert_eq!(label(&liveness, 600, 0, Pressure::None), None);
         assert_eq!(label(&liveness, 601, 0, Pressure::None), Some("idle"));
         assert_eq!(
             label(&liveness, 601, 1, Pressure::None),
             None,
-            "it is owed an answer"
+            "a response is pending"
         );
-        liveness
-            .writing
-            .set(Writing::Resting { since: second(100) });
+        liveness.writing.set(Writing::Idle { since: second(100) });
         assert_eq!(label(&liveness, 700, 0, Pressure::None), None);
         assert_eq!(label(&liveness, 701, 0, Pressure::None), Some("idle"));
     }
@@ -302,25 +303,31 @@ mod tests {
     fn a_muted_connection_is_idle_from_the_end_of_the_mute() {
         let liveness = Liveness::new(second(0));
         let options = ServerOptions::default();
-        let standing = Standing {
-            unanswered: 0,
+        let status = ConnectionStatus {
+            in_flight: 0,
             muted_until: second(5000),
             pressure: Pressure::None,
         };
         for at in [601, 5000, 5600] {
-            assert!(liveness.overdue(second(at), &options, standing).is_none());
+            assert!(liveness.timed_out(second(at), &options, status).is_none());
         }
-        let overdue = liveness.overdue(second(5601), &options, standing);
-        assert_eq!(overdue.map(|error| error.label()), Some("idle"));
+        let timed_out = liveness.timed_out(second(5601), &options, status);
+        assert_eq!(timed_out.map(|error| error.label()), Some("idle"));
     }
 
     /// Sets the total bytes that the client has sent and acknowledged.
-    fn see(liveness: &Liveness, at: u64, received: u64, taken: u64) {
-        liveness.see(second(at), Transferred { received, taken });
+    fn record_progress(liveness: &Liveness, at: u64, received: u64, taken: u64) {
+        liveness.record_progress(
+            second(at),
+            Transferred {
+                received,
+                acknowledged: taken,
+            },
+        );
     }
 
     #[test]
-    fn a_frame_may_take_as_long_as_it_goes_on() {
+    fn a_frame_does_not_time_out_while_it_makes_progress() {
         let liveness = Liveness::new(second(0));
         liveness.reading.set(Reading::Frame {
             since: second(0),
@@ -329,7 +336,7 @@ mod tests {
         assert_eq!(label(&liveness, 30, 0, Pressure::None), None);
         assert_eq!(label(&liveness, 31, 0, Pressure::None), Some("slow_writer"));
         for byte in 1..100 {
-            see(&liveness, 29 * byte, byte, 0);
+            record_progress(&liveness, 29 * byte, byte, 0);
             assert_eq!(label(&liveness, 29 * byte + 30, 0, Pressure::None), None);
         }
         assert_eq!(
@@ -339,18 +346,21 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_may_take_as_long_as_something_of_it_is_taken() {
+    fn a_response_does_not_time_out_while_it_makes_progress() {
         let liveness = Liveness::new(second(0));
         liveness.writing.set(Writing::Sending {
             since: second(0),
             queued: ByteCount::mib(1),
         });
         for step in 1..100 {
-            see(&liveness, 50 * step, 0, step);
+            record_progress(&liveness, 50 * step, 0, step);
             assert_eq!(label(&liveness, 50 * step + 60, 1, Pressure::None), None);
-            assert_eq!(label(&liveness, 50 * step + 5, 1, Pressure::Answers), None);
+            assert_eq!(
+                label(&liveness, 50 * step + 5, 1, Pressure::Responses),
+                None
+            );
         }
-        see(&liveness, 5000, 0, 99);
+        record_progress(&liveness, 5000, 0, 99);
         assert_eq!(
             label(&liveness, 5011, 1, Pressure::None),
             Some("slow_reader")
@@ -358,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_must_come_at_the_lowest_rate_while_others_wait_for_its_memory() {
+    fn a_frame_must_arrive_at_the_minimum_rate_under_memory_pressure() {
         let liveness = Liveness::new(second(0));
         liveness.reading.set(Reading::Frame {
             since: second(0),
@@ -366,10 +376,10 @@ mod tests {
         });
         // 10 MiB take 640 seconds at 16 KiB/s, and the timeout adds 5.
         for at in 1..=645 {
-            see(&liveness, at, at, 0);
+            record_progress(&liveness, at, at, 0);
             assert_eq!(label(&liveness, at, 0, Pressure::Frames), None);
         }
-        see(&liveness, 646, 646, 0);
+        record_progress(&liveness, 646, 646, 0);
         assert_eq!(label(&liveness, 646, 0, Pressure::None), None);
         assert_eq!(
             label(&liveness, 646, 0, Pressure::Frames),
@@ -378,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_holds_memory_is_cut_sooner_while_others_wait_for_it() {
+    fn timeouts_are_shorter_under_memory_pressure() {
         let liveness = Liveness::new(second(0));
         liveness.reading.set(Reading::Frame {
             since: second(0),
@@ -393,7 +403,7 @@ mod tests {
         assert_eq!(
             label(&liveness, 6, 1, Pressure::Frames),
             None,
-            "serving is not the client's doing"
+            "time spent serving is not the client's fault"
         );
         liveness.writing.set(Writing::Sending {
             since: second(0),
@@ -401,14 +411,14 @@ mod tests {
         });
         assert_eq!(label(&liveness, 6, 1, Pressure::None), None);
         assert_eq!(
-            label(&liveness, 6, 1, Pressure::Answers),
+            label(&liveness, 6, 1, Pressure::Responses),
             Some("slow_reader")
         );
         assert_eq!(label(&liveness, 61, 1, Pressure::None), Some("slow_reader"));
     }
 
     #[test]
-    fn a_client_that_ended_its_side_waits_only_so_long() {
+    fn a_half_closed_connection_times_out() {
         let liveness = Liveness::new(second(0));
         liveness.reading.set(Reading::Ended { since: second(10) });
         assert_eq!(label(&liveness, 70, 1, Pressure::None), None);
@@ -416,12 +426,12 @@ mod tests {
     }
 
     #[test]
-    fn the_first_cause_of_a_cut_is_kept() {
+    fn the_first_cause_of_an_abort_is_kept() {
         let liveness = Liveness::new(second(0));
-        liveness.cut(Error::Idle);
+        liveness.abort(Error::Idle);
         liveness.drain();
-        liveness.cut(Error::Shutdown);
-        assert_eq!(liveness.stage.get(), Stage::Cut);
+        liveness.abort(Error::Shutdown);
+        assert_eq!(liveness.stage.get(), Stage::Aborted);
         assert_eq!(
             liveness.take_cause().map(|error| error.label()),
             Some("idle")

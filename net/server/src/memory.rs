@@ -37,7 +37,7 @@ use types::ByteCount;
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use wire::api::ApiKey;
 
-use crate::window::remember;
+use crate::window::store_waker;
 
 /// The size limit for small frames. It is large enough for a Produce request with one full batch.
 pub(crate) const SMALL_FRAME_MAX: ByteCount = ByteCount::mib(2);
@@ -65,17 +65,17 @@ pub(crate) enum Pressure {
     /// Memory held by other frames, which is released when those requests complete.
     Frames,
     /// Memory held by responses, which is released when clients read them.
-    Answers,
+    Responses,
 }
 
 /// The state of one account. A waiter is removed from `queue` when its charge is granted.
 struct Ledger {
     held: Cell<u64>,
     held_max: u64,
-    line: RefCell<VecDeque<Rc<Waiting>>>,
+    queue: RefCell<VecDeque<Rc<QueueEntry>>>,
 }
 
-struct Waiting {
+struct QueueEntry {
     bytes: u64,
     granted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
@@ -130,14 +130,14 @@ impl Account {
         }
     }
 
-    fn is_of_frames(self) -> bool {
+    fn holds_frames(self) -> bool {
         matches!(
             self,
             Self::SmallFrames | Self::LargeFrames | Self::FetchFrames | Self::LookupFrames
         )
     }
 
-    fn is_of_responses(self) -> bool {
+    fn holds_responses(self) -> bool {
         matches!(self, Self::Responses | Self::QueuedResponses)
     }
 }
@@ -148,7 +148,7 @@ impl Budget {
             ledgers: Account::ALL.map(|account| Ledger {
                 held: Cell::new(0),
                 held_max: account.held_max(total.0),
-                line: RefCell::default(),
+                queue: RefCell::default(),
             }),
             total_max: total.0,
             waiting: Cell::new(0),
@@ -168,10 +168,10 @@ impl Budget {
     /// Charges `size` to `account`, waiting until it fits. Allocates only if it has to wait.
     pub(crate) async fn charge(self: &Rc<Self>, account: Account, size: ByteCount) -> Charge {
         let ledger = self.ledger(account);
-        if ledger.line.borrow().is_empty() && self.lets_in(account, size.0) {
+        if ledger.queue.borrow().is_empty() && self.admits(account, size.0) {
             ledger.held.update(|held| held + size.0);
         } else {
-            Place::join(self, account, size.0).granted().await;
+            Waiter::join(self, account, size.0).granted().await;
         }
         Charge {
             budget: Rc::clone(self),
@@ -219,13 +219,13 @@ impl Budget {
         let mut pressure = Pressure::None;
         for account in Account::ALL {
             let ledger = self.ledger(account);
-            let Some(bytes) = ledger.line.borrow().front().map(|head| head.bytes) else {
+            let Some(bytes) = ledger.queue.borrow().front().map(|head| head.bytes) else {
                 continue;
             };
-            if account.is_of_responses() || (ledger.fits(bytes) && self.has_many_responses()) {
-                return Pressure::Answers;
+            if account.holds_responses() || (ledger.fits(bytes) && self.has_many_responses()) {
+                return Pressure::Responses;
             }
-            if account.is_of_frames() {
+            if account.holds_frames() {
                 pressure = Pressure::Frames;
             }
         }
@@ -246,7 +246,7 @@ impl Budget {
     fn counted(&self) -> u64 {
         let counted = |(account, ledger): (&Account, &Ledger)| {
             let held = ledger.held.get();
-            if account.is_of_responses() {
+            if account.holds_responses() {
                 held
             } else {
                 held.min(ledger.held_max)
@@ -255,16 +255,16 @@ impl Budget {
         Account::ALL.iter().zip(&self.ledgers).map(counted).sum()
     }
 
-    fn lets_in(&self, account: Account, bytes: u64) -> bool {
+    fn admits(&self, account: Account, bytes: u64) -> bool {
         let ledger = self.ledger(account);
         let held = ledger.held.get();
         let fits_total = self.counted() + bytes.min(ledger.held_max) <= self.total_max;
-        if account.is_of_responses() {
+        if account.holds_responses() {
             // With slow clients the account may never be empty, so an oversized batch only waits
             // until it is half empty.
             return held <= ledger.held_max / 2 || (fits_total && ledger.fits(bytes));
         }
-        let may_exceed = held == 0 && !(account.is_of_frames() && self.has_many_responses());
+        let may_exceed = held == 0 && !(account.holds_frames() && self.has_many_responses());
         ledger.fits(bytes) && (fits_total || may_exceed)
     }
 
@@ -272,20 +272,20 @@ impl Budget {
         let held = &self.ledger(account).held;
         held.update(|held| held - bytes); // Invariant 3 rules out underflow.
         if self.waiting.get() > 0 {
-            self.let_in();
+            self.grant_waiters();
         }
     }
 
     /// Grants waiting charges in FIFO order for as long as they fit (invariant 2).
-    fn let_in(&self) {
+    fn grant_waiters(&self) {
         for account in Account::ALL {
             let ledger = self.ledger(account);
             loop {
-                let head = ledger.line.borrow().front().map(Rc::clone);
-                let Some(head) = head.filter(|head| self.lets_in(account, head.bytes)) else {
+                let head = ledger.queue.borrow().front().map(Rc::clone);
+                let Some(head) = head.filter(|head| self.admits(account, head.bytes)) else {
                     break;
                 };
-                ledger.line.borrow_mut().pop_front();
+                ledger.queue.borrow_mut().pop_front();
                 ledger.held.update(|held| held + head.bytes);
                 head.granted.set(true);
                 let waker = head.waker.borrow_mut().take();
@@ -296,7 +296,7 @@ impl Budget {
     }
 
     fn count_waiting(&self) {
-        let length = |ledger: &Ledger| ledger.line.borrow().len();
+        let length = |ledger: &Ledger| ledger.queue.borrow().len();
         let waiting = self.ledgers.iter().map(length).sum();
         self.waiting.set(waiting);
         self.is_contended
@@ -313,22 +313,22 @@ impl Ledger {
 
 /// A position in an account's wait queue. Dropping it leaves the queue, and releases a charge that
 /// was granted but not yet taken.
-struct Place<'a> {
+struct Waiter<'a> {
     budget: &'a Budget,
     ledger: &'a Ledger,
-    waiting: Rc<Waiting>,
+    waiting: Rc<QueueEntry>,
     taken: bool,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Waiter<'a> {
     fn join(budget: &'a Budget, account: Account, bytes: u64) -> Self {
-        let waiting = Rc::new(Waiting {
+        let waiting = Rc::new(QueueEntry {
             bytes,
             granted: Cell::new(false),
             waker: RefCell::new(None),
         });
         let ledger = budget.ledger(account);
-        ledger.line.borrow_mut().push_back(Rc::clone(&waiting));
+        ledger.queue.borrow_mut().push_back(Rc::clone(&waiting));
         budget.count_waiting();
         Self {
             budget,
@@ -343,7 +343,7 @@ impl<'a> Place<'a> {
             if self.waiting.granted.get() {
                 return Poll::Ready(());
             }
-            remember(&mut self.waiting.waker.borrow_mut(), context);
+            store_waker(&mut self.waiting.waker.borrow_mut(), context);
             Poll::Pending
         })
         .await;
@@ -351,7 +351,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if self.taken {
             return;
@@ -359,11 +359,11 @@ impl Drop for Place<'_> {
         if self.waiting.granted.get() {
             self.ledger.held.update(|held| held - self.waiting.bytes);
         } else {
-            let mut line = self.ledger.line.borrow_mut();
-            line.retain(|waiting| !Rc::ptr_eq(waiting, &self.waiting));
+            let mut queue = self.ledger.queue.borrow_mut();
+            queue.retain(|waiting| !Rc::ptr_eq(waiting, &self.waiting));
         }
         // The next waiter may fit now.
-        self.budget.let_in();
+        self.budget.grant_waiters();
     }
 }
 
@@ -382,7 +382,7 @@ impl Charge {
     /// Adds to a response charge without waiting, even past the limit, because the memory is
     /// already in use.
     pub(crate) fn add(&mut self, more: ByteCount) {
-        debug_assert!(self.account.is_of_responses()); // Invariant 1.
+        debug_assert!(self.account.holds_responses()); // Invariant 1.
         self.bytes += more.0;
         self.budget
             .ledger(self.account)
@@ -425,12 +425,12 @@ mod tests {
     fn charge(budget: &Rc<Budget>, length: u64) -> Charge {
         match poll(pin!(budget.charge_frame(ByteCount(length), None))) {
             Poll::Ready(charge) => charge,
-            Poll::Pending => panic!("{length} B fit"),
+            Poll::Pending => panic!("{length} B should fit"),
         }
     }
 
     #[test]
-    fn a_frame_waits_until_another_is_answered() {
+    fn a_frame_waits_until_another_is_released() {
         let budget = budget();
         let first = charge(&budget, 6 * KIB);
         let mut second = pin!(budget.charge_frame(ByteCount::kib(4), None));
@@ -438,7 +438,7 @@ mod tests {
         assert_eq!(budget.pressure(), Pressure::Frames);
         drop(first);
         let Poll::Ready(second) = poll(second.as_mut()) else {
-            panic!("the first was returned")
+            panic!("the first charge was released")
         };
         assert_eq!(budget.held(), ByteCount::kib(4));
         drop(second);
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_longer_than_its_share_is_let_in_alone() {
+    fn a_frame_larger_than_its_account_is_admitted_alone() {
         let budget = budget();
         let huge = charge(&budget, 100 * 1024 * KIB);
         let mut next = pin!(budget.charge_frame(ByteCount::mib(3), None));
@@ -470,32 +470,32 @@ mod tests {
     }
 
     #[test]
-    fn spent_answers_stop_frames_of_both_kinds() {
+    fn responses_that_exhaust_the_budget_block_small_and_large_frames() {
         let budget = budget();
-        let mut answers = budget.open(Account::Responses);
-        answers.add(ByteCount::kib(10));
+        let mut responses = budget.open(Account::Responses);
+        responses.add(ByteCount::kib(10));
         // Responses exceed their share, but the total still has space for a frame.
         drop(charge(&budget, KIB));
-        answers.add(ByteCount::kib(6));
+        responses.add(ByteCount::kib(6));
         let mut small = pin!(budget.charge_frame(ByteCount(1), None));
         let mut large = pin!(budget.charge_frame(ByteCount::mib(3), None));
         assert!(poll(small.as_mut()).is_pending());
         assert!(poll(large.as_mut()).is_pending());
-        assert_eq!(budget.pressure(), Pressure::Answers);
-        answers.clear();
+        assert_eq!(budget.pressure(), Pressure::Responses);
+        responses.clear();
         assert_eq!(budget.responses_held(), 0);
         assert!(poll(small.as_mut()).is_ready());
         assert!(poll(large.as_mut()).is_ready());
     }
 
     #[test]
-    fn whatever_answers_hold_the_next_may_take_a_share_of_the_rest() {
+    fn each_response_gets_a_share_of_the_remaining_memory() {
         let budget = budget();
-        let mut answers = budget.open(Account::Responses);
+        let mut responses = budget.open(Account::Responses);
         let mut shares = Vec::new();
         for _ in 0..15 {
             shares.push(budget.response_share().0);
-            answers.add(budget.response_share());
+            responses.add(budget.response_share());
         }
         assert_eq!(shares[0], 2 * KIB);
         assert!(shares.is_sorted_by(|larger, smaller| larger > smaller));
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gives_up_leaves_the_line_and_returns_what_was_granted() {
+    fn a_cancelled_waiter_leaves_the_queue_and_releases_its_grant() {
         let budget = budget();
         let first = charge(&budget, 8 * KIB);
         {
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_lets_in_whoever_stands_behind() {
+    fn cancelling_a_waiter_admits_the_next() {
         let budget = budget();
         let _first = charge(&budget, 6 * KIB);
         let mut long = Box::pin(budget.charge_frame(ByteCount::kib(7), None));
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn large_fetch_requests_do_not_hold_up_other_requests() {
+    fn large_fetch_requests_do_not_block_other_requests() {
         let budget = Budget::new(ByteCount::mib(16));
         let frame = |size, key| Box::pin(budget.charge_frame(ByteCount::kib(size), Some(key)));
         let _first = poll(frame(1024, ApiKey::Fetch).as_mut());
@@ -558,7 +558,7 @@ mod tests {
         assert!(first.is_ready());
         let mut second = response();
         assert!(poll(second.as_mut()).is_pending());
-        assert_eq!(budget.pressure(), Pressure::Answers);
+        assert_eq!(budget.pressure(), Pressure::Responses);
         drop(first);
         assert!(poll(second.as_mut()).is_ready());
     }

@@ -98,7 +98,7 @@ impl Metrics {
     }
 
     /// Counts a completed request.
-    pub(crate) fn answered(
+    pub(crate) fn completed(
         &mut self,
         key: ApiKey,
         frame: ByteCount,
@@ -123,7 +123,7 @@ mod tests {
     fn merging_adds_everything() {
         let mut one = Metrics::default();
         one.read(ApiKey::Fetch, ByteCount(10));
-        one.answered(
+        one.completed(
             ApiKey::Fetch,
             ByteCount(100),
             Outcome::Failed(6),

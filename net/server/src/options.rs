@@ -5,10 +5,6 @@ use std::time::Duration;
 use types::ByteCount;
 use types::limits::{CONNECTION_REQUESTS_MAX, FRAME_SIZE_MAX};
 
-/// Responses are written in pieces of at most this size, so that other connections can run in
-/// between.
-pub(crate) const FLUSH_SIZE_MAX: ByteCount = ByteCount::mib(1);
-
 /// Limits and timeouts for the connections of one shard.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
@@ -23,12 +19,11 @@ pub struct ServerOptions {
     pub idle_timeout: Duration,
     /// The longest that a partly received frame may stall.
     pub frame_timeout: Duration,
-    pub frame_rate_min: ByteCount,
     /// The longest that a client may go without reading a pending response. It also limits the time
     /// to finish the responses of a half-closed connection.
     pub write_timeout: Duration,
     /// Replaces `frame_timeout` and `write_timeout` while other requests are waiting for memory.
-    pub pressed_timeout: Duration,
+    pub pressure_timeout: Duration,
 }
 
 impl Default for ServerOptions {
@@ -39,9 +34,8 @@ impl Default for ServerOptions {
             memory_max: ByteCount::mib(128),
             idle_timeout: Duration::from_mins(10),
             frame_timeout: Duration::from_secs(30),
-            frame_rate_min: ByteCount::kib(16),
             write_timeout: Duration::from_mins(1),
-            pressed_timeout: Duration::from_secs(5),
+            pressure_timeout: Duration::from_secs(5),
         }
     }
 }

@@ -32,7 +32,7 @@ use types::Monotonic;
 pub const WINDOW: Duration = Duration::from_secs(10);
 
 /// If no bucket is empty, one in this many is evicted.
-const CLEARED_SHARE: usize = 10;
+const EVICTION_DIVISOR: usize = 10;
 
 /// A bounded set of buckets, keyed by quota entity.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ struct Bucket {
 impl<K: Ord + Clone> Buckets<K> {
     /// Creates an empty set of at most `count_max` buckets. Panics if `count_max` is zero.
     pub fn new(count_max: usize) -> Self {
-        assert!(count_max > 0, "there is room for one bucket at least");
+        assert!(count_max > 0, "count_max must be positive");
         Self {
             buckets: BTreeMap::new(),
             count_max,
@@ -66,7 +66,7 @@ impl<K: Ord + Clone> Buckets<K> {
     /// negative. A changed rate applies from `now` on.
     pub fn charge(&mut self, now: Monotonic, key: K, rate: f64, amount: f64) -> Duration {
         if self.buckets.len() >= self.count_max && !self.buckets.contains_key(&key) {
-            self.make_room(now);
+            self.evict(now);
         }
         let fresh = Bucket {
             level: 0.0,
@@ -84,18 +84,18 @@ impl<K: Ord + Clone> Buckets<K> {
         self.buckets.len()
     }
 
-    fn make_room(&mut self, now: Monotonic) {
+    fn evict(&mut self, now: Monotonic) {
         self.buckets.retain(|_, bucket| bucket.level_at(now) > 0.0);
         if self.buckets.len() < self.count_max {
             return;
         }
-        let dry_in = |(key, bucket): (&K, &Bucket)| {
+        let drains_in = |(key, bucket): (&K, &Bucket)| {
             let seconds = bucket.level_at(now) / bucket.rate;
             (seconds, key.clone())
         };
-        let mut soonest: Vec<(f64, K)> = self.buckets.iter().map(dry_in).collect();
+        let mut soonest: Vec<(f64, K)> = self.buckets.iter().map(drains_in).collect();
         soonest.sort_by(|(left, _), (right, _)| left.total_cmp(right));
-        for (_, key) in soonest.drain(..self.count_max.div_ceil(CLEARED_SHARE)) {
+        for (_, key) in soonest.drain(..self.count_max.div_ceil(EVICTION_DIVISOR)) {
             self.buckets.remove(&key); // Invariant 1.
         }
     }
@@ -103,14 +103,14 @@ impl<K: Ord + Clone> Buckets<K> {
 
 impl Bucket {
     fn level_at(&self, now: Monotonic) -> f64 {
-        let run_out = self.rate * now.since(self.at).as_secs_f64();
+        let drained = self.rate * now.since(self.at).as_secs_f64();
         // An infinite rate can produce NaN here, which `max` turns into zero (invariant 2).
-        (self.level - run_out).max(0.0)
+        (self.level - drained).max(0.0)
     }
 
     fn wait(&self) -> Duration {
-        let beyond = self.level - self.rate * WINDOW.as_secs_f64();
-        let seconds = (beyond / self.rate).max(0.0);
+        let excess = self.level - self.rate * WINDOW.as_secs_f64();
+        let seconds = (excess / self.rate).max(0.0);
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }
 }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_seconds_of_the_rate_are_free_and_what_is_beyond_is_waited_for() {
+    fn usage_beyond_ten_seconds_of_the_rate_is_throttled() {
         let mut buckets = Buckets::new(10);
         assert_eq!(charge(&mut buckets, 0, 1, 1000.0), Duration::ZERO);
         assert_eq!(charge(&mut buckets, 0, 1, 50.0), Duration::from_millis(500));
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(
             charge(&mut buckets, 0, 2, 1000.0),
             Duration::ZERO,
-            "another's"
+            "each key has its own bucket"
         );
         assert_eq!(charge(&mut buckets, 2, 1, 0.0), Duration::ZERO);
         assert_eq!(charge(&mut buckets, 2, 1, 50.0), Duration::ZERO);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_as_told_uses_no_more_than_the_rate() {
+    fn a_client_that_obeys_the_throttle_time_stays_within_the_rate() {
         let mut buckets = Buckets::new(10);
         let (mut now, mut used) = (Monotonic::ZERO, 0.0);
         while now < second(1000) {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_rate_counts_from_now_on() {
+    fn a_new_rate_applies_from_now_on() {
         let mut buckets = Buckets::new(10);
         assert_eq!(
             buckets.charge(second(0), 1, 100.0, 3000.0),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_without_end_never_makes_wait() {
+    fn an_infinite_rate_never_throttles() {
         let mut buckets = Buckets::new(10);
         for at in [0, 0, 5] {
             assert_eq!(
@@ -186,29 +186,29 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_beyond_all_time_is_the_longest_there_is() {
+    fn the_throttle_time_saturates() {
         let mut buckets = Buckets::new(10);
         assert_eq!(buckets.charge(second(0), 1, 1e-9, 1e18), Duration::MAX);
     }
 
     #[test]
-    fn dry_buckets_go_first_then_those_that_are_dry_soonest() {
+    fn empty_buckets_are_evicted_first_then_those_that_drain_soonest() {
         let mut buckets = Buckets::new(20);
         for key in 0..20 {
             charge(&mut buckets, 0, key, 100.0 * f64::from(key + 1));
         }
         charge(&mut buckets, 5, 100, 1.0);
-        assert_eq!(buckets.count(), 16, "five were dry");
+        assert_eq!(buckets.count(), 16, "five were empty");
         for key in 101..105 {
             charge(&mut buckets, 5, key, 1.0);
         }
         assert_eq!(buckets.count(), 20);
         charge(&mut buckets, 5, 200, 1.0);
-        assert_eq!(buckets.count(), 19, "two made room");
+        assert_eq!(buckets.count(), 19, "two were evicted");
         assert_eq!(
             charge(&mut buckets, 5, 19, 0.0),
             Duration::from_secs(5),
-            "whoever owes most stays"
+            "the fullest bucket is kept"
         );
     }
 

@@ -19,10 +19,10 @@ use wire::messages::api_versions;
 use wire::primitive::{Reader, Text};
 
 use crate::connection::{Connection, Pending};
-use crate::error::{Error, RequestName};
+use crate::error::{Error, RequestSummary};
 use crate::liveness::Reading;
 use crate::memory::{Account, Charge};
-use crate::room::Room;
+use crate::reservation::ResponseBudget;
 use crate::service::{Outcome, Reply, Request, Response, Service};
 use crate::session::Session;
 
@@ -30,7 +30,7 @@ use crate::session::Session;
 const UNCHARGED_MAX: ByteCount = ByteCount::kib(1);
 
 /// The longest single sleep. A mute can be unbounded, but a timer cannot.
-const NAP_MAX: Duration = Duration::from_hours(1);
+const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// Whether to keep reading after a request.
 #[derive(PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(crate) async fn read_requests<S: Service>(
         let Some((frame, charge)) = frame? else {
             return Ok(ReadEnd::ByClient);
         };
-        if take_on(connection, frame, charge).await? == Next::Stop {
+        if dispatch(connection, frame, charge).await? == Next::Stop {
             return Ok(ReadEnd::Stopped);
         }
         connection.liveness.reading.set(Reading::Serving);
@@ -90,10 +90,10 @@ async fn next_frame<S>(
     reader: &mut FrameReader,
 ) -> Result<Option<(Bytes, Charge)>, Error> {
     let (options, liveness) = (&connection.shared.options, &connection.liveness);
-    connection.window.vacancy().await;
+    connection.window.wait_for_slot().await;
     if !reader.has_frame() {
-        liveness.reading.set(Reading::Quiet {
-            since: runtime::recently(),
+        liveness.reading.set(Reading::Idle {
+            since: runtime::coarse_now(),
         });
     }
     let announced = reader.announced_size(options.frame_max).await;
@@ -111,7 +111,7 @@ async fn next_frame<S>(
     let charge = connection.shared.budget.charge_frame(length, key).await;
     if !reader.has_frame() {
         liveness.reading.set(Reading::Frame {
-            since: runtime::recently(),
+            since: runtime::coarse_now(),
             length,
         });
     }
@@ -127,20 +127,20 @@ async fn unmuted(session: &Session) {
         if now >= session.muted_until() {
             return;
         }
-        let nap_end = now.after(NAP_MAX).min(session.muted_until());
-        runtime::sleep_until(nap_end).await;
+        let wake_at = now.after(SLEEP_MAX).min(session.muted_until());
+        runtime::sleep_until(wake_at).await;
     }
 }
 
 /// Calls the service for one frame and queues the reply in the window.
-async fn take_on<S: Service>(
+async fn dispatch<S: Service>(
     connection: &Rc<Connection<S>>,
     frame: Bytes,
     charge: Charge,
 ) -> Result<Next, Error> {
     let (shared, session) = (&connection.shared, &connection.session);
     let received = runtime::now();
-    let name = RequestName::of(&frame);
+    let summary = RequestSummary::of(&frame);
     let (header, body) = match RequestHeader::parse(&frame) {
         Ok(parsed) => parsed,
         Err(HeaderError::UnknownVersion {
@@ -148,13 +148,13 @@ async fn take_on<S: Service>(
             correlation_id,
             ..
         }) => {
-            enter_unsupported_version(connection, correlation_id, received, charge);
+            queue_unsupported_version(connection, correlation_id, received, charge);
             return Ok(Next::Read);
         }
         Err(cause) => {
             session.note_request(client_id(&frame).as_deref());
             return Err(Error::Header {
-                request: name,
+                request: summary,
                 cause,
             });
         }
@@ -171,28 +171,28 @@ async fn take_on<S: Service>(
         client_id: session.client_id(),
         body,
         received,
-        alone: connection.window.unanswered() == 0,
-        room: Room(Rc::clone(&shared.budget)),
+        is_only_in_flight: connection.window.in_flight() == 0,
+        budget: ResponseBudget(Rc::clone(&shared.budget)),
     };
     let reply = shared.service.call(session, request).await;
-    let mut waiting = None;
+    let mut queued_charge = None;
     let next = match &reply {
         Reply::None => {
             let took = runtime::now().since(received);
             let mut metrics = shared.metrics.borrow_mut();
-            metrics.answered(api.key, ByteCount::ZERO, Outcome::Served, took);
+            metrics.completed(api.key, ByteCount::ZERO, Outcome::Served, took);
             return Ok(Next::Read);
         }
         Reply::Close(_) => Next::Stop,
         Reply::Now(response) if response.memory() > UNCHARGED_MAX => {
             let charge = shared.budget.open(Account::QueuedResponses);
-            waiting.insert(charge).add(response.memory());
+            queued_charge.insert(charge).add(response.memory());
             Next::Read
         }
         Reply::Now(_) | Reply::Later(_) => Next::Read,
     };
-    let must_drain = waiting.is_some() && shared.budget.has_many_responses();
-    connection.window.enter(Pending {
+    let must_drain = queued_charge.is_some() && shared.budget.has_many_responses();
+    connection.window.push(Pending {
         api,
         version: header.version,
         correlation_id: header.correlation_id,
@@ -200,7 +200,7 @@ async fn take_on<S: Service>(
         received,
         reply,
         charge,
-        waiting,
+        queued_charge,
     });
     if must_drain {
         drain(connection).await;
@@ -212,7 +212,7 @@ async fn take_on<S: Service>(
 /// causes the memory pressure before it affects the others.
 async fn drain<S>(connection: &Connection<S>) {
     connection.liveness.reading.set(Reading::Serving);
-    connection.window.below(1).await;
+    connection.window.wait_until_below(1).await;
 }
 
 /// Responds to an ApiVersions request of an unsupported version, so that the client can retry with
@@ -220,7 +220,7 @@ async fn drain<S>(connection: &Connection<S>) {
 ///
 /// As specified in KIP-511, the response is version 0 with error 35, and lists only the supported
 /// versions of ApiVersions.
-fn enter_unsupported_version<S>(
+fn queue_unsupported_version<S>(
     connection: &Connection<S>,
     correlation_id: i32,
     received: Monotonic,
@@ -228,10 +228,10 @@ fn enter_unsupported_version<S>(
 ) {
     const API: &Api = ApiKey::ApiVersions.api();
     let body = api_versions::Response::unsupported_version().encode(0);
-    let body = body.expect("version 0 has a place for each of its fields");
+    let body = body.expect("version 0 can encode every field that is set");
     let response =
         Response::from(body).with_outcome(Outcome::Failed(ErrorCode::UnsupportedVersion.code()));
-    connection.window.enter(Pending {
+    connection.window.push(Pending {
         api: API,
         version: 0,
         correlation_id,
@@ -239,7 +239,7 @@ fn enter_unsupported_version<S>(
         received,
         reply: Reply::Now(response),
         charge,
-        waiting: None,
+        queued_charge: None,
     });
 }
 
@@ -247,7 +247,7 @@ fn enter_unsupported_version<S>(
 /// every header version.
 fn client_id(frame: &Bytes) -> Option<Text> {
     let mut reader = Reader::new(frame, ByteCount::ZERO);
-    reader.bytes(RequestName::SIZE).ok()?;
+    reader.bytes(RequestSummary::SIZE).ok()?;
     reader.nullable_text(false).ok().flatten()
 }
 

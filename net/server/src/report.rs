@@ -31,7 +31,7 @@ struct Warnings {
     /// The start of the current window, or `None` before the first warning.
     since: Option<Monotonic>,
     logged: u32,
-    left_out: u64,
+    suppressed: u64,
 }
 
 impl Warnings {
@@ -43,11 +43,11 @@ impl Warnings {
             self.logged = 0;
         }
         if self.logged == WARNINGS_MAX {
-            self.left_out += 1;
+            self.suppressed += 1;
             return None;
         }
         self.logged += 1;
-        Some(std::mem::take(&mut self.left_out))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -55,7 +55,7 @@ impl Reports {
     /// Logs the error that ended a connection.
     pub(crate) fn note(&self, session: &Session, error: &Error) {
         let client = session.peer();
-        if !error.is_clients_doing() {
+        if !error.is_client_error() {
             let cause = std::error::Error::source(error);
             tracing::debug!(%client, %error, ?cause, "connection ended");
             return;
@@ -65,7 +65,7 @@ impl Reports {
             let warnings = causes.entry(error.label()).or_default();
             warnings.admit(runtime::now())
         };
-        let Some(left_out) = admitted else {
+        let Some(suppressed) = admitted else {
             return;
         };
         let (client_id, software) = (session.client_id(), session.software());
@@ -75,7 +75,7 @@ impl Reports {
             software = software.map(|it| format!("{} {}", it.name, it.version)),
             request = error.request().map(tracing::field::display),
             reason = %Reason(error),
-            left_out = (left_out > 0).then_some(left_out),
+            left_out = (suppressed > 0).then_some(suppressed),
             "a client's connection was closed"
         );
     }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn few_warnings_are_logged_in_a_minute_and_the_others_are_counted() {
+    fn warnings_are_rate_limited_and_suppressed_ones_are_counted() {
         let mut warnings = Warnings::default();
         let logged = (0..1000).filter(|_| warnings.admit(second(5)).is_some());
         assert_eq!(logged.count(), 10);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_is_another_protocol_is_named_so() {
+    fn http_and_tls_are_recognized_from_the_frame_length() {
         let reason = |bytes: [u8; 4]| {
             let invalid = InvalidLength {
                 length: i32::from_be_bytes(bytes),

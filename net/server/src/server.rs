@@ -3,16 +3,17 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::{Accepted, ChunkWriter, ConnectionLimits, Either, FrameReader, Queue, Task, Watch};
+use runtime::{Accepted, ChunkWriter, Either, FrameReader, Queue, Task, Watch};
+use types::ShardId;
 
-use crate::arrival::{Arrival, Served};
 use crate::connection::{Connection, Shared};
 use crate::error::Error;
-use crate::liveness::{Liveness, Reading, Standing};
+use crate::liveness::{ConnectionStatus, Liveness, Reading};
 use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::options::ServerOptions;
@@ -21,7 +22,59 @@ use crate::report::Reports;
 use crate::service::Service;
 use crate::session::Session;
 use crate::window::Window;
-use crate::writing::write_answers;
+use crate::writing::write_responses;
+
+/// A connection being handed to a shard. It is either new or moving from another shard with its
+/// session.
+#[derive(Debug)]
+pub struct IncomingConnection {
+    accepted: Accepted,
+    /// `None` for a new connection.
+    session: Option<Session>,
+}
+
+impl IncomingConnection {
+    /// Wraps a newly accepted connection. The result is boxed to keep the serving task small.
+    pub fn new(accepted: Accepted) -> Box<Self> {
+        Box::new(Self {
+            accepted,
+            session: None,
+        })
+    }
+
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.accepted.peer_addr()
+    }
+
+    /// Detaches a connection from its shard. Every request read so far must have been completed.
+    async fn detach(
+        session: &Session,
+        reader: FrameReader,
+        writer: ChunkWriter,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            accepted: Accepted::reunite(reader, writer).await?,
+            session: Some(session.moved()),
+        })
+    }
+}
+
+const _: () = {
+    const fn sendable<T: Send>() {}
+    sendable::<IncomingConnection>();
+};
+
+/// The reason a shard stopped serving a connection.
+#[derive(Debug)]
+pub enum Served {
+    /// The connection was closed.
+    Ended,
+    /// The connection must be handed to another shard.
+    Moves {
+        to: ShardId,
+        incoming: Box<IncomingConnection>,
+    },
+}
 
 /// Bounds on the interval between sweeps for timed-out connections.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -43,7 +96,7 @@ pub struct Server<S: Service> {
 struct Connections<S> {
     open: RefCell<BTreeMap<u64, Rc<Connection<S>>>>,
     count: Watch<usize>,
-    numbered: Cell<u64>,
+    next_number: Cell<u64>,
 }
 
 impl<S: Service> Server<S> {
@@ -59,7 +112,7 @@ impl<S: Service> Server<S> {
         let connections = Rc::new(Connections {
             open: RefCell::new(BTreeMap::new()),
             count: Watch::new(0),
-            numbered: Cell::new(0),
+            next_number: Cell::new(0),
         });
         let sweeper = sweep(Rc::clone(&shared), Rc::clone(&connections));
         let sweeper = runtime::spawn(Queue::Background, sweeper);
@@ -77,14 +130,14 @@ impl<S: Service> Server<S> {
     ///
     /// Fails unless the client closed the connection between two requests or the server drained it.
     /// The error has already been counted and logged, so the caller can ignore it.
-    pub async fn serve(&self, arrival: Box<Arrival>) -> Result<Served, Error> {
+    pub async fn serve(&self, incoming: Box<IncomingConnection>) -> Result<Served, Error> {
         if self.stopping.get() {
-            if arrival.session.is_some() {
-                Box::pin(dismiss(arrival.accepted)).await?;
+            if incoming.session.is_some() {
+                Box::pin(close_gracefully(incoming.accepted)).await?;
             }
             return Err(Error::Shutdown);
         }
-        let result = self.serve_arrival(arrival).await;
+        let result = self.serve_incoming(incoming).await;
         let mut metrics = self.shared.metrics.borrow_mut();
         match &result {
             Ok(Served::Ended) => metrics.ended += 1,
@@ -94,8 +147,8 @@ impl<S: Service> Server<S> {
         result
     }
 
-    async fn serve_arrival(&self, arrival: Box<Arrival>) -> Result<Served, Error> {
-        let (connection, reader, writer) = self.take_in(*arrival)?;
+    async fn serve_incoming(&self, incoming: Box<IncomingConnection>) -> Result<Served, Error> {
+        let (connection, reader, writer) = self.adopt(*incoming)?;
         let session = Rc::clone(&connection.session);
         let served = serve_connection(&self.connections, connection, reader, writer).await;
         if let Err(error) = &served {
@@ -105,17 +158,17 @@ impl<S: Service> Server<S> {
     }
 
     /// Registers the connection with this shard.
-    fn take_in(
+    fn adopt(
         &self,
-        arrival: Arrival,
+        incoming: IncomingConnection,
     ) -> Result<(Rc<Connection<S>>, FrameReader, ChunkWriter), Error> {
-        let Arrival { accepted, session } = arrival;
+        let IncomingConnection { accepted, session } = incoming;
         let session = session.unwrap_or_else(|| {
             let (peer, local) = (accepted.peer_addr(), accepted.local_addr());
             self.shared.metrics.borrow_mut().opened += 1;
             Session::new(peer, local, runtime::now())
         });
-        let socket = accepted.into_connection(ConnectionLimits::default())?;
+        let socket = accepted.into_connection()?;
         let connection = Rc::new(Connection {
             traffic: socket.traffic(),
             shared: Rc::clone(&self.shared),
@@ -124,7 +177,7 @@ impl<S: Service> Server<S> {
             window: Window::new(self.shared.options.requests_max),
         });
         let (mut reader, writer) = socket.split();
-        reader.read_little_while(Rc::clone(self.shared.budget.contention()));
+        reader.limit_read_ahead_while(Rc::clone(self.shared.budget.contention()));
         Ok((connection, reader, writer))
     }
 
@@ -140,14 +193,14 @@ impl<S: Service> Server<S> {
     ///
     /// Connections that are not done after `grace_period` are aborted. A client that keeps sending
     /// after its last response gets up to one more second.
-    pub async fn shutdown(&self, patience: Duration) {
+    pub async fn shutdown(&self, grace_period: Duration) {
         self.stopping.set(true);
         self.connections
-            .each(|connection| connection.liveness.drain());
+            .for_each_open(|connection| connection.liveness.drain());
         let none_left = || self.connections.count.wait_until(|&count| count == 0);
-        if runtime::timeout(patience, none_left()).await.is_err() {
+        if runtime::timeout(grace_period, none_left()).await.is_err() {
             self.connections
-                .each(|connection| connection.liveness.cut(Error::Shutdown));
+                .for_each_open(|connection| connection.liveness.abort(Error::Shutdown));
             none_left().await;
         }
     }
@@ -163,14 +216,14 @@ async fn serve_connection<S: Service>(
     let _registered = Registered::new(connections, &connection);
     let writing = runtime::spawn(
         Queue::Latency,
-        write_answers(Rc::clone(&connection), writer),
+        write_responses(Rc::clone(&connection), writer),
     );
 
     let read = {
         // Pin the future here so that the race holds only a reference, which keeps an idle
         // connection small.
         let reading = pin!(read_requests(&connection, &mut reader));
-        match runtime::race(connection.liveness.reading_cut(), reading).await {
+        match runtime::race(connection.liveness.reading_aborted(), reading).await {
             Either::Left(()) => Ok(ReadEnd::Stopped),
             Either::Right(read) => read,
         }
@@ -186,15 +239,19 @@ async fn serve_connection<S: Service>(
     if let Err(Error::Io(error)) = &read
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
-        connection.liveness.cut(Error::Io(error.kind().into()));
+        connection.liveness.abort(Error::Io(error.kind().into()));
     }
     let writer = writing.await;
     let mut cause = connection.liveness.take_cause();
     match (&read, &cause, writer) {
         (Ok(ReadEnd::Moves(to)), None, Some(writer)) => {
-            let departing = Box::pin(Arrival::departing(&connection.session, reader, writer));
-            let (to, arrival) = (*to, Box::new(departing.await?));
-            return Ok(Served::Moves { to, arrival });
+            let detach = Box::pin(IncomingConnection::detach(
+                &connection.session,
+                reader,
+                writer,
+            ));
+            let (to, incoming) = (*to, Box::new(detach.await?));
+            return Ok(Served::Moves { to, incoming });
         }
         (_, _, Some(writer)) => {
             if let Err(error) = Box::pin(writer.close()).await {
@@ -215,7 +272,7 @@ async fn serve_connection<S: Service>(
 
 impl<S> Connections<S> {
     /// Iterates over a copy of the list, because `visit` may close connections.
-    fn each(&self, visit: impl FnMut(Rc<Connection<S>>)) {
+    fn for_each_open(&self, visit: impl FnMut(Rc<Connection<S>>)) {
         let connections: Vec<_> = self.open.borrow().values().map(Rc::clone).collect();
         connections.into_iter().for_each(visit);
     }
@@ -229,8 +286,8 @@ struct Registered<S> {
 
 impl<S> Registered<S> {
     fn new(connections: &Rc<Connections<S>>, connection: &Rc<Connection<S>>) -> Self {
-        let number = connections.numbered.get();
-        connections.numbered.set(number + 1);
+        let number = connections.next_number.get();
+        connections.next_number.set(number + 1);
         connections
             .open
             .borrow_mut()
@@ -249,7 +306,7 @@ impl<S> Drop for Registered<S> {
         // If the serving future was dropped, the writing half may still be running and must be
         // stopped.
         if let Some(connection) = connection {
-            connection.liveness.cut(Error::Shutdown);
+            connection.liveness.abort(Error::Shutdown);
         }
         self.connections.count.update(|count| *count -= 1);
     }
@@ -257,8 +314,8 @@ impl<S> Drop for Registered<S> {
 
 /// Gracefully closes a connection that moved here during shutdown, so that its earlier responses
 /// are still delivered.
-async fn dismiss(accepted: Accepted) -> Result<(), Error> {
-    let connection = accepted.into_connection(ConnectionLimits::default())?;
+async fn close_gracefully(accepted: Accepted) -> Result<(), Error> {
+    let connection = accepted.into_connection()?;
     let (mut reader, writer) = connection.split();
     writer.close().await?;
     linger(&mut reader).await;
@@ -270,8 +327,8 @@ async fn dismiss(accepted: Accepted) -> Result<(), Error> {
 /// Closing a socket with unread data sends a reset, which could make the client lose its last
 /// responses.
 async fn linger(reader: &mut FrameReader) {
-    let forget = async { while let Ok(Some(_)) = reader.bytes().await {} };
-    let _patience_ended = runtime::timeout(LINGER_MAX, forget).await;
+    let discard = async { while let Ok(Some(_)) = reader.bytes().await {} };
+    let _timed_out = runtime::timeout(LINGER_MAX, discard).await;
 }
 
 /// Periodically aborts connections that have timed out.
@@ -281,7 +338,7 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
         options.idle_timeout,
         options.frame_timeout,
         options.write_timeout,
-        options.pressed_timeout,
+        options.pressure_timeout,
     ];
     let shortest = shortest.into_iter().min().unwrap_or(SWEEP_INTERVAL_MAX);
     let interval = (shortest / 4).clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX);
@@ -291,15 +348,17 @@ async fn sweep<S: Service>(shared: Rc<Shared<S>>, connections: Rc<Connections<S>
         runtime::sleep(interval).await;
         let now = runtime::now();
         let pressure = shared.budget.pressure();
-        connections.each(|connection| {
-            connection.liveness.look(now, &connection.traffic);
-            let standing = Standing {
-                unanswered: connection.window.unanswered(),
+        connections.for_each_open(|connection| {
+            connection
+                .liveness
+                .sample_progress(now, &connection.traffic);
+            let status = ConnectionStatus {
+                in_flight: connection.window.in_flight(),
                 muted_until: connection.session.muted_until(),
                 pressure,
             };
-            if let Some(error) = connection.liveness.overdue(now, options, standing) {
-                connection.liveness.cut(error);
+            if let Some(error) = connection.liveness.timed_out(now, options, status) {
+                connection.liveness.abort(error);
             }
         });
     }

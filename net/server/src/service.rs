@@ -32,7 +32,7 @@ use wire::frame::Part;
 use wire::primitive::Writer;
 
 use crate::error::Refusal;
-use crate::room::Room;
+use crate::reservation::ResponseBudget;
 use crate::session::Session;
 
 /// A request handler. The broker has the only implementation.
@@ -56,9 +56,9 @@ pub struct Request {
     /// The time at which the frame was fully received.
     pub received: Monotonic,
     /// Whether all earlier requests on the connection have completed.
-    pub alone: bool,
+    pub is_only_in_flight: bool,
     /// The budget for the decoded request and its response.
-    pub room: Room,
+    pub budget: ResponseBudget,
 }
 
 /// The result of [`Service::call`].
@@ -66,7 +66,7 @@ pub enum Reply {
     /// The response is ready.
     Now(Response),
     /// The response is ready when the future resolves.
-    Later(Pin<Box<dyn Future<Output = Answer>>>),
+    Later(Pin<Box<dyn Future<Output = DeferredReply>>>),
     /// The request has no response (`acks=0`).
     None,
     /// Close the connection after sending the earlier responses.
@@ -75,13 +75,13 @@ pub enum Reply {
 
 impl Reply {
     /// Boxes a future as a [`Reply::Later`].
-    pub fn later(answer: impl Future<Output = Answer> + 'static) -> Self {
-        Self::Later(Box::pin(answer))
+    pub fn later(reply: impl Future<Output = DeferredReply> + 'static) -> Self {
+        Self::Later(Box::pin(reply))
     }
 }
 
 /// The output of a [`Reply::Later`].
-pub enum Answer {
+pub enum DeferredReply {
     Response(Response),
     /// The request has no response (`acks=0`).
     None,
@@ -94,7 +94,7 @@ pub enum Answer {
 pub struct Response {
     body: Body,
     outcome: Outcome,
-    begins_with_throttle: bool,
+    has_leading_throttle_time: bool,
 }
 
 /// The result of a request, for metrics.
@@ -121,7 +121,7 @@ impl Response {
         Self {
             body: Body::Many(chunks),
             outcome: Outcome::Served,
-            begins_with_throttle: false,
+            has_leading_throttle_time: false,
         }
     }
 
@@ -134,17 +134,17 @@ impl Response {
 
     /// Declares that the body starts with the int32 field `throttle_time_ms`.
     #[must_use]
-    pub fn beginning_with_throttle(mut self) -> Self {
-        self.begins_with_throttle = true;
+    pub fn with_leading_throttle_time(mut self) -> Self {
+        self.has_leading_throttle_time = true;
         self
     }
 
     /// Sets `throttle_time_ms` if the body starts with that field.
     ///
     /// This makes one small allocation and does not copy the body.
-    pub fn tell_throttle(&mut self, throttle_ms: i32) {
+    pub fn set_throttle_time(&mut self, throttle_ms: i32) {
         const FIELD_SIZE: usize = size_of::<i32>();
-        if !self.begins_with_throttle {
+        if !self.has_leading_throttle_time {
             return;
         }
         if let Body::One(Chunk::Memory(body)) = &self.body
@@ -153,7 +153,7 @@ impl Response {
             let field = Bytes::copy_from_slice(&throttle_ms.to_be_bytes());
             let rest = body.slice(FIELD_SIZE..);
             self.body = Body::Many(vec![Chunk::Memory(field), Chunk::Memory(rest)]);
-            self.begins_with_throttle = false;
+            self.has_leading_throttle_time = false;
         }
     }
 
@@ -194,7 +194,7 @@ impl From<Bytes> for Response {
         Self {
             body: Body::One(Chunk::Memory(body)),
             outcome: Outcome::Served,
-            begins_with_throttle: false,
+            has_leading_throttle_time: false,
         }
     }
 }
@@ -215,7 +215,7 @@ impl From<Vec<Part<Chunk>>> for Response {
                 assert_eq!(
                     chunk.size(),
                     ByteCount::from(size),
-                    "a payload has the size announced"
+                    "a payload must have its declared size"
                 );
                 chunk
             }
@@ -237,13 +237,13 @@ mod tests {
     }
 
     #[test]
-    fn the_throttle_time_is_told_where_there_is_a_place_for_it() {
+    fn the_throttle_time_is_set_only_if_the_body_has_the_field() {
         let body = || Response::from(Bytes::from_static(b"\0\0\0\0rest"));
         let mut without = body();
-        without.tell_throttle(258);
+        without.set_throttle_time(258);
         assert_eq!(bytes(without), b"\0\0\0\0rest");
-        let mut with = body().beginning_with_throttle();
-        with.tell_throttle(258);
+        let mut with = body().with_leading_throttle_time();
+        with.set_throttle_time(258);
         assert_eq!(with.size(), ByteCount(8));
         assert_eq!(bytes(with), b"\0\0\x01\x02rest");
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use types::{ClientId, Monotonic, ShardId};
 
 use crate::first_batches::FirstBatches;
-use crate::refusals::RefusedBatches;
+use crate::rejected_batches::RejectedBatches;
 
 /// The client's software name and version, from ApiVersions v3 and later (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,17 +29,17 @@ pub struct Session {
     software: RefCell<Option<ClientSoftware>>,
     requests: Cell<u64>,
     muted_until: Cell<Monotonic>,
-    drawn: Cell<Option<Drawn>>,
-    settled: Cell<bool>,
+    remote_streak: Cell<Option<RemoteStreak>>,
+    has_affinity: Cell<bool>,
     moves_to: Cell<Option<ShardId>>,
     moves: Cell<u32>,
-    refused_batches: RefCell<RefusedBatches>,
+    rejected_batches: RefCell<RejectedBatches>,
     first_batches: RefCell<FirstBatches>,
 }
 
 /// Consecutive requests that were served entirely by the same remote shard.
 #[derive(Clone, Copy, Debug)]
-struct Drawn {
+struct RemoteStreak {
     to: ShardId,
     requests: u32,
 }
@@ -56,11 +56,11 @@ impl Session {
             software: RefCell::new(None),
             requests: Cell::new(0),
             muted_until: Cell::new(Monotonic::ZERO),
-            drawn: Cell::new(None),
-            settled: Cell::new(false),
+            remote_streak: Cell::new(None),
+            has_affinity: Cell::new(false),
             moves_to: Cell::new(None),
             moves: Cell::new(0),
-            refused_batches: RefCell::default(),
+            rejected_batches: RefCell::default(),
             first_batches: RefCell::default(),
         }
     }
@@ -109,8 +109,8 @@ impl Session {
     }
 
     /// Do not hold the borrow across an `await`.
-    pub fn refused_batches(&self) -> RefMut<'_, RefusedBatches> {
-        self.refused_batches.borrow_mut()
+    pub fn rejected_batches(&self) -> RefMut<'_, RejectedBatches> {
+        self.rejected_batches.borrow_mut()
     }
 
     pub fn first_batches(&self) -> RefMut<'_, FirstBatches> {
@@ -128,23 +128,23 @@ impl Session {
 
     /// Records that shard `to` serves this request entirely. Returns the number of consecutive
     /// requests that it has served.
-    pub fn drawn(&self, to: ShardId) -> u32 {
-        let before = self.drawn.get().filter(|drawn| drawn.to == to);
-        let requests = before.map_or(0, |drawn| drawn.requests).saturating_add(1);
-        self.drawn.set(Some(Drawn { to, requests }));
+    pub fn note_remote_request(&self, to: ShardId) -> u32 {
+        let before = self.remote_streak.get().filter(|streak| streak.to == to);
+        let requests = before.map_or(0, |streak| streak.requests).saturating_add(1);
+        self.remote_streak.set(Some(RemoteStreak { to, requests }));
         requests
     }
 
     /// Records that this request does not favour a move, because it involves the connection's own
     /// shard or several shards.
-    pub fn settled(&self) {
-        self.drawn.set(None);
-        self.settled.set(true);
+    pub fn note_local_request(&self) {
+        self.remote_streak.set(None);
+        self.has_affinity.set(true);
     }
 
     /// Returns whether [`Self::note_local_request`] was ever called, or the connection has moved.
-    pub fn has_settled(&self) -> bool {
-        self.settled.get()
+    pub fn has_affinity(&self) -> bool {
+        self.has_affinity.get()
     }
 
     /// Returns the number of times that the connection has moved.
@@ -168,7 +168,7 @@ impl Session {
         let moved = self.clone();
         moved.moves.set(self.moves.get().saturating_add(1));
         moved.moves_to.set(None);
-        moved.settled();
+        moved.note_local_request();
         moved
     }
 
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_client_id_counts() {
+    fn the_latest_client_id_is_kept() {
         let address = SocketAddr::from(([127, 0, 0, 1], 9092));
         let session = Session::new(address, address, Monotonic::ZERO);
         assert_eq!(session.client_id().as_str(), "");

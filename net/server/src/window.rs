@@ -27,13 +27,13 @@ const IDLE_CAPACITY: usize = 4;
 /// The bounded queue between the two halves of a connection.
 pub(crate) struct Window<T> {
     state: RefCell<State<T>>,
-    places_max: usize,
+    slots_max: usize,
 }
 
 struct State<T> {
     entries: VecDeque<T>,
     /// The number of entries taken but not yet completed: 0 or 1.
-    in_hand: usize,
+    taken: usize,
     ended: bool,
     reading: Option<Waker>,
     writing: Option<Waker>,
@@ -41,34 +41,34 @@ struct State<T> {
 
 impl<T> Window<T> {
     /// Creates an empty window. Panics if `slots_max` is zero.
-    pub(crate) fn new(places_max: usize) -> Self {
-        assert!(places_max >= 1, "a window has at least one place");
+    pub(crate) fn new(slots_max: usize) -> Self {
+        assert!(slots_max >= 1, "a window has at least one slot");
         let state = State {
             entries: VecDeque::new(),
-            in_hand: 0,
+            taken: 0,
             ended: false,
             reading: None,
             writing: None,
         };
         Self {
             state: RefCell::new(state),
-            places_max,
+            slots_max,
         }
     }
 
     /// Waits until there is a free slot for another request.
-    pub(crate) async fn vacancy(&self) {
-        self.below(self.places_max).await;
+    pub(crate) async fn wait_for_slot(&self) {
+        self.wait_until_below(self.slots_max).await;
     }
 
     /// Waits until fewer than `count` requests are in flight.
-    pub(crate) async fn below(&self, count: usize) {
+    pub(crate) async fn wait_until_below(&self, count: usize) {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();
-            if state.unanswered() < count {
+            if state.in_flight() < count {
                 return Poll::Ready(());
             }
-            remember(&mut state.reading, context);
+            store_waker(&mut state.reading, context);
             Poll::Pending
         })
         .await;
@@ -77,14 +77,11 @@ impl<T> Window<T> {
     /// Queues the entry for the next request.
     ///
     /// Panics if there is no free slot (invariant 1) or after [`Self::end`] (invariant 3).
-    pub(crate) fn enter(&self, entry: T) {
+    pub(crate) fn push(&self, entry: T) {
         let waker = {
             let mut state = self.state.borrow_mut();
-            assert!(
-                state.unanswered() < self.places_max,
-                "a vacancy was awaited"
-            ); // Invariant 1.
-            assert!(!state.ended, "nothing is entered after the end"); // Invariant 3.
+            assert!(state.in_flight() < self.slots_max, "the window is full"); // Invariant 1.
+            assert!(!state.ended, "the window has ended"); // Invariant 3.
             state.entries.push_back(entry);
             state.writing.take()
         };
@@ -115,7 +112,7 @@ impl<T> Window<T> {
                 return Poll::Ready(None);
             }
             state.entries.shrink_to(IDLE_CAPACITY);
-            remember(&mut state.writing, context);
+            store_waker(&mut state.writing, context);
             Poll::Pending
         })
         .await
@@ -129,16 +126,16 @@ impl<T> Window<T> {
     }
 
     /// Returns the number of requests that were pushed but not yet completed.
-    pub(crate) fn unanswered(&self) -> usize {
-        self.state.borrow().unanswered()
+    pub(crate) fn in_flight(&self) -> usize {
+        self.state.borrow().in_flight()
     }
 
     /// Frees the slot of the entry that was taken last.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn complete(&self) {
         let waker = {
             let mut state = self.state.borrow_mut();
-            assert_eq!(state.in_hand, 1, "an entry is answered once");
-            state.in_hand = 0;
+            assert_eq!(state.taken, 1, "an entry is completed once");
+            state.taken = 0;
             state.reading.take()
         };
         wake(waker);
@@ -146,23 +143,23 @@ impl<T> Window<T> {
 }
 
 impl<T> State<T> {
-    fn unanswered(&self) -> usize {
-        self.entries.len() + self.in_hand
+    fn in_flight(&self) -> usize {
+        self.entries.len() + self.taken
     }
 
     fn take(&mut self) -> Option<T> {
-        assert_eq!(self.in_hand, 0, "one entry is in hand at a time"); // Invariant 1.
+        assert_eq!(self.taken, 0, "the previous entry was not completed"); // Invariant 1.
         let entry = self.entries.pop_front()?;
-        self.in_hand = 1;
+        self.taken = 1;
         Some(entry)
     }
 }
 
 /// Stores the current task's waker, skipping the clone if it is unchanged.
-pub(crate) fn remember(place: &mut Option<Waker>, context: &Context<'_>) {
-    match place {
+pub(crate) fn store_waker(slot: &mut Option<Waker>, context: &Context<'_>) {
+    match slot {
         Some(waker) if waker.will_wake(context.waker()) => {}
-        _ => *place = Some(context.waker().clone()),
+        _ => *slot = Some(context.waker().clone()),
     }
 }
 
@@ -184,96 +181,96 @@ mod tests {
 
     /// A waker that counts its wake-ups.
     #[derive(Default)]
-    struct Bell(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Bell {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn poll<F: Future>(future: std::pin::Pin<&mut F>, bell: &Arc<Bell>) -> Poll<F::Output> {
-        future.poll(&mut Context::from_waker(&Waker::from(Arc::clone(bell))))
+    fn poll<F: Future>(future: std::pin::Pin<&mut F>, wakes: &Arc<WakeCounter>) -> Poll<F::Output> {
+        future.poll(&mut Context::from_waker(&Waker::from(Arc::clone(wakes))))
     }
 
     #[test]
-    fn entries_leave_in_the_order_they_came() {
-        let order = Window::new(3);
+    fn entries_are_taken_in_fifo_order() {
+        let window = Window::new(3);
         for entry in 1..=3 {
-            order.enter(entry);
+            window.push(entry);
         }
         for entry in 1..=3 {
-            assert_eq!(order.try_next(), Some(entry));
-            order.answered();
+            assert_eq!(window.try_next(), Some(entry));
+            window.complete();
         }
-        assert_eq!(order.try_next(), None);
+        assert_eq!(window.try_next(), None);
     }
 
     #[test]
-    fn a_full_window_has_no_vacancy_until_an_answer_left() {
-        let order = Window::new(2);
-        let bell = Arc::new(Bell::default());
-        order.enter('a');
-        order.enter('b');
-        let mut vacancy = pin!(order.vacancy());
-        assert!(poll(vacancy.as_mut(), &bell).is_pending());
-        assert_eq!(order.try_next(), Some('a'));
+    fn a_full_window_has_no_slot_until_an_entry_completes() {
+        let window = Window::new(2);
+        let wakes = Arc::new(WakeCounter::default());
+        window.push('a');
+        window.push('b');
+        let mut free_slot = pin!(window.wait_for_slot());
+        assert!(poll(free_slot.as_mut(), &wakes).is_pending());
+        assert_eq!(window.try_next(), Some('a'));
         assert!(
-            poll(vacancy.as_mut(), &bell).is_pending(),
-            "the one in hand counts"
+            poll(free_slot.as_mut(), &wakes).is_pending(),
+            "the entry being written still holds its slot"
         );
-        assert_eq!(bell.0.load(Ordering::Relaxed), 0);
-        order.answered();
-        assert_eq!(bell.0.load(Ordering::Relaxed), 1);
-        assert!(poll(vacancy.as_mut(), &bell).is_ready());
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+        window.complete();
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+        assert!(poll(free_slot.as_mut(), &wakes).is_ready());
     }
 
     #[test]
     fn many_entries_wake_the_writing_half_once() {
-        let order = Window::new(64);
-        let bell = Arc::new(Bell::default());
+        let window = Window::new(64);
+        let wakes = Arc::new(WakeCounter::default());
         {
-            let mut next = pin!(order.next());
-            assert!(poll(next.as_mut(), &bell).is_pending());
+            let mut next = pin!(window.next());
+            assert!(poll(next.as_mut(), &wakes).is_pending());
         }
         for entry in 0..64 {
-            order.enter(entry);
+            window.push(entry);
         }
-        assert_eq!(bell.0.load(Ordering::Relaxed), 1);
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn what_was_entered_before_the_end_is_still_taken() {
-        let order = Window::new(2);
-        let bell = Arc::new(Bell::default());
-        order.enter(7);
-        order.end();
-        let mut next = pin!(order.next());
-        assert_eq!(poll(next.as_mut(), &bell), Poll::Ready(Some(7)));
-        order.answered();
-        let mut next = pin!(order.next());
-        assert_eq!(poll(next.as_mut(), &bell), Poll::Ready(None));
+    fn entries_pushed_before_the_end_are_still_taken() {
+        let window = Window::new(2);
+        let wakes = Arc::new(WakeCounter::default());
+        window.push(7);
+        window.end();
+        let mut next = pin!(window.next());
+        assert_eq!(poll(next.as_mut(), &wakes), Poll::Ready(Some(7)));
+        window.complete();
+        let mut next = pin!(window.next());
+        assert_eq!(poll(next.as_mut(), &wakes), Poll::Ready(None));
     }
 
     #[test]
-    #[should_panic(expected = "a vacancy was awaited")]
-    fn entering_without_a_vacancy_is_a_broken_promise() {
-        let order = Window::new(1);
-        order.enter(1);
-        order.enter(2);
+    #[should_panic(expected = "the window is full")]
+    fn pushing_into_a_full_window_panics() {
+        let window = Window::new(1);
+        window.push(1);
+        window.push(2);
     }
 
     #[test]
-    fn an_idle_window_gives_its_memory_back() {
-        let order = Window::new(64);
+    fn an_idle_window_shrinks_its_queue() {
+        let window = Window::new(64);
         for entry in 0..64_u64 {
-            order.enter(entry);
+            window.push(entry);
         }
-        while order.try_next().is_some() {
-            order.answered();
+        while window.try_next().is_some() {
+            window.complete();
         }
-        let mut next = pin!(order.next());
-        assert!(poll(next.as_mut(), &Arc::new(Bell::default())).is_pending());
-        assert!(order.state.borrow().entries.capacity() <= IDLE_CAPACITY);
+        let mut next = pin!(window.next());
+        assert!(poll(next.as_mut(), &Arc::new(WakeCounter::default())).is_pending());
+        assert!(window.state.borrow().entries.capacity() <= IDLE_CAPACITY);
     }
 }

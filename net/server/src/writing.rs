@@ -18,11 +18,14 @@ use wire::frame::LENGTH_SIZE;
 use wire::header::ResponseHeader;
 
 use crate::connection::{Connection, Pending};
-use crate::error::{Error, RequestName};
+use crate::error::{Error, RequestSummary};
 use crate::liveness::Writing;
 use crate::memory::{Account, Charge};
-use crate::options::FLUSH_SIZE_MAX;
-use crate::service::{Answer, Outcome, Reply, Response};
+use crate::service::{DeferredReply, Outcome, Reply, Response};
+
+/// Responses are written in pieces of at most this size, so that other connections can run in
+/// between.
+const FLUSH_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
 /// Chunks up to this size are copied, which is cheaper than another entry in a vectored write.
 const COPIED_SIZE_MAX: usize = 1024;
@@ -32,74 +35,76 @@ const IDLE_BUFFER_MAX: usize = 512;
 
 /// Writes responses until the window ends, then returns the writer. Returns `None` if the
 /// connection is aborted, which any error here causes.
-pub(crate) async fn write_answers<S>(
+pub(crate) async fn write_responses<S>(
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
 ) -> Option<ChunkWriter> {
-    let answers = connection.shared.budget.open(Account::Responses);
-    let half = Half {
+    let responses = connection.shared.budget.open(Account::Responses);
+    let half = WritingHalf {
         connection: Rc::clone(&connection),
         writer,
         small: BytesMut::new(),
-        answers,
+        responses,
     };
     let running = pin!(half.run());
-    match runtime::race(connection.liveness.writing_cut(), running).await {
+    match runtime::race(connection.liveness.writing_aborted(), running).await {
         Either::Right(Ok(writer)) => Some(writer),
         Either::Right(Err(error)) => {
-            connection.liveness.cut(error);
+            connection.liveness.abort(error);
             None
         }
         Either::Left(()) => None,
     }
 }
 
-struct Half<S> {
+struct WritingHalf<S> {
     connection: Rc<Connection<S>>,
     writer: ChunkWriter,
     /// Coalesced bytes that have not been passed to `writer` yet.
     small: BytesMut,
-    answers: Charge,
+    responses: Charge,
 }
 
-impl<S> Half<S> {
+impl<S> WritingHalf<S> {
     async fn run(mut self) -> Result<ChunkWriter, Error> {
         while let Some(mut pending) = self.next().await? {
-            let waiting = pending.waiting.take();
+            let queued_charge = pending.queued_charge.take();
             let (key, received) = (pending.api.key, pending.received);
             let header_size = pending.header_size;
-            let request = RequestName {
+            let request = RequestSummary {
                 key: key.wire(),
                 version: pending.version,
                 correlation_id: pending.correlation_id,
             };
-            let (head, answer) = self.resolve(pending).await?;
-            let (size, outcome) = match &answer {
-                Answer::Response(response) => (head.frame_size(response), response.outcome()),
-                Answer::None => (ByteCount::ZERO, Outcome::Served),
-                Answer::Close(_) => (ByteCount::ZERO, Outcome::Refused),
+            let (head, reply) = self.resolve(pending).await?;
+            let (size, outcome) = match &reply {
+                DeferredReply::Response(response) => {
+                    (head.frame_size(response), response.outcome())
+                }
+                DeferredReply::None => (ByteCount::ZERO, Outcome::Served),
+                DeferredReply::Close(_) => (ByteCount::ZERO, Outcome::Refused),
             };
             let took = runtime::now().since(received);
             self.connection
                 .shared
                 .metrics
                 .borrow_mut()
-                .answered(key, size, outcome, took);
-            if let Answer::Response(response) = &answer {
-                self.answers.add(response.memory());
+                .completed(key, size, outcome, took);
+            if let DeferredReply::Response(response) = &reply {
+                self.responses.add(response.memory());
             }
-            drop(waiting); // The response was just charged to `responses` instead.
-            match answer {
-                Answer::Response(response) => self.send(&head, response).await?,
-                Answer::None => {}
-                Answer::Close(refusal) => {
+            drop(queued_charge); // The response was just charged to `responses` instead.
+            match reply {
+                DeferredReply::Response(response) => self.send(&head, response).await?,
+                DeferredReply::None => {}
+                DeferredReply::Close(refusal) => {
                     self.flush().await?;
                     self.writer.close().await?;
-                    let refusal = refusal.behind(header_size);
+                    let refusal = refusal.offset_by_header(header_size);
                     return Err(Error::Refused { request, refusal });
                 }
             }
-            self.connection.window.answered();
+            self.connection.window.complete();
         }
         self.flush().await?;
         Ok(self.writer)
@@ -119,32 +124,32 @@ impl<S> Half<S> {
 
     /// Waits for a reply to resolve, flushing in the meantime, and then releases the request's
     /// memory.
-    async fn resolve(&mut self, pending: Pending) -> Result<(Head, Answer), Error> {
+    async fn resolve(&mut self, pending: Pending) -> Result<(Head, DeferredReply), Error> {
         let head = Head {
             correlation_id: pending.correlation_id,
             flexible: ResponseHeader::is_flexible(pending.api, pending.version),
         };
-        let answer = match pending.reply {
-            Reply::Now(response) => Answer::Response(response),
-            Reply::None => Answer::None,
-            Reply::Close(refusal) => Answer::Close(refusal),
+        let reply = match pending.reply {
+            Reply::Now(response) => DeferredReply::Response(response),
+            Reply::None => DeferredReply::None,
+            Reply::Close(refusal) => DeferredReply::Close(refusal),
             Reply::Later(mut later) => {
                 match poll_fn(|context| Poll::Ready(later.as_mut().poll(context))).await {
-                    Poll::Ready(answer) => answer,
+                    Poll::Ready(reply) => reply,
                     Poll::Pending => self.flush_during(later).await?,
                 }
             }
         };
         drop(pending.charge);
-        Ok((head, answer))
+        Ok((head, reply))
     }
 
     /// Flushes while also polling a reply. The client may be slow, and the reply may hold memory
     /// that other requests are waiting for.
     async fn flush_during(
         &mut self,
-        mut later: Pin<Box<dyn Future<Output = Answer>>>,
-    ) -> Result<Answer, Error> {
+        mut later: Pin<Box<dyn Future<Output = DeferredReply>>>,
+    ) -> Result<DeferredReply, Error> {
         let mut held = self.connection.shared.budget.open(Account::Responses);
         let mut flush = pin!(self.flush());
         match runtime::race(&mut flush, &mut later).await {
@@ -152,13 +157,13 @@ impl<S> Half<S> {
                 flushed?;
                 Ok(later.await)
             }
-            Either::Right(answer) => {
+            Either::Right(reply) => {
                 drop(later);
-                if let Answer::Response(response) = &answer {
+                if let DeferredReply::Response(response) = &reply {
                     held.add(response.memory());
                 }
                 flush.await?;
-                Ok(answer)
+                Ok(reply)
             }
         }
     }
@@ -188,12 +193,12 @@ impl<S> Half<S> {
 
     async fn send_in_pieces(&mut self, mut rest: Chunk) -> Result<(), Error> {
         while !rest.is_empty() {
-            let room = FLUSH_SIZE_MAX.0.saturating_sub(self.queued());
-            if room == 0 {
+            let space = FLUSH_SIZE_MAX.0.saturating_sub(self.queued());
+            if space == 0 {
                 self.flush_piece().await?;
                 continue;
             }
-            let piece = take_front(&mut rest, room);
+            let piece = take_front(&mut rest, space);
             self.writer.queue(piece);
         }
         Ok(())
@@ -205,7 +210,7 @@ impl<S> Half<S> {
         if self.queued() > 0 {
             self.flush_piece().await?;
         }
-        self.answers.clear();
+        self.responses.clear();
         Ok(())
     }
 
@@ -214,12 +219,12 @@ impl<S> Half<S> {
         let liveness = &self.connection.liveness;
         let queued = self.writer.queued();
         liveness.writing.set(Writing::Sending {
-            since: runtime::recently(),
+            since: runtime::coarse_now(),
             queued,
         });
         self.writer.flush().await?;
-        liveness.writing.set(Writing::Resting {
-            since: runtime::recently(),
+        liveness.writing.set(Writing::Idle {
+            since: runtime::coarse_now(),
         });
         runtime::yield_if_due().await;
         Ok(())
@@ -254,7 +259,8 @@ impl Head {
     ///
     /// Panics if the frame is 2 GiB or larger, which is far above all response size limits.
     fn put(&self, response: &Response, buffer: &mut BytesMut) {
-        let length = i32::try_from(self.length(response)).expect("an answer is below 2 GiB");
+        let length =
+            i32::try_from(self.length(response)).expect("a response is smaller than 2 GiB");
         buffer.put_i32(length);
         buffer.put_i32(self.correlation_id);
         if self.flexible {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use controller::Image;
-use server::{Reservation, Room};
+use server::{Reservation, ResponseBudget};
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 
 use crate::handlers::by_owner::{ByOwner, Group};
@@ -119,7 +119,7 @@ impl Reading {
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
-        room: &Room,
+        room: &ResponseBudget,
     ) -> (Gathered, Reservation) {
         let heads = ByteCount::from(self.refused.len() * PARTITION_HEAD_SIZE).0;
         let owners = ByteCount::from(self.sorted.groups().len().max(1)).0;

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use server::Room;
+use server::ResponseBudget;
 use types::{Monotonic, Offset, ShardId, TopicPartition};
 
 use crate::shard::{Shard, ShardRequest, any_has_data, first_of};
@@ -28,7 +28,7 @@ impl Deadline {
         }
     }
 
-    pub(super) fn has_passed(self, room: &Room) -> bool {
+    pub(super) fn has_passed(self, room: &ResponseBudget) -> bool {
         runtime::now()
             >= if room.is_contended() {
                 self.contended
@@ -37,7 +37,7 @@ impl Deadline {
             }
     }
 
-    async fn passed(self, room: &Room) {
+    async fn passed(self, room: &ResponseBudget) {
         runtime::sleep_until(self.contended).await;
         while !self.has_passed(room) {
             let next = runtime::now().after(CONTENDED_WAIT_MAX);
@@ -51,7 +51,7 @@ impl Deadline {
 pub(super) async fn for_data(
     shard: &Rc<Shard>,
     positions: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
-    room: &Room,
+    room: &ResponseBudget,
     deadline: Deadline,
 ) {
     let mut waits: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = Vec::new();

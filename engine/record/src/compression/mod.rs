@@ -14,8 +14,6 @@
 
 mod decode;
 mod encode;
-mod gzip;
-mod lz4;
 mod snappy;
 
 pub use decode::{DECOMPRESSED_SIZE_MAX, DecompressError, ZSTD_WINDOW_SIZE_MAX, decompress};

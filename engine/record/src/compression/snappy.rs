@@ -35,14 +35,14 @@ pub(crate) struct BlockReader<'a> {
 #[derive(Debug)]
 enum Input<'a> {
     Framed(&'a [u8]),
-    Bare(Option<&'a [u8]>),
+    Raw(Option<&'a [u8]>),
 }
 
 impl<'a> BlockReader<'a> {
     pub(crate) fn new(body: &'a [u8], size_max: usize) -> Self {
-        let input = match behind_framing(body) {
+        let input = match strip_framing_header(body) {
             Some(blocks) => Input::Framed(blocks),
-            None => Input::Bare(Some(body)),
+            None => Input::Raw(Some(body)),
         };
         Self {
             input,
@@ -55,20 +55,20 @@ impl<'a> BlockReader<'a> {
     /// Takes the next compressed block from the input, or returns `None` at the end.
     fn next_compressed(&mut self) -> io::Result<Option<&'a [u8]>> {
         match &mut self.input {
-            Input::Bare(block) => Ok(block.take()),
+            Input::Raw(block) => Ok(block.take()),
             Input::Framed(rest) => {
-                while let Some(blocks) = behind_framing(rest) {
+                while let Some(blocks) = strip_framing_header(rest) {
                     *rest = blocks;
                 }
-                let Some((length, behind)) = rest.split_first_chunk::<4>() else {
+                let Some((length, after)) = rest.split_first_chunk::<4>() else {
                     return Ok(None);
                 };
                 let block = usize::try_from(i32::from_be_bytes(*length))
                     .ok()
-                    .and_then(|length| behind.split_at_checked(length));
-                let (block, behind) =
-                    block.ok_or_else(|| invalid_data("snappy block is cut off"))?;
-                *rest = behind;
+                    .and_then(|length| after.split_at_checked(length));
+                let (block, after) =
+                    block.ok_or_else(|| invalid_data("snappy block is truncated"))?;
+                *rest = after;
                 Ok(Some(block))
             }
         }
@@ -82,7 +82,7 @@ impl<'a> BlockReader<'a> {
         let size = snap::raw::decompress_len(compressed).map_err(invalid_data)?;
         if size > compressed.len().saturating_mul(EXPANSION_MAX) {
             return Err(invalid_data(
-                "snappy block declares more bytes than it can have",
+                "snappy block declares more bytes than its input can expand to",
             ));
         }
         if size > self.size_max {
@@ -106,8 +106,8 @@ impl Read for BlockReader<'_> {
                 return Ok(0);
             }
         }
-        let mut left = self.block.get(self.position..).unwrap_or_default();
-        let count = left.read(target)?;
+        let mut unread = self.block.get(self.position..).unwrap_or_default();
+        let count = unread.read(target)?;
         self.position += count;
         Ok(count)
     }
@@ -128,9 +128,9 @@ pub(crate) fn compress(body: &[u8], target: &mut Vec<u8>) -> io::Result<()> {
 }
 
 /// Strips the framing header, or returns `None` if `bytes` does not start with one.
-fn behind_framing(bytes: &[u8]) -> Option<&[u8]> {
-    let (header, behind) = bytes.split_at_checked(FRAMING_HEADER_SIZE)?;
-    header.starts_with(&FRAMING_MAGIC).then_some(behind)
+fn strip_framing_header(bytes: &[u8]) -> Option<&[u8]> {
+    let (header, after) = bytes.split_at_checked(FRAMING_HEADER_SIZE)?;
+    header.starts_with(&FRAMING_MAGIC).then_some(after)
 }
 
 pub(crate) fn invalid_data(
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn framed_blocks_come_back_as_they_went_in() {
+    fn framed_blocks_round_trip() {
         let body = b"abcdefgh".repeat(20_000);
         let mut framed = Vec::new();
         compress(&body, &mut framed).unwrap();
@@ -161,26 +161,29 @@ mod tests {
     }
 
     #[test]
-    fn bare_block_is_read_as_other_clients_send_it() {
+    fn raw_block_without_framing_is_decoded() {
         let body = b"no framing ".repeat(10_000);
-        let bare = snap::raw::Encoder::new().compress_vec(&body).unwrap();
-        assert_eq!(read_all(&bare).unwrap(), body);
+        let raw_block = snap::raw::Encoder::new().compress_vec(&body).unwrap();
+        assert_eq!(read_all(&raw_block).unwrap(), body);
     }
 
     #[test]
-    fn every_truncation_of_framed_blocks_is_shorter_or_refused() {
+    fn truncated_framed_blocks_are_rejected_or_decode_to_less() {
         let body = b"0123456789".repeat(10_000);
         let mut framed = Vec::new();
         compress(&body, &mut framed).unwrap();
         for length in 0..framed.len() {
             if let Ok(decoded) = read_all(&framed[..length]) {
-                assert!(decoded.len() < body.len(), "{length} bytes gave everything");
+                assert!(
+                    decoded.len() < body.len(),
+                    "{length} bytes decoded to the whole body"
+                );
             }
         }
     }
 
     #[test]
-    fn declared_size_beyond_what_the_input_can_hold_takes_no_memory() {
+    fn impossible_declared_size_is_rejected_before_allocating() {
         // Declares 2^32 - 1 bytes but contains none.
         assert!(read_all(&[0xff, 0xff, 0xff, 0xff, 0x0f]).is_err());
         // Declares 1 MiB but contains three bytes.

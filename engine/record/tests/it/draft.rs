@@ -84,7 +84,7 @@ impl Draft {
     /// Seals the batch and compresses its body without validating the records.
     pub(crate) fn seal_as(self, compression: Compression) -> Vec<u8> {
         let plain = self.seal();
-        let batch = Batch::parse(&plain).expect("the frame is sound");
+        let batch = Batch::parse(&plain).expect("valid framing");
         let checked = check_stored(batch).expect("sealed");
         match recompress(&checked, compression).expect("memory suffices") {
             Some(bytes) => bytes.to_vec(),

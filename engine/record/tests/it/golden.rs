@@ -2,8 +2,8 @@
 //! detected.
 
 use record::{
-    Batch, BatchHeader, Batches, Compression, DECOMPRESSED_SIZE_MAX, Invalid, Malformed,
-    PieceCheck, Records, Rules, TimestampType, check_stored, decompress, stamp, validate_produced,
+    Batch, BatchHeader, Batches, Compression, DECOMPRESSED_SIZE_MAX, Invalid, Malformed, Records,
+    Rules, StreamingCheck, TimestampType, check_stored, decompress, stamp, validate_produced,
 };
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
@@ -134,7 +134,7 @@ fn producer_fields_are_read() {
 }
 
 #[test]
-fn log_append_time_replaces_every_timestamp_and_no_client_may_send_it_where_it_counts() {
+fn log_append_time_overrides_record_timestamps_and_is_rejected_from_clients() {
     let bytes = golden("log_append_time");
     assert!(
         read(&bytes)
@@ -155,10 +155,10 @@ fn log_append_time_replaces_every_timestamp_and_no_client_may_send_it_where_it_c
 }
 
 #[test]
-fn a_stored_batch_is_checked_in_pieces_as_it_is_whole() {
+fn streaming_check_agrees_with_check_stored() {
     let good = golden("zstd");
     let in_pieces = |bytes: &[u8], size: usize| {
-        let mut check = PieceCheck::new(BatchHeader::read(bytes).expect("a header"));
+        let mut check = StreamingCheck::new(BatchHeader::read(bytes).expect("a header"));
         for piece in bytes.chunks(size) {
             check.add(piece);
         }
@@ -167,16 +167,16 @@ fn a_stored_batch_is_checked_in_pieces_as_it_is_whole() {
     let whole = check_stored(Batch::parse(&good).expect("whole")).expect("sound");
     for size in [1, 7, 21, 61, 100, good.len()] {
         assert_eq!(in_pieces(&good, size), Ok(whole.offset_count()), "{size}");
-        for place in (17..good.len()).step_by(9) {
+        for index in (17..good.len()).step_by(9) {
             let mut flipped = good.clone();
-            flipped[place] ^= 1;
-            assert!(in_pieces(&flipped, size).is_err(), "{place} by {size}");
+            flipped[index] ^= 1;
+            assert!(in_pieces(&flipped, size).is_err(), "{index} by {size}");
         }
     }
 }
 
 #[test]
-fn control_batch_is_read_from_a_log_and_refused_from_a_client() {
+fn control_batch_is_read_from_a_log_but_rejected_from_a_client() {
     let mut bytes = golden("control");
     let checked = check_stored(Batch::parse(&bytes).expect("whole")).expect("sound");
     assert_eq!(checked.base_offset().get(), 12345);
@@ -197,22 +197,25 @@ fn control_batch_is_read_from_a_log_and_refused_from_a_client() {
 }
 
 #[test]
-fn every_truncation_is_refused_and_left_as_a_remainder() {
+fn truncated_batch_is_rejected_and_left_as_the_remainder() {
     for name in SMALL {
         let bytes = golden(name);
         for length in 0..bytes.len() {
-            let cut = &bytes[..length];
-            assert!(Batch::parse(cut).is_err(), "{name} cut to {length}");
-            assert!(validate_produced(cut, &OPEN).is_err());
-            let mut batches = Batches::new(cut);
+            let truncated = &bytes[..length];
+            assert!(
+                Batch::parse(truncated).is_err(),
+                "{name} truncated to {length}"
+            );
+            assert!(validate_produced(truncated, &OPEN).is_err());
+            let mut batches = Batches::new(truncated);
             assert!(batches.next().is_none());
-            assert_eq!(batches.remainder(), cut);
+            assert_eq!(batches.remainder(), truncated);
         }
     }
 }
 
 #[test]
-fn every_bit_flip_is_refused_or_outside_the_checksum_seen_as_different() {
+fn bit_flip_is_rejected_unless_it_changes_a_field_outside_the_crc() {
     for name in SMALL {
         let mut good = golden(name);
         stamp(&mut good, Offset::ZERO, LeaderEpoch::ZERO);
@@ -234,14 +237,14 @@ fn every_bit_flip_is_refused_or_outside_the_checksum_seen_as_different() {
                 }
                 (position::LEADER_EPOCH..position::MAGIC, Ok(Ok(_))) | (_, Err(_) | Ok(Err(_))) => {
                 }
-                (byte, Ok(Ok(_))) => panic!("{name} with byte {byte} changed is taken"),
+                (byte, Ok(Ok(_))) => panic!("{name} with byte {byte} changed was accepted"),
             }
         }
     }
 }
 
 #[test]
-fn batches_are_walked_up_to_the_partial_last_one() {
+fn iteration_stops_at_an_incomplete_last_batch() {
     let (first, second) = (golden("none"), golden("zstd_large"));
     let mut run = [&first[..], &second, &first].concat();
     run.truncate(run.len() - 1);
@@ -256,7 +259,7 @@ fn batches_are_walked_up_to_the_partial_last_one() {
 }
 
 #[test]
-fn walk_over_batches_ends_at_bytes_that_are_none() {
+fn iteration_stops_at_an_invalid_header() {
     let first = golden("none");
     let run = [&first[..], &[0; 100]].concat();
     let mut batches = Batches::new(&run);

@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn decompressing_stops_at_the_callers_bound(records in records(), codec in codec()) {
+    fn decompression_stops_at_the_size_limit(records in records(), codec in codec()) {
         let bytes = build(&records, codec);
         let batch = Batch::parse(&bytes).expect("whole");
         let size = ByteCount::of(&decompress(&batch, DECOMPRESSED_SIZE_MAX).expect("sound"));
@@ -127,7 +127,7 @@ proptest! {
     }
 
     #[test]
-    fn times_are_those_of_the_records_as_far_as_they_are_wanted(
+    fn visit_times_matches_the_records_and_stops_on_break(
         records in records(),
         codec in codec(),
         wanted in 1..50_usize,
@@ -151,12 +151,12 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_make_nothing_panic(bytes in bytes(400)) {
+    fn arbitrary_bytes_do_not_panic(bytes in bytes(400)) {
         read_everything(&bytes);
     }
 
     #[test]
-    fn arbitrary_body_under_a_right_checksum_makes_nothing_panic(
+    fn arbitrary_body_with_a_valid_crc_does_not_panic(
         body in bytes(200),
         attributes in 0..8_u8,
         record_count in 1..20_i32,
@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_bodies_under_a_right_checksum_make_nothing_panic(
+    fn mutated_body_with_a_valid_crc_does_not_panic(
         name in proptest::sample::select(&["none", "gzip", "snappy", "lz4", "zstd"]),
         large in any::<bool>(),
         changes in vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
@@ -189,7 +189,7 @@ proptest! {
     }
 
     #[test]
-    fn walk_and_iterator_take_the_same_bodies(
+    fn validator_and_iterator_accept_the_same_bodies(
         body in vec(0..8_u8, 0..40),
         record_count in 1..4_i32,
     ) {

@@ -50,9 +50,9 @@ fn read(bytes: &[u8]) -> Vec<(i64, Simple)> {
     records.collect()
 }
 
-fn keep(bytes: &[u8], stays: impl Fn(i64) -> bool) -> Retained {
+fn keep(bytes: &[u8], is_kept: impl Fn(i64) -> bool) -> Retained {
     retain(&checked(bytes), HORIZON, ANY_SIZE, |record| {
-        stays(record.offset.get())
+        is_kept(record.offset.get())
     })
     .unwrap()
 }
@@ -66,24 +66,24 @@ fn changed(retained: Retained) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn the_records_that_stay_are_as_they_were(
+    fn retained_records_are_unchanged(
         records in vec((0..1_i64 << 42, any::<u8>(), proptest::option::of(vec(any::<u8>(), 0..300))), 1..40),
         chosen in any::<u64>(),
         compression in proptest::sample::select(&Compression::ALL),
     ) {
         let bytes = build(&records, compression);
-        let stays = |offset: i64| chosen >> offset & 1 == 1;
-        let want: Vec<_> = read(&bytes).into_iter().filter(|(offset, _)| stays(*offset)).collect();
+        let is_kept = |offset: i64| chosen >> offset & 1 == 1;
+        let want: Vec<_> = read(&bytes).into_iter().filter(|(offset, _)| is_kept(*offset)).collect();
         let has_tombstone = want.iter().any(|(_, (_, _, value))| value.is_none());
-        match keep(&bytes, stays) {
+        match keep(&bytes, is_kept) {
             Retained::Nothing => prop_assert!(want.is_empty()),
             Retained::Unchanged => {
                 prop_assert_eq!(want.len(), records.len());
                 prop_assert!(!has_tombstone);
             }
-            Retained::Changed(left) => {
-                prop_assert_eq!(read(&left), want.as_slice());
-                let (old, new) = (checked(&bytes), checked(&left));
+            Retained::Changed(compacted) => {
+                prop_assert_eq!(read(&compacted), want.as_slice());
+                let (old, new) = (checked(&bytes), checked(&compacted));
                 prop_assert_eq!(new.offset_count(), old.offset_count());
                 prop_assert_eq!(new.producer(), old.producer());
                 prop_assert_eq!(new.header().attributes().compression(), Ok(compression));
@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn tombstones_are_given_a_time_once() {
+fn delete_horizon_is_set_only_once() {
     let bytes = build(
         &[(1_000, 1, Some(vec![7])), (2_000, 2, None)],
         Compression::Zstd,
@@ -116,15 +116,15 @@ fn tombstones_are_given_a_time_once() {
 }
 
 #[test]
-fn append_times_stay_whatever_becomes_of_the_others() {
+fn log_append_time_is_preserved() {
     let mut bytes = build(
         &[(1_000, 1, Some(vec![7])), (2_000, 2, None)],
         Compression::None,
     );
     stamp_log_append_time(&mut bytes, TimestampMs(5_000));
-    let left = changed(keep(&bytes, |offset| offset == 1));
-    assert_eq!(read(&left), [(1, (5_000, 2, None))]);
-    let header = *checked(&left).header();
+    let compacted = changed(keep(&bytes, |offset| offset == 1));
+    assert_eq!(read(&compacted), [(1, (5_000, 2, None))]);
+    let header = *checked(&compacted).header();
     assert_eq!(
         header.attributes().timestamp_type(),
         TimestampType::LogAppendTime
@@ -132,24 +132,24 @@ fn append_times_stay_whatever_becomes_of_the_others() {
 }
 
 #[test]
-fn a_time_too_far_from_the_records_is_not_set() {
+fn delete_horizon_is_not_set_if_a_delta_would_overflow() {
     let bytes = build(&[(i64::MIN + 5, 2, None)], Compression::None);
     assert_eq!(keep(&bytes, |_| true), Retained::Unchanged);
 }
 
 #[test]
-fn a_batch_does_not_outgrow_its_bound() {
+fn delete_horizon_is_not_set_if_the_batch_would_exceed_the_size_limit() {
     let bytes = build(
         &[(1_000, 1, Some(vec![7; 50])), (2_000, 2, None)],
         Compression::None,
     );
     let size = ByteCount::of(&bytes);
-    let left = retain(&checked(&bytes), HORIZON, size, |_| true).unwrap();
-    assert_eq!(left, Retained::Unchanged);
+    let compacted = retain(&checked(&bytes), HORIZON, size, |_| true).unwrap();
+    assert_eq!(compacted, Retained::Unchanged);
 }
 
 #[test]
-fn a_batch_without_records_keeps_its_place_and_its_sequences() {
+fn emptied_batch_keeps_its_offsets_and_sequences() {
     let records = [(1_000, 1, Some(vec![7; 500])), (2_000, 2, None)];
     for compression in Compression::ALL {
         let bytes = changed(keep(&build(&records, compression), |_| true));
@@ -171,7 +171,7 @@ fn a_batch_without_records_keeps_its_place_and_its_sequences() {
 }
 
 #[test]
-fn a_batch_gets_no_delete_horizon_that_would_make_it_too_large_to_decompress() {
+fn delete_horizon_is_not_set_if_the_batch_would_be_too_large_to_decompress() {
     let limit = record::DECOMPRESSED_SIZE_MAX;
     let mut records: Vec<Simple> = (0..50).map(|key| (0, key, None)).collect();
     records.push((0, 50, Some(vec![0; limit.as_usize() - 500])));

@@ -9,7 +9,7 @@ use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use crate::draft::{Draft, OPEN, golden, position};
 
-fn place() -> (Offset, LeaderEpoch) {
+fn offset_and_epoch() -> (Offset, LeaderEpoch) {
     (
         Offset::new(1 << 40).expect("positive"),
         LeaderEpoch::new(7).expect("positive"),
@@ -17,7 +17,7 @@ fn place() -> (Offset, LeaderEpoch) {
 }
 
 fn stored(checked: &CheckedBatch<'_>, log_append_time: Option<TimestampMs>) -> Vec<u8> {
-    let (base_offset, leader_epoch) = place();
+    let (base_offset, leader_epoch) = offset_and_epoch();
     let header = checked.stamped_header(&Stamp {
         base_offset,
         leader_epoch,
@@ -29,7 +29,7 @@ fn stored(checked: &CheckedBatch<'_>, log_append_time: Option<TimestampMs>) -> V
 #[test]
 fn stamp_changes_sixteen_bytes_at_most_and_keeps_the_checksum() {
     let good = golden("gzip");
-    let (base_offset, leader_epoch) = place();
+    let (base_offset, leader_epoch) = offset_and_epoch();
     let mut stamped = good.clone();
     stamp(&mut stamped, base_offset, leader_epoch);
     assert_eq!(stamped[8..12], good[8..12]);
@@ -44,7 +44,7 @@ fn stamp_changes_sixteen_bytes_at_most_and_keeps_the_checksum() {
 fn stamped_header_and_stamping_in_place_agree() {
     let good = golden("zstd");
     let checked = validate_produced(&good, &OPEN).expect("good");
-    let (base_offset, leader_epoch) = place();
+    let (base_offset, leader_epoch) = offset_and_epoch();
     let mut in_place = good.clone();
     stamp(&mut in_place, base_offset, leader_epoch);
     assert_eq!(stored(&checked, None), in_place);
@@ -55,7 +55,7 @@ fn stamped_header_and_stamping_in_place_agree() {
 }
 
 #[test]
-fn log_append_time_is_every_records_timestamp_under_a_right_checksum() {
+fn log_append_time_applies_to_every_record_and_updates_the_crc() {
     let mut bytes = golden("none");
     stamp_log_append_time(&mut bytes, TimestampMs(42));
     let checked = check_stored(Batch::parse(&bytes).expect("whole")).expect("sound");
@@ -71,7 +71,7 @@ fn log_append_time_is_every_records_timestamp_under_a_right_checksum() {
 }
 
 #[test]
-fn kafka_stamps_log_append_time_with_the_same_bytes() {
+fn log_append_time_is_encoded_as_in_kafka() {
     let mut bytes = golden("none");
     stamp_log_append_time(&mut bytes, TimestampMs(1_700_000_009_999));
     let kafka = golden("log_append_time");
@@ -88,11 +88,11 @@ fn kafka_stamps_log_append_time_with_the_same_bytes() {
 }
 
 #[test]
-fn wrong_largest_timestamp_of_a_client_is_put_right() {
+fn wrong_max_timestamp_from_a_client_is_corrected() {
     let bytes = Draft::one_record()
         .set(position::MAX_TIMESTAMP, &5_i64.to_be_bytes())
         .seal();
-    let checked = validate_produced(&bytes, &OPEN).expect("taken");
+    let checked = validate_produced(&bytes, &OPEN).expect("accepted");
     assert_eq!(checked.max_timestamp(), TimestampMs(1000));
     let stored = stored(&checked, None);
     let again = check_stored(Batch::parse(&stored).expect("whole")).expect("sound");
@@ -105,11 +105,11 @@ fn wrong_largest_timestamp_of_a_client_is_put_right() {
 }
 
 #[test]
-fn a_clients_log_append_time_is_cleared_where_records_have_their_own() {
+fn log_append_time_flag_from_a_client_is_cleared_on_a_create_time_topic() {
     let bytes = Draft::one_record()
         .set(position::ATTRIBUTES, &[0, 8])
         .seal();
-    let checked = validate_produced(&bytes, &OPEN).expect("taken");
+    let checked = validate_produced(&bytes, &OPEN).expect("accepted");
     let stored = stored(&checked, None);
     let again = check_stored(Batch::parse(&stored).expect("whole")).expect("sound");
     let attributes = again.header().attributes();
@@ -118,7 +118,7 @@ fn a_clients_log_append_time_is_cleared_where_records_have_their_own() {
 }
 
 #[test]
-fn a_large_batch_is_stamped_as_a_small_one_is() {
+fn large_batch_is_stamped_correctly_and_uses_its_early_copy() {
     let value: Vec<u8> = (0..3_000_000_u32).map(|at| at.to_be_bytes()[3]).collect();
     let mut builder = BatchBuilder::new(Compression::None);
     let record = NewRecord {
@@ -136,7 +136,7 @@ fn a_large_batch_is_stamped_as_a_small_one_is() {
     let owned = validate_owned(&sent, &rules, DECOMPRESSED_SIZE_MAX).expect("valid");
     let owned = owned.copied();
     let checked = owned.checked();
-    let (base_offset, leader_epoch) = place();
+    let (base_offset, leader_epoch) = offset_and_epoch();
     let stamp = Stamp {
         base_offset,
         leader_epoch,
@@ -153,7 +153,7 @@ fn a_large_batch_is_stamped_as_a_small_one_is() {
         let again = check_stored(Batch::parse(&stamped).expect("whole")).expect("sound");
         assert_eq!(again.max_timestamp(), TimestampMs(42));
     }
-    assert_eq!(copies, 1, "the first was there already");
+    assert_eq!(copies, 1, "the first call uses the early copy");
 }
 
 #[test]

@@ -13,8 +13,8 @@ use types::{ByteCount, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::draft::{Draft, OPEN, position, record};
 
-fn refusal(bytes: &[u8]) -> Invalid {
-    validate_produced(bytes, &OPEN).expect_err("refused")
+fn rejection(bytes: &[u8]) -> Invalid {
+    validate_produced(bytes, &OPEN).expect_err("rejected")
 }
 
 /// Returns the error for a malformed body, and asserts that it is the same with every codec.
@@ -22,7 +22,7 @@ fn fault_of(record_count: i32, body: &[u8]) -> (u32, RecordFault) {
     let draft = Draft::with_body(record_count, body);
     let mut faults = Vec::new();
     for compression in Compression::ALL {
-        match refusal(&draft.clone().seal_as(compression)) {
+        match rejection(&draft.clone().seal_as(compression)) {
             Invalid::Record { batch_index, fault } => faults.push((batch_index, fault)),
             // An empty stream is not valid gzip, lz4 or snappy.
             Invalid::Decompression(_) if body.is_empty() => {}
@@ -37,17 +37,17 @@ fn fault_of(record_count: i32, body: &[u8]) -> (u32, RecordFault) {
 const NULLS: [u8; 6] = [0, 0, 0, 1, 1, 0];
 
 #[test]
-fn smallest_record_is_taken_under_every_codec() {
+fn smallest_record_is_accepted_with_every_codec() {
     for compression in Compression::ALL {
         let bytes = Draft::with_body(1, &record(&NULLS)).seal_as(compression);
-        let checked = validate_produced(&bytes, &OPEN).expect("taken");
+        let checked = validate_produced(&bytes, &OPEN).expect("accepted");
         assert_eq!(checked.offset_count(), 1);
         assert_eq!(checked.size(), ByteCount::of(&bytes));
     }
 }
 
 #[test]
-fn record_that_breaks_the_grammar_is_refused_under_every_codec() {
+fn malformed_record_is_rejected_with_every_codec() {
     use RecordFault::{
         NegativeHeaderCount, NegativeLength, TrailingBytes, TrailingRecords, Truncated,
         VarintTooLong,
@@ -61,7 +61,7 @@ fn record_that_breaks_the_grammar_is_refused_under_every_codec() {
             &[1, 0, 0, 0, 1, 1, 0],
             NegativeLength { length: -1 },
         ),
-        ("length cut off", &[0x80], Truncated),
+        ("truncated length", &[0x80], Truncated),
         (
             "length of six bytes",
             &[0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
@@ -74,7 +74,7 @@ fn record_that_breaks_the_grammar_is_refused_under_every_codec() {
         ),
         ("empty record", &[0], Truncated),
         (
-            "key behind the record",
+            "key past the end of the record",
             &[12, 0, 0, 0, 4, 1, 0, 0, 0],
             Truncated,
         ),
@@ -105,12 +105,12 @@ fn record_that_breaks_the_grammar_is_refused_under_every_codec() {
             null_header_key,
         ),
         (
-            "byte behind the fields",
+            "byte after the fields",
             &[14, 0, 0, 0, 1, 1, 0, 0],
             TrailingBytes,
         ),
         (
-            "byte behind the record",
+            "byte after the record",
             &[12, 0, 0, 0, 1, 1, 0, 0],
             TrailingRecords,
         ),
@@ -121,14 +121,14 @@ fn record_that_breaks_the_grammar_is_refused_under_every_codec() {
 }
 
 #[test]
-fn fault_names_the_record_it_stands_in() {
+fn error_reports_the_index_of_the_malformed_record() {
     let mut body = record(&NULLS);
     body.extend(record(&[0, 0, 2, 1, 1, 0, 9]));
     assert_eq!(fault_of(2, &body), (1, RecordFault::TrailingBytes));
 }
 
 #[test]
-fn timestamp_delta_that_overflows_is_refused() {
+fn overflowing_timestamp_delta_is_rejected() {
     // The largest varlong, 2^63 - 1, is added to a base timestamp of 1000.
     let largest = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
     let fields = [&[0], &largest[..], &[0, 1, 1, 0]].concat();
@@ -145,13 +145,13 @@ fn timestamp_delta_that_overflows_is_refused() {
 }
 
 #[test]
-fn offset_deltas_count_from_zero_by_one() {
+fn offset_deltas_must_be_consecutive_from_zero() {
     let mut body = record(&NULLS);
     body.extend(record(&[0, 0, 4, 1, 1, 0]));
     for compression in Compression::ALL {
         let bytes = Draft::with_body(2, &body).seal_as(compression);
         assert!(matches!(
-            refusal(&bytes),
+            rejection(&bytes),
             Invalid::OffsetDelta {
                 batch_index: 1,
                 offset_delta: 2
@@ -161,22 +161,22 @@ fn offset_deltas_count_from_zero_by_one() {
 }
 
 #[test]
-fn frame_that_is_not_one_batch_is_refused() {
+fn input_that_is_not_exactly_one_batch_is_rejected() {
     let good = Draft::one_record().seal();
     let two = [&good[..], &good].concat();
     assert!(matches!(
-        refusal(&two),
+        rejection(&two),
         Invalid::Malformed(Malformed::TrailingBytes { count }) if count == good.len()
     ));
     assert!(matches!(
-        refusal(&[]),
+        rejection(&[]),
         Invalid::Malformed(Malformed::HeaderTruncated { available: 0 })
     ));
     for magic in [0, 1, 3, 255] {
         // A v0 or v1 message can be shorter than a v2 header, but is still reported by its magic.
         let old = Draft::one_record().set(position::MAGIC, &[magic]).seal();
         assert!(matches!(
-            refusal(&old[..30]),
+            rejection(&old[..30]),
             Invalid::Malformed(Malformed::UnknownMagic { magic: got }) if got == magic
         ));
     }
@@ -184,18 +184,18 @@ fn frame_that_is_not_one_batch_is_refused() {
         let mut bytes = good.clone();
         bytes[position::LENGTH..position::LENGTH + 4].copy_from_slice(&length.to_be_bytes());
         assert!(matches!(
-            refusal(&bytes),
+            rejection(&bytes),
             Invalid::Malformed(Malformed::LengthTooSmall { .. })
         ));
     }
 }
 
 #[test]
-fn header_fields_that_no_client_may_send_are_refused() {
+fn invalid_header_fields_are_rejected() {
     let sealed = |position, field: &[u8]| Draft::one_record().set(position, field).seal();
     let one = 1_i64.to_be_bytes();
     assert!(matches!(
-        refusal(&sealed(position::BASE_OFFSET, &one)),
+        rejection(&sealed(position::BASE_OFFSET, &one)),
         Invalid::BaseOffset { base_offset: 1 }
     ));
     for (count, last) in [
@@ -211,35 +211,38 @@ fn header_fields_that_no_client_may_send_are_refused() {
             .set(position::LAST_OFFSET_DELTA, &i32::to_be_bytes(last))
             .seal();
         assert!(
-            matches!(refusal(&bytes), Invalid::Counts { .. }),
+            matches!(rejection(&bytes), Invalid::Counts { .. }),
             "{count} {last}"
         );
     }
     for codec in 5..8 {
         let bytes = sealed(position::ATTRIBUTES, &[0, codec]);
-        assert!(matches!(refusal(&bytes), Invalid::Codec(_)));
+        assert!(matches!(rejection(&bytes), Invalid::Codec(_)));
     }
     let control = sealed(position::ATTRIBUTES, &[0, 0x20]);
-    assert!(matches!(refusal(&control), Invalid::ControlBatch));
+    assert!(matches!(rejection(&control), Invalid::ControlBatch));
 }
 
 #[test]
-fn log_append_time_of_a_client_is_refused_where_it_would_count() {
+fn log_append_time_flag_is_rejected_if_it_would_take_effect() {
     let flagged = Draft::one_record().set(position::ATTRIBUTES, &[0, 8]);
-    let leaders_time = Rules {
+    let append_time_rules = Rules {
         timestamp_type: TimestampType::LogAppendTime,
         ..OPEN
     };
-    let refused = validate_produced(&flagged.clone().seal(), &leaders_time).map(|_| ());
-    assert!(matches!(refused, Err(Invalid::TimestampType)));
+    let rejected = validate_produced(&flagged.clone().seal(), &append_time_rules).map(|_| ());
+    assert!(matches!(rejected, Err(Invalid::TimestampType)));
     assert!(validate_produced(&flagged.clone().seal(), &OPEN).is_ok());
     // If the batch has no timestamp of its own, the flag would take effect.
-    let timeless = flagged.set(position::MAX_TIMESTAMP, &[0xff; 8]).seal();
-    assert!(matches!(refusal(&timeless), Invalid::TimestampType));
+    let without_timestamp = flagged.set(position::MAX_TIMESTAMP, &[0xff; 8]).seal();
+    assert!(matches!(
+        rejection(&without_timestamp),
+        Invalid::TimestampType
+    ));
 }
 
 #[test]
-fn attributes_without_a_meaning_for_producers_are_taken() {
+fn unused_attribute_bits_are_accepted() {
     for attributes in [0x0040, 0x0080, 0x8000, 0xff80_u16] {
         let bytes = Draft::one_record()
             .set(position::ATTRIBUTES, &attributes.to_be_bytes())
@@ -252,7 +255,7 @@ fn attributes_without_a_meaning_for_producers_are_taken() {
 }
 
 #[test]
-fn plain_records_that_are_numbered_otherwise_are_numbered_anew() {
+fn uncompressed_batch_with_wrong_offset_deltas_is_renumbered() {
     // The cases are duplicate offsets, a gap, and descending offsets that go negative (with
     // timestamps and a header).
     let bodies: [&[&[u8]]; 3] = [
@@ -266,8 +269,8 @@ fn plain_records_that_are_numbered_otherwise_are_numbered_anew() {
     for fields in bodies {
         let body: Vec<u8> = fields.iter().flat_map(|fields| record(fields)).collect();
         let sent = Bytes::from(Draft::with_body(2, &body).seal());
-        let taken = validate_owned(&sent, &OPEN, DECOMPRESSED_SIZE_MAX).expect("numbered anew");
-        let checked = taken.checked();
+        let accepted = validate_owned(&sent, &OPEN, DECOMPRESSED_SIZE_MAX).expect("renumbered");
+        let checked = accepted.checked();
         let numbers = Records::new(checked.header(), checked.body());
         let numbers: Vec<_> = numbers.map(|it| it.expect("sound").offset.get()).collect();
         assert_eq!(numbers, [0, 1]);
@@ -275,36 +278,37 @@ fn plain_records_that_are_numbered_otherwise_are_numbered_anew() {
             // Only the offset delta has changed.
             let mut wanted = fields.to_vec();
             wanted[2] = 2 * index;
-            let stands = checked.body().windows(wanted.len()).any(|it| it == wanted);
-            assert!(stands, "{wanted:?}");
+            let is_present = checked.body().windows(wanted.len()).any(|it| it == wanted);
+            assert!(is_present, "{wanted:?}");
         }
     }
     let broken = [record(&NULLS), record(&[0, 0, 4, 1, 1, 0, 9])].concat();
-    let refused = validate_owned(
+    let rejected = validate_owned(
         &Draft::with_body(2, &broken).seal().into(),
         &OPEN,
         DECOMPRESSED_SIZE_MAX,
     );
     assert!(matches!(
-        refused.map(|_| ()),
+        rejected.map(|_| ()),
         Err(Invalid::Record { batch_index: 1, .. } | Invalid::OffsetDelta { .. })
     ));
 }
 
 #[test]
-fn a_rest_behind_the_batch_that_is_no_batch_is_left_out() {
+fn incomplete_batch_after_the_first_is_ignored() {
     let good = Draft::one_record().seal();
     for rest in [&b"abc"[..], &good[..good.len() - 1]] {
         let sent = Bytes::from([&good[..], rest].concat());
-        let taken = validate_owned(&sent, &OPEN, DECOMPRESSED_SIZE_MAX).expect("as Kafka");
-        assert_eq!(taken.checked().bytes(), good);
+        let accepted =
+            validate_owned(&sent, &OPEN, DECOMPRESSED_SIZE_MAX).expect("accepted, as in Kafka");
+        assert_eq!(accepted.checked().bytes(), good);
     }
     let zeros = [&good[..], &[0; 20]].concat();
-    assert!(matches!(refusal(&zeros), Invalid::Malformed(_)));
+    assert!(matches!(rejection(&zeros), Invalid::Malformed(_)));
 }
 
 #[test]
-fn producer_fields_come_together_or_not_at_all() {
+fn producer_fields_must_be_all_set_or_all_unset() {
     let draft = |id: i64, epoch: i16, sequence: i32, attributes: u8| {
         Draft::one_record()
             .set(position::PRODUCER_ID, &id.to_be_bytes())
@@ -321,7 +325,7 @@ fn producer_fields_come_together_or_not_at_all() {
     ] {
         let bytes = draft(bad.0, bad.1, bad.2, bad.3);
         assert!(
-            matches!(refusal(&bytes), Invalid::ProducerFields { .. }),
+            matches!(rejection(&bytes), Invalid::ProducerFields { .. }),
             "{bad:?}"
         );
     }
@@ -336,7 +340,7 @@ fn producer_fields_come_together_or_not_at_all() {
 }
 
 #[test]
-fn first_rule_that_fails_is_the_answer() {
+fn first_failing_rule_is_reported() {
     let rules = Rules {
         batch_size_max: ByteCount(10),
         ..OPEN
@@ -361,7 +365,7 @@ fn first_rule_that_fails_is_the_answer() {
 }
 
 #[test]
-fn batch_of_the_largest_size_is_taken_and_one_byte_more_is_not() {
+fn batch_size_limit_is_inclusive() {
     let bytes = Draft::one_record().seal();
     let size = ByteCount::of(&bytes);
     let rules = |max| Rules {
@@ -402,7 +406,7 @@ fn records_outside_the_timestamp_window_are_listed() {
 
     let outside = batch_of(&[(899, None), (1000, None), (1011, None)]);
     let Err(Invalid::Timestamps(errors)) = validate_produced(&outside, &rules) else {
-        panic!("not refused for its timestamps");
+        panic!("not rejected for its timestamps");
     };
     let listed: Vec<_> = errors
         .errors
@@ -413,15 +417,15 @@ fn records_outside_the_timestamp_window_are_listed() {
     assert_eq!(listed, [(0, text(899)), (2, text(1011))]);
     assert_eq!(errors.count, 2);
 
-    let leaders_time = Rules {
+    let append_time_rules = Rules {
         timestamp_type: TimestampType::LogAppendTime,
         ..rules
     };
-    assert!(validate_produced(&outside, &leaders_time).is_ok());
+    assert!(validate_produced(&outside, &append_time_rules).is_ok());
 }
 
 #[test]
-fn timestamp_window_reaches_the_ends_of_time() {
+fn timestamp_window_saturates() {
     let window = TimestampWindow::around(TimestampMs(1000), u64::MAX, u64::MAX);
     assert_eq!(window, TimestampWindow::UNBOUNDED);
 }
@@ -438,15 +442,15 @@ fn compacted_topic_lists_the_records_without_key() {
 
     let bytes = batch_of(&[(1000, Some(b"")), (1000, None)]);
     let Err(Invalid::KeysMissing(errors)) = validate_produced(&bytes, &rules) else {
-        panic!("not refused for its keys");
+        panic!("not rejected for its keys");
     };
     assert_eq!(errors.errors[0].batch_index, 1);
     assert_eq!(errors.errors[0].rejection, Rejection::KeyMissing);
 
     // If any timestamp is invalid, the timestamp error takes precedence.
     let both = batch_of(&[(1000, None), (5000, Some(b"key"))]);
-    let refused = validate_produced(&both, &rules);
-    assert!(matches!(refused, Err(Invalid::Timestamps(errors)) if errors.count == 2));
+    let rejected = validate_produced(&both, &rules);
+    assert!(matches!(rejected, Err(Invalid::Timestamps(errors)) if errors.count == 2));
 }
 
 #[test]
@@ -457,7 +461,7 @@ fn list_of_record_errors_is_bounded_and_counts_them_all() {
     };
     let bytes = batch_of(&vec![(0, None); 1000]);
     let Err(Invalid::KeysMissing(errors)) = validate_produced(&bytes, &rules) else {
-        panic!("not refused for its keys");
+        panic!("not rejected for its keys");
     };
     assert_eq!(
         (errors.count, errors.errors.len()),
@@ -466,7 +470,7 @@ fn list_of_record_errors_is_bounded_and_counts_them_all() {
 }
 
 #[test]
-fn timestamps_among_many_missing_keys_decide_the_code_wherever_they_stand() {
+fn timestamp_error_takes_precedence_even_if_it_is_not_listed() {
     let rules = Rules {
         keys: Keys::Required,
         timestamp_window: TimestampWindow::around(TimestampMs(0), 10, 10),
@@ -475,12 +479,12 @@ fn timestamps_among_many_missing_keys_decide_the_code_wherever_they_stand() {
     let mut records = vec![(0, None); 1000];
     records.push((5000, Some(&b"key"[..])));
     let bytes = batch_of(&records);
-    let refused = validate_produced(&bytes, &rules);
-    assert!(matches!(refused, Err(Invalid::Timestamps(_))));
+    let rejected = validate_produced(&bytes, &rules);
+    assert!(matches!(rejected, Err(Invalid::Timestamps(_))));
 }
 
 /// Wraps an already compressed body in a batch that declares `record_count` records.
-fn packed(compression: Compression, record_count: i32, body: &[u8]) -> Vec<u8> {
+fn with_compressed_body(compression: Compression, record_count: i32, body: &[u8]) -> Vec<u8> {
     let codec = match compression {
         Compression::None => 0,
         Compression::Gzip => 1,
@@ -494,8 +498,8 @@ fn packed(compression: Compression, record_count: i32, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_behind_a_compressed_body_are_refused_where_kafka_refuses_them() {
-    for (compression, is_taken) in [
+fn bytes_after_a_compressed_body_are_handled_as_in_kafka() {
+    for (compression, is_accepted) in [
         (Compression::Gzip, true),
         (Compression::Lz4, true),
         (Compression::Zstd, false),
@@ -503,22 +507,22 @@ fn bytes_behind_a_compressed_body_are_refused_where_kafka_refuses_them() {
     ] {
         let bytes = Draft::with_body(1, &record(&NULLS)).seal_as(compression);
         let (_, body) = bytes.split_at(record::BATCH_HEADER_SIZE);
-        let longer = packed(compression, 1, &[body, b"garbage"].concat());
+        let longer = with_compressed_body(compression, 1, &[body, b"garbage"].concat());
         match validate_produced(&longer, &OPEN) {
-            Ok(_) => assert!(is_taken, "{compression}"),
-            Err(refused) => assert!(
-                !is_taken && matches!(refused, Invalid::Decompression(_)),
-                "{compression}: {refused}"
+            Ok(_) => assert!(is_accepted, "{compression}"),
+            Err(rejected) => assert!(
+                !is_accepted && matches!(rejected, Invalid::Decompression(_)),
+                "{compression}: {rejected}"
             ),
         }
     }
 }
 
 #[test]
-fn streams_that_follow_each_other_are_one_body_where_they_are_for_kafka() {
+fn concatenated_streams_are_handled_as_in_kafka() {
     let first = record(&NULLS);
     let second = record(&[0, 0, 2, 1, 1, 0]);
-    for (compression, is_taken) in [
+    for (compression, is_accepted) in [
         (Compression::Gzip, true),
         (Compression::Snappy, true),
         (Compression::Zstd, true),
@@ -528,28 +532,32 @@ fn streams_that_follow_each_other_are_one_body_where_they_are_for_kafka() {
             let bytes = Draft::with_body(1, record).seal_as(compression);
             bytes[record::BATCH_HEADER_SIZE..].to_vec()
         };
-        let both = packed(compression, 2, &[stream(&first), stream(&second)].concat());
+        let both =
+            with_compressed_body(compression, 2, &[stream(&first), stream(&second)].concat());
         assert_eq!(
             validate_produced(&both, &OPEN).is_ok(),
-            is_taken,
+            is_accepted,
             "{compression}"
         );
     }
 }
 
 #[test]
-fn lz4_frame_without_its_end_is_refused() {
+fn lz4_frame_without_an_end_mark_is_rejected() {
     for has_checksum in [false, true] {
         let frame = FrameInfo::new().content_checksum(has_checksum);
         let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
         encoder.write_all(&record(&NULLS)).expect("memory suffices");
         let body = encoder.finish().expect("memory suffices");
-        assert!(validate_produced(&packed(Compression::Lz4, 1, &body), &OPEN).is_ok());
+        assert!(
+            validate_produced(&with_compressed_body(Compression::Lz4, 1, &body), &OPEN).is_ok()
+        );
         let end_size = if has_checksum { 8 } else { 4 };
         for missing in 1..=end_size {
-            let cut = packed(Compression::Lz4, 1, &body[..body.len() - missing]);
+            let truncated =
+                with_compressed_body(Compression::Lz4, 1, &body[..body.len() - missing]);
             assert!(
-                matches!(refusal(&cut), Invalid::Decompression(_)),
+                matches!(rejection(&truncated), Invalid::Decompression(_)),
                 "{missing} bytes are missing"
             );
         }
@@ -557,7 +565,7 @@ fn lz4_frame_without_its_end_is_refused() {
 }
 
 #[test]
-fn what_zstd_writes_at_any_level_is_taken() {
+fn zstd_is_accepted_at_any_level() {
     // Repeat some bytes at a distance greater than the 8 MiB window of level 19.
     let mut random = 7_u32;
     let mut value: Vec<u8> = std::iter::repeat_with(|| {
@@ -584,13 +592,15 @@ fn what_zstd_writes_at_any_level_is_taken() {
     for (level, window_log) in [(1, 24), (1, 27), (22, 0)] {
         let mut encoder = zstd::Encoder::new(Vec::new(), level).expect("memory suffices");
         let written = if window_log > 0 {
-            encoder.window_log(window_log).expect("zstd knows it");
-            encoder.long_distance_matching(true).expect("zstd knows it");
+            encoder.window_log(window_log).expect("supported by zstd");
+            encoder
+                .long_distance_matching(true)
+                .expect("supported by zstd");
             encoder.write_all(body).expect("memory suffices");
             let written = encoder.finish().expect("memory suffices");
             assert!(
                 written.len() < (9 << 20) + 50_000,
-                "it looked back beyond 8 MiB"
+                "the encoder must use a match more than 8 MiB back"
             );
             written
         } else {
@@ -599,27 +609,31 @@ fn what_zstd_writes_at_any_level_is_taken() {
             encoder.write_all(&record(&NULLS)).expect("memory suffices");
             encoder.finish().expect("memory suffices")
         };
-        let taken = validate_produced(&packed(Compression::Zstd, 1, &written), &rules).map(|_| ());
+        let accepted = validate_produced(
+            &with_compressed_body(Compression::Zstd, 1, &written),
+            &rules,
+        )
+        .map(|_| ());
         assert!(
-            taken.is_ok(),
-            "level {level}, window {window_log}: {taken:?}"
+            accepted.is_ok(),
+            "level {level}, window {window_log}: {accepted:?}"
         );
     }
 }
 
 #[test]
-fn zstd_window_beyond_what_kafka_gives_is_refused() {
+fn zstd_window_above_kafkas_limit_is_rejected() {
     let with_window = |window_log| {
         let mut encoder = zstd::Encoder::new(Vec::new(), 1).expect("memory suffices");
-        encoder.window_log(window_log).expect("zstd knows it");
+        encoder.window_log(window_log).expect("supported by zstd");
         encoder.write_all(&record(&NULLS)).expect("memory suffices");
         let body = encoder.finish().expect("memory suffices");
-        packed(Compression::Zstd, 1, &body)
+        with_compressed_body(Compression::Zstd, 1, &body)
     };
     assert_eq!(record::ZSTD_WINDOW_SIZE_MAX, 1 << 27);
     assert!(validate_produced(&with_window(27), &OPEN).is_ok());
-    let refused = with_window(28);
-    assert!(matches!(refusal(&refused), Invalid::Decompression(_)));
+    let rejected = with_window(28);
+    assert!(matches!(rejection(&rejected), Invalid::Decompression(_)));
 }
 
 #[test]
@@ -639,9 +653,9 @@ fn stored_batch_may_hold_fewer_records_than_offsets_but_not_more() {
     }
     for (base, last, count) in [(0, 9, 11), (0, -1, 0), (0, 0, -1), (i64::MAX, 0, 1)] {
         let bytes = with(base, last, count);
-        let refused = check_stored(Batch::parse(&bytes).expect("whole"));
+        let rejected = check_stored(Batch::parse(&bytes).expect("whole"));
         assert!(
-            matches!(refused, Err(Damaged::Offsets { .. })),
+            matches!(rejected, Err(Damaged::Offsets { .. })),
             "{base} {last} {count}"
         );
     }

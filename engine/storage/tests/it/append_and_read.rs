@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use runtime::{Queue, TaskGroup, both_arms};
+use runtime::{Queue, TaskGroup, both_backends};
 use storage::{FirstBatch, ReadError, ReadLimits, Shutdown, StoreOptions};
 use types::{ByteCount, Offset};
 
 use crate::support::*;
 
-both_arms!(a_batch_is_read_back_from_the_tail, |dir| async move {
+both_backends!(a_batch_is_read_back_from_the_tail, |dir| async move {
     let node = Node::open(&dir, 1).await;
     let log = node.log(0);
     let bytes = batch(3, 100, 1);
@@ -21,7 +21,7 @@ both_arms!(a_batch_is_read_back_from_the_tail, |dir| async move {
     node.close().await;
 });
 
-both_arms!(what_was_acknowledged_survives_a_kill, |dir| async move {
+both_backends!(acknowledged_batches_survive_a_kill, |dir| async move {
     let node = Node::open(&dir, 3).await;
     let mut sent = Vec::new();
     for round in 0..60 {
@@ -43,49 +43,52 @@ both_arms!(what_was_acknowledged_survives_a_kill, |dir| async move {
     node.close().await;
 });
 
-both_arms!(a_ring_laps_and_segments_roll, |dir| async move {
-    let config = small_segments(ByteCount::kib(200));
-    let options = tiny_options();
-    let node = Node::open_with(&dir, options, 4, config).await.unwrap();
-    let mut sent: Vec<Vec<Vec<u8>>> = vec![Vec::new(); 4];
-    for round in 0..600_usize {
-        let number = round % 4;
-        let bytes = batch(1, 100 + (round * 977) % 12_000, round as u64);
-        let log = node.log(number as u64);
-        let appended = append(&log, &bytes).await.unwrap();
-        if round % 7 == 0 {
-            log.durable_to(appended.end).await.unwrap();
+both_backends!(
+    the_journal_wraps_around_and_segments_roll,
+    |dir| async move {
+        let config = small_segments(ByteCount::kib(200));
+        let options = tiny_options();
+        let node = Node::open_with(&dir, options, 4, config).await.unwrap();
+        let mut sent: Vec<Vec<Vec<u8>>> = vec![Vec::new(); 4];
+        for round in 0..600_usize {
+            let number = round % 4;
+            let bytes = batch(1, 100 + (round * 977) % 12_000, round as u64);
+            let log = node.log(number as u64);
+            let appended = append(&log, &bytes).await.unwrap();
+            if round % 7 == 0 {
+                log.durable_to(appended.end).await.unwrap();
+            }
+            sent[number].push(checked(&bytes).body().to_vec());
         }
-        sent[number].push(checked(&bytes).body().to_vec());
-    }
-    for (number, bodies) in sent.iter().enumerate() {
-        let log = node.log(number as u64);
-        log.durable_to(log.positions().end).await.unwrap();
-        let all = read_all(&log).await;
-        let found: Vec<_> = all.iter().map(|stored| stored.body.clone()).collect();
-        assert!(found == *bodies);
-    }
-    let metrics = node.store.metrics();
-    assert!(metrics.checkpoints > 3, "{metrics:?}");
-    node.close().await;
+        for (number, bodies) in sent.iter().enumerate() {
+            let log = node.log(number as u64);
+            log.durable_to(log.positions().end).await.unwrap();
+            let all = read_all(&log).await;
+            let found: Vec<_> = all.iter().map(|stored| stored.body.clone()).collect();
+            assert!(found == *bodies);
+        }
+        let metrics = node.store.metrics();
+        assert!(metrics.checkpoints > 3, "{metrics:?}");
+        node.close().await;
 
-    let node = Node::open_with(&dir, options, 4, config).await.unwrap();
-    assert!(node.dir.last_shutdown() == Shutdown::Clean);
-    for (number, bodies) in sent.iter().enumerate() {
-        let log = node.log(number as u64);
-        let middle = offset(i64::try_from(bodies.len() / 2).unwrap());
-        let half = read_from(&log, middle, 10_000).await.unwrap();
-        let found: Vec<_> = half.iter().map(|stored| stored.body.clone()).collect();
-        assert!(found == bodies[bodies.len() / 2..]);
-        let all = read_all(&log).await;
-        assert_eq!(all.len(), bodies.len());
-        let size: u64 = all.iter().map(|stored| stored.body.len() as u64 + 61).sum();
-        assert_eq!(log.size().await.unwrap(), ByteCount(size));
+        let node = Node::open_with(&dir, options, 4, config).await.unwrap();
+        assert!(node.dir.last_shutdown() == Shutdown::Clean);
+        for (number, bodies) in sent.iter().enumerate() {
+            let log = node.log(number as u64);
+            let middle = offset(i64::try_from(bodies.len() / 2).unwrap());
+            let half = read_from(&log, middle, 10_000).await.unwrap();
+            let found: Vec<_> = half.iter().map(|stored| stored.body.clone()).collect();
+            assert!(found == bodies[bodies.len() / 2..]);
+            let all = read_all(&log).await;
+            assert_eq!(all.len(), bodies.len());
+            let size: u64 = all.iter().map(|stored| stored.body.len() as u64 + 61).sum();
+            assert_eq!(log.size().await.unwrap(), ByteCount(size));
+        }
+        node.kill();
     }
-    node.kill();
-});
+);
 
-both_arms!(reads_obey_their_limits, |dir| async move {
+both_backends!(reads_obey_their_limits, |dir| async move {
     let node = Node::open(&dir, 1).await;
     let log = node.log(0);
     for seed in 0..10 {
@@ -118,8 +121,8 @@ both_arms!(reads_obey_their_limits, |dir| async move {
     node.close().await;
 });
 
-both_arms!(
-    appends_that_all_wait_for_memory_are_given_some,
+both_backends!(
+    appends_make_progress_when_all_wait_for_memory,
     |dir| async move {
         let options = StoreOptions {
             tail_size_max: ByteCount::kib(64),

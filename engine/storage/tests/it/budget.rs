@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::{Chunk, both_arms};
+use runtime::{Chunk, both_backends};
 use storage::{FirstBatch, Log, LogConfig, ReadLimits, StoreOptions};
 use types::{ByteCount, TimestampMs};
 
@@ -52,8 +52,8 @@ async fn assert_finds(log: &Log, number: i64) {
     assert_eq!(found.await.unwrap().unwrap().offset, offset(number));
 }
 
-both_arms!(
-    indexes_larger_than_the_cache_are_searched_within_it,
+both_backends!(
+    searching_large_indexes_stays_within_the_cache_limit,
     |dir| async move {
         fill(&dir).await;
         let node = with_large_indexes(&dir).await;
@@ -69,25 +69,25 @@ both_arms!(
     }
 );
 
-both_arms!(
-    an_index_that_is_damaged_in_its_middle_is_rebuilt,
+both_backends!(
+    an_index_corrupted_in_the_middle_is_rebuilt,
     |dir| async move {
         fill(&dir).await;
         let logs = dir.join("data/logs");
         let log = logs.join(&runtime::list_dir(&logs).await.unwrap()[0].name);
         let index = log.join(format!("{:020}.index", 0));
         let read = async || runtime::read_file(&index, ByteCount::mib(1)).await.unwrap();
-        let sound = read().await;
+        let intact = read().await;
         flip(&index, 3 * 4096 + 100).await;
         let node = with_large_indexes(&dir).await;
         assert_finds(&node.log(0), 400).await;
         node.close().await;
-        assert_eq!(read().await, sound);
+        assert_eq!(read().await, intact);
     }
 );
 
-both_arms!(
-    a_read_without_memory_sends_its_first_batches_by_file,
+both_backends!(
+    a_read_without_memory_returns_a_file_range,
     |dir| async move {
         fill(&dir).await;
         let node = with_large_indexes(&dir).await;
@@ -108,7 +108,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     the_largest_timestamp_is_found_after_its_record_was_deleted,
     |dir| async move {
         for is_restarted in [false, true] {
@@ -145,7 +145,7 @@ async fn size_of_journal_files(dir: &Path) -> u64 {
     size
 }
 
-both_arms!(
+both_backends!(
     journal_files_that_became_too_small_are_deleted,
     |dir| async move {
         let node = Node::open(&dir, 1).await;

@@ -11,17 +11,17 @@ use record::{
     Batch, BatchBuilder, Batches, Compression, NewRecord, Producer, Records, check_stored,
     decompress,
 };
-use runtime::{Queue, both_arms};
+use runtime::{Queue, both_backends};
 use storage::{
-    Compaction, CompactionLimits, Compactor, FirstBatch, FoundBatches, Log, LogConfig, ReadLimits,
-    RepairError, Repeated, StoreOptions,
+    Compaction, CompactionLimits, Compactor, Duplicate, FirstBatch, FoundBatches, Log, LogConfig,
+    ReadLimits, RepairError, StoreOptions,
 };
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::support::*;
 
 /// A record's offset, key and value.
-pub(crate) type Known = (i64, String, Option<String>);
+pub(crate) type TestRecord = (i64, String, Option<String>);
 
 const RULES: Compaction = Compaction {
     dirty_ratio_min: 0.0,
@@ -83,8 +83,8 @@ fn noise(seed: u64) -> String {
 /// Appends `count` batches of three records each, with `keys` distinct keys and 300-byte values.
 pub(crate) async fn fill(log: &Log, from: u64, count: u64, keys: u64) {
     for number in from..from + count {
-        let name = |place: u64| format!("key {}", (number * 7 + place * 3) % keys);
-        let value = |place: u64| format!("{number} {place} {}", noise(number * 3 + place));
+        let name = |index: u64| format!("key {}", (number * 7 + index * 3) % keys);
+        let value = |index: u64| format!("{number} {index} {}", noise(number * 3 + index));
         let records: Vec<(String, String)> = (0..3).map(|it| (name(it), value(it))).collect();
         let records: Vec<_> = records
             .iter()
@@ -112,7 +112,7 @@ async fn compact_within(node: &Node, now: i64, keys_size_max: ByteCount) -> usiz
     while let Some(log) = compactor.run_next(TimestampMs(now)).await.unwrap() {
         assert_eq!(log, log_id(0));
         passes += 1;
-        assert!(passes < 100, "it comes to an end");
+        assert!(passes < 100, "compaction does not terminate");
     }
     passes
 }
@@ -125,7 +125,7 @@ fn limits(log: &Log, size_max: u64) -> ReadLimits {
     }
 }
 
-fn records_of(bytes: &[u8]) -> Vec<Known> {
+fn records_of(bytes: &[u8]) -> Vec<TestRecord> {
     let mut found = Vec::new();
     for batch in Batches::new(bytes) {
         let batch = check_stored(batch.unwrap()).unwrap();
@@ -141,7 +141,7 @@ fn records_of(bytes: &[u8]) -> Vec<Known> {
 }
 
 /// Reads from `from` to the end like a consumer, skipping records below `from`.
-pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
+pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<TestRecord> {
     let mut found = Vec::new();
     let mut next = offset(from);
     while next < log.positions().durable {
@@ -158,9 +158,9 @@ pub(crate) async fn consume(log: &Log, from: i64, size_max: u64) -> Vec<Known> {
 }
 
 /// Returns the last record of each key, which compaction must keep.
-fn last_of_each_key(all: &[Known]) -> Vec<Known> {
+fn last_of_each_key(all: &[TestRecord]) -> Vec<TestRecord> {
     let last: BTreeMap<&str, i64> = all.iter().map(|it| (it.1.as_str(), it.0)).collect();
-    let is_last = |it: &&Known| last[it.1.as_str()] == it.0;
+    let is_last = |it: &&TestRecord| last[it.1.as_str()] == it.0;
     all.iter().filter(is_last).cloned().collect()
 }
 
@@ -174,8 +174,8 @@ pub(crate) async fn file_names(dir: &Path) -> Vec<String> {
     listed.into_iter().map(|entry| entry.name).collect()
 }
 
-both_arms!(
-    the_last_record_of_each_key_stays_at_its_offset_also_after_a_restart,
+both_backends!(
+    the_last_record_of_each_key_keeps_its_offset_across_restarts,
     |dir| async move {
         let mut node = open(&dir).await;
         fill(&node.log(0), 0, 200, 20).await;
@@ -204,13 +204,17 @@ both_arms!(
             }
             node = open(&dir).await;
         }
-        assert_eq!(compact(&node, NOW.0).await, 0, "it is known to be done");
+        assert_eq!(
+            compact(&node, NOW.0).await,
+            0,
+            "the log is known to be clean after a restart"
+        );
         node.close().await;
     }
 );
 
-both_arms!(
-    times_and_epochs_are_those_of_what_is_left,
+both_backends!(
+    timestamp_and_epoch_lookups_reflect_the_remaining_records,
     |dir| async move {
         let mut node = open(&dir).await;
         fill(&node.log(0), 0, 60, 10).await;
@@ -219,7 +223,7 @@ both_arms!(
         node.log(0).start_epoch(epoch(5)).await.unwrap();
         fill(&node.log(0), 120, 60, 10).await;
         compact(&node, NOW.0).await;
-        for _life in 0..2 {
+        for _run in 0..2 {
             let log = node.log(0);
             let left = consume(&log, 0, 64 * 1024).await;
             let until = offset(i64::MAX);
@@ -236,9 +240,9 @@ both_arms!(
             }
             let newest = log.max_timestamp(until).await.unwrap().unwrap();
             assert_eq!(newest.timestamp, TimestampMs(NOW.0 + 1_790));
-            for (asked, end) in [(0, 180), (3, 180), (4, 360), (5, 540)] {
-                let found = log.epoch_end(epoch(asked)).await.unwrap().unwrap();
-                assert_eq!(found.end, offset(end), "epoch {asked}");
+            for (requested, end) in [(0, 180), (3, 180), (4, 360), (5, 540)] {
+                let found = log.epoch_end(epoch(requested)).await.unwrap().unwrap();
+                assert_eq!(found.end, offset(end), "epoch {requested}");
             }
             // Delete the snapshots and indexes, so that the next load has only the batches to go
             // on.
@@ -255,8 +259,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_tombstone_is_seen_until_its_time_and_then_gone,
+both_backends!(
+    a_tombstone_is_visible_until_its_delete_horizon,
     |dir| async move {
         let node = open(&dir).await;
         let log = node.log(0);
@@ -265,7 +269,7 @@ both_arms!(
         append_durably(&log, &at(&[("a", None)])).await;
         fill(&log, 0, 40, 5).await;
         compact(&node, NOW.0).await;
-        let named = |records: Vec<Known>, name: &str| -> Vec<i64> {
+        let named = |records: Vec<TestRecord>, name: &str| -> Vec<i64> {
             let named = records.into_iter().filter(|it| it.1 == name);
             named.map(|it| it.0).collect()
         };
@@ -288,28 +292,25 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_that_somebody_adds_up_is_left_alone,
-    |dir| async move {
-        let node = open(&dir).await;
-        fill(&node.log(0), 0, 100, 5).await;
-        let pause = node.log(0).pause_compaction().await;
-        assert_eq!(compact(&node, NOW.0).await, 0);
-        drop(pause);
-        assert_eq!(compact(&node, NOW.0).await, 1);
-        node.close().await;
-    }
-);
+both_backends!(a_paused_log_is_not_compacted, |dir| async move {
+    let node = open(&dir).await;
+    fill(&node.log(0), 0, 100, 5).await;
+    let pause = node.log(0).pause_compaction().await;
+    assert_eq!(compact(&node, NOW.0).await, 0);
+    drop(pause);
+    assert_eq!(compact(&node, NOW.0).await, 1);
+    node.close().await;
+});
 
-both_arms!(
-    whoever_reads_a_segment_that_is_replaced_reads_on,
+both_backends!(
+    reads_continue_while_a_segment_is_replaced,
     |dir| async move {
         let node = open(&dir).await;
         let log = node.log(0);
         fill(&log, 0, 100, 5).await;
         let before = consume(&log, 0, 64 * 1024).await;
         // Hold on to a read result, like a Fetch response that is sent later.
-        let answer = log.read(offset(0), limits(&log, 10_000)).await.unwrap();
+        let held_read = log.read(offset(0), limits(&log, 10_000)).await.unwrap();
         let reading = {
             let log = node.log(0);
             runtime::spawn(Queue::Latency, async move {
@@ -328,14 +329,14 @@ both_arms!(
         fill(&log, 120, 40, 5).await;
         compact(&node, NOW.0).await;
         reading.await;
-        let sent = records_of(&bytes_of(answer.chunks).await);
+        let sent = records_of(&bytes_of(held_read.chunks).await);
         assert!(!sent.is_empty() && before.starts_with(&sent));
         node.close().await;
     }
 );
 
-both_arms!(
-    small_segments_become_one_and_nothing_else_is_left,
+both_backends!(
+    small_segments_are_merged_and_leave_no_temporary_files,
     |dir| async move {
         let node = open(&dir).await;
         fill(&node.log(0), 0, 200, 3).await;
@@ -356,7 +357,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_log_with_more_keys_than_fit_takes_several_passes,
     |dir| async move {
         let node = open(&dir).await;
@@ -375,43 +376,46 @@ both_arms!(
     }
 );
 
-both_arms!(a_compacted_log_is_cut_and_deleted_from, |dir| async move {
-    let mut node = open(&dir).await;
-    fill(&node.log(0), 0, 200, 10).await;
-    compact(&node, NOW.0).await;
-    let left = consume(&node.log(0), 0, 64 * 1024).await;
-    // Truncate inside a gap. The log must end exactly there, so that no offset is reused.
-    let gap = (100..600)
-        .find(|at| left.iter().all(|it| it.0 / 3 != at / 3))
-        .unwrap();
-    node.log(0).truncate(offset(gap)).await.unwrap();
-    assert_eq!(node.log(0).positions().end, offset(gap));
-    let kept: Vec<_> = left.iter().filter(|it| it.0 < gap).cloned().collect();
-    assert_eq!(consume(&node.log(0), 0, 3_000).await, kept);
-    for is_killed in [true, false] {
-        if is_killed {
-            node.kill();
-        } else {
-            node.close().await;
-        }
-        node = open(&dir).await;
+both_backends!(
+    a_compacted_log_supports_truncation_and_prefix_deletion,
+    |dir| async move {
+        let mut node = open(&dir).await;
+        fill(&node.log(0), 0, 200, 10).await;
+        compact(&node, NOW.0).await;
+        let left = consume(&node.log(0), 0, 64 * 1024).await;
+        // Truncate inside a gap. The log must end exactly there, so that no offset is reused.
+        let gap = (100..600)
+            .find(|at| left.iter().all(|it| it.0 / 3 != at / 3))
+            .unwrap();
+        node.log(0).truncate(offset(gap)).await.unwrap();
+        assert_eq!(node.log(0).positions().end, offset(gap));
+        let kept: Vec<_> = left.iter().filter(|it| it.0 < gap).cloned().collect();
         assert_eq!(consume(&node.log(0), 0, 3_000).await, kept);
+        for is_killed in [true, false] {
+            if is_killed {
+                node.kill();
+            } else {
+                node.close().await;
+            }
+            node = open(&dir).await;
+            assert_eq!(consume(&node.log(0), 0, 3_000).await, kept);
+        }
+        fill(&node.log(0), 500, 100, 10).await;
+        assert_eq!(consume(&node.log(0), gap, 3_000).await.len(), 300);
+        compact(&node, NOW.0).await;
+        let left = consume(&node.log(0), 0, 64 * 1024).await;
+        let start = node.log(0).delete_prefix(offset(gap + 100)).await.unwrap();
+        assert_eq!(start, offset(gap + 100));
+        node.kill();
+        let node = open(&dir).await;
+        let want: Vec<_> = left.into_iter().filter(|it| it.0 >= gap + 100).collect();
+        assert_eq!(consume(&node.log(0), gap + 100, 3_000).await, want);
+        node.close().await;
     }
-    fill(&node.log(0), 500, 100, 10).await;
-    assert_eq!(consume(&node.log(0), gap, 3_000).await.len(), 300);
-    compact(&node, NOW.0).await;
-    let left = consume(&node.log(0), 0, 64 * 1024).await;
-    let start = node.log(0).delete_prefix(offset(gap + 100)).await.unwrap();
-    assert_eq!(start, offset(gap + 100));
-    node.kill();
-    let node = open(&dir).await;
-    let want: Vec<_> = left.into_iter().filter(|it| it.0 >= gap + 100).collect();
-    assert_eq!(consume(&node.log(0), gap + 100, 3_000).await, want);
-    node.close().await;
-});
+);
 
-both_arms!(
-    a_log_that_is_cut_meanwhile_keeps_what_was_sent_since,
+both_backends!(
+    truncation_during_compaction_keeps_later_appends,
     |dir| async move {
         let mut node = open(&dir).await;
         fill(&node.log(0), 0, 200, 10).await;
@@ -420,7 +424,7 @@ both_arms!(
             bytes_per_second: None,
         };
         let compactor = Compactor::new(node.store.clone(), limits);
-        let cutting = {
+        let truncating = {
             let (log, store) = (node.log(0), node.store.clone());
             runtime::spawn(Queue::Latency, async move {
                 while store.metrics().compaction.written_bytes == 0 {
@@ -431,8 +435,8 @@ both_arms!(
             })
         };
         let compacted = compactor.run_next(NOW).await.unwrap();
-        assert_eq!(compacted, None, "its segments are others by now");
-        cutting.await;
+        assert_eq!(compacted, None, "the truncation invalidated the pass");
+        truncating.await;
         // The compactor holds a reference that would keep the store alive after the kill.
         drop(compactor);
         let left = consume(&node.log(0), 0, 64 * 1024).await;
@@ -444,8 +448,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_that_begins_anew_while_it_is_compacted_goes_on,
+both_backends!(
+    a_log_reset_during_compaction_stays_online,
     |dir| async move {
         let node = open(&dir).await;
         let log = node.log(0);
@@ -456,13 +460,15 @@ both_arms!(
             let again = offset(start.get() + 1_000);
             let mut compaction = Box::pin(compact(&node, NOW.0));
             let early = run_for(compaction.as_mut(), round).await;
-            let begun = Rc::clone(&log);
-            let anew = runtime::spawn(Queue::Latency, async move { begun.begin_at(again).await });
+            let same_log = Rc::clone(&log);
+            let resetting = runtime::spawn(Queue::Latency, async move {
+                same_log.truncate_fully_and_start_at(again).await
+            });
             outcomes.insert(match early {
                 Some(passes) => passes,
                 None => compaction.await,
             });
-            anew.await.unwrap();
+            resetting.await.unwrap();
             // Neither the log nor its store has gone offline.
             append_durably(&log, &batch(1, 10, 1)).await;
             assert_eq!(log.positions().start, again);
@@ -472,7 +478,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     sequences_survive_compaction_and_a_restart,
     |dir| async move {
         let sent = |producer: i64, sequence: i32| {
@@ -510,19 +516,19 @@ both_arms!(
         }
         let node = open(&dir).await;
         let again = append(&node.log(0), &sent(7, 4)).await.unwrap();
-        assert_eq!(again.repeated, Repeated::Yes);
+        assert_eq!(again.duplicate, Duplicate::Yes);
         assert!(
             append(&node.log(0), &sent(7, 8)).await.is_err(),
             "6 comes next"
         );
         let next = append(&node.log(0), &sent(7, 6)).await.unwrap();
-        assert_eq!(next.repeated, Repeated::No);
+        assert_eq!(next.duplicate, Duplicate::No);
         node.close().await;
     }
 );
 
-both_arms!(
-    a_damaged_segment_is_left_alone_and_the_others_are_not,
+both_backends!(
+    compaction_skips_only_the_damaged_segment,
     |dir| async move {
         let node = open(&dir).await;
         fill(&node.log(0), 0, 200, 10).await;
@@ -548,7 +554,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_deleted_key_does_not_come_back_with_a_repair,
     |dir| async move {
         let node = open(&dir).await;
@@ -580,10 +586,10 @@ both_arms!(
         let log = node.log(0);
         assert!(log.read(offset(0), limits(&log, 1)).await.is_err());
         let repaired = log.repair(offset(0), async |_, _| Some(before.clone()));
-        let refused = repaired.await.unwrap_err();
+        let rejected = repaired.await.unwrap_err();
         assert!(
-            matches!(refused, RepairError::Compacted { .. }),
-            "{refused}"
+            matches!(rejected, RepairError::Compacted { .. }),
+            "{rejected}"
         );
         // Batches from a replica that was compacted the same way restore the original content.
         let find = async |_, next| {
@@ -598,36 +604,39 @@ both_arms!(
     }
 );
 
-both_arms!(ages_say_what_is_compacted_and_when, |dir| async move {
-    let slow = LogConfig {
-        compaction: Some(Compaction {
-            dirty_ratio_min: 1.0,
-            lag_min: Duration::from_secs(10),
-            lag_max: Duration::from_mins(1),
-            ..RULES
-        }),
-        ..compacted(ByteCount::mib(1))
-    };
-    let node = open_with(&dir, slow).await;
-    let log = node.log(0);
-    fill(&log, 0, 100, 5).await;
-    // The last record is about one second newer than the first.
-    assert_eq!(compact(&node, NOW.0 + 60_000).await, 0);
-    assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 300);
-    // The active segment is rolled even though nothing more was appended.
-    assert_eq!(compact(&node, NOW.0 + 60_001).await, 1);
-    assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 5);
-    fill(&log, 100, 100, 5).await;
-    node.kill();
-    let node = open_with(&dir, slow).await;
-    assert_eq!(node.log(0).positions().end, offset(600));
-    assert_eq!(consume(&node.log(0), 0, 64 * 1024).await.len(), 305);
-    node.close().await;
-});
+both_backends!(
+    min_and_max_lag_control_when_compaction_runs,
+    |dir| async move {
+        let slow = LogConfig {
+            compaction: Some(Compaction {
+                dirty_ratio_min: 1.0,
+                lag_min: Duration::from_secs(10),
+                lag_max: Duration::from_mins(1),
+                ..RULES
+            }),
+            ..compacted(ByteCount::mib(1))
+        };
+        let node = open_with(&dir, slow).await;
+        let log = node.log(0);
+        fill(&log, 0, 100, 5).await;
+        // The last record is about one second newer than the first.
+        assert_eq!(compact(&node, NOW.0 + 60_000).await, 0);
+        assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 300);
+        // The active segment is rolled even though nothing more was appended.
+        assert_eq!(compact(&node, NOW.0 + 60_001).await, 1);
+        assert_eq!(consume(&log, 0, 64 * 1024).await.len(), 5);
+        fill(&log, 100, 100, 5).await;
+        node.kill();
+        let node = open_with(&dir, slow).await;
+        assert_eq!(node.log(0).positions().end, offset(600));
+        assert_eq!(consume(&node.log(0), 0, 64 * 1024).await.len(), 305);
+        node.close().await;
+    }
+);
 
 #[cfg(feature = "sim")]
 #[test]
-fn compaction_waits_for_room_and_loses_nothing() {
+fn compaction_waits_for_disk_space_and_loses_nothing() {
     use runtime::sim::{DiskPlan, this_node};
     runtime::testing::on_sim("room", |dir| async move {
         let this = this_node();
@@ -646,7 +655,7 @@ fn compaction_waits_for_room_and_loses_nothing() {
             ..DiskPlan::default()
         });
         assert_eq!(compact(&node, NOW.0).await, 0);
-        assert!(!node.store.metrics().is_full, "appends are taken");
+        assert!(!node.store.metrics().is_full, "appends are still accepted");
         assert!(consume(&node.log(0), 0, 64 * 1024).await == before);
         this.set_disk(DiskPlan::default());
         assert_eq!(compact(&node, NOW.0).await, 1);

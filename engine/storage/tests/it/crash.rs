@@ -18,7 +18,7 @@ use crate::support::*;
 
 const LOGS: u64 = 24;
 const CLIENTS: usize = 12;
-const LIVES: u64 = 4;
+const CRASHES: u64 = 4;
 
 /// Seeds that once found a bug:
 /// - a prefix deletion during a truncation;
@@ -35,7 +35,7 @@ struct Model {
     /// All offsets below this were acknowledged.
     acknowledged: i64,
     /// The target offset of a truncation that has not returned yet.
-    cutting: Option<i64>,
+    truncating: Option<i64>,
     /// Set during a truncation or prefix deletion, so that the two do not overlap.
     busy: bool,
     /// The highest log start offset requested so far. It may or may not be durable yet.
@@ -53,7 +53,7 @@ impl Model {
         }
     }
 
-    fn cut(&mut self, to: i64) {
+    fn truncate(&mut self, to: i64) {
         self.batches.retain(|batch| batch.end.get() <= to);
         self.acknowledged = self.acknowledged.min(self.end());
     }
@@ -62,22 +62,22 @@ impl Model {
     /// now on.
     fn check(&mut self, number: u64, start: Offset, found: &[Stored]) {
         self.busy = false;
-        if let Some(to) = self.cutting.take() {
-            let stays = |batch: &&Stored| batch.end.get() <= to;
-            let cut_end = self
+        if let Some(to) = self.truncating.take() {
+            let is_kept = |batch: &&Stored| batch.end.get() <= to;
+            let truncated_end = self
                 .batches
                 .iter()
-                .rfind(stays)
+                .rfind(is_kept)
                 .map_or(start, |batch| batch.end);
-            if found.last().map_or(start, |batch| batch.end) == cut_end {
+            if found.last().map_or(start, |batch| batch.end) == truncated_end {
                 // The truncation reached the journal. If it had not, all acknowledged batches would
                 // have to be present.
-                self.cut(to);
+                self.truncate(to);
             }
         }
         assert!(
             start.get() <= self.start,
-            "log {number} starts at {start}, not asked for"
+            "log {number} starts at {start}, which was never requested"
         );
         let first = found.first().map_or(i64::MAX, |batch| batch.first.get());
         let expected: Vec<_> = self
@@ -91,7 +91,7 @@ impl Model {
         for (found, expected) in found.iter().zip(&expected) {
             assert!(
                 found == expected,
-                "log {number}: another batch at {}",
+                "log {number}: wrong batch at {}",
                 expected.first
             );
         }
@@ -152,7 +152,7 @@ async fn client(node: Rc<Node>, models: Models) {
 }
 
 /// Truncates a random log at a random offset every 5 ms.
-async fn cutter(node: Rc<Node>, models: Models) {
+async fn truncator(node: Rc<Node>, models: Models) {
     loop {
         runtime::sleep(Duration::from_millis(5)).await;
         let number = random_below(LOGS);
@@ -165,16 +165,16 @@ async fn cutter(node: Rc<Node>, models: Models) {
         let length = positions.end.since(positions.start).unwrap();
         let back = i64::try_from(random_below(length.min(12) + 1)).unwrap();
         let to = offset(positions.end.get() - back);
-        models.borrow_mut()[index].cutting = Some(to.get());
+        models.borrow_mut()[index].truncating = Some(to.get());
         models.borrow_mut()[index].busy = true;
         if log.truncate(to).await.is_err() {
             return;
         }
         {
             let mut models = models.borrow_mut();
-            models[index].cutting = None;
+            models[index].truncating = None;
             models[index].busy = false;
-            models[index].cut(to.get());
+            models[index].truncate(to.get());
         }
         if random_below(2) == 0 && log.start_epoch(log.latest_epoch().next()).await.is_err() {
             return;
@@ -208,7 +208,7 @@ async fn deleter(node: Rc<Node>, models: Models) {
     }
 }
 
-async fn life(path: &Path, models: Models) {
+async fn run_node(path: &Path, models: Models) {
     let config = small_segments(ByteCount::kib(64));
     let opened = Node::open_with(path, tiny_options(), LOGS, config).await;
     let node = Rc::new(opened.expect("a crash never prevents a start"));
@@ -223,14 +223,17 @@ async fn life(path: &Path, models: Models) {
     for _ in 0..CLIENTS {
         tasks.spawn(Queue::Latency, client(Rc::clone(&node), Rc::clone(&models)));
     }
-    tasks.spawn(Queue::Latency, cutter(Rc::clone(&node), Rc::clone(&models)));
+    tasks.spawn(
+        Queue::Latency,
+        truncator(Rc::clone(&node), Rc::clone(&models)),
+    );
     tasks.spawn(
         Queue::Latency,
         deleter(Rc::clone(&node), Rc::clone(&models)),
     );
     tasks.join_all().await;
     unreachable!(
-        "the load goes on until the crash: {:?}",
+        "the load must run until the crash: {:?}",
         node.store.metrics().offline
     );
 }
@@ -246,12 +249,12 @@ fn run(seed: u64) -> u64 {
         let models = Rc::clone(&models);
         move |_mesh: runtime::Mesh<(), ()>| {
             let models = Rc::clone(&models);
-            async move { life(Path::new("/disk"), models).await }
+            async move { run_node(Path::new("/disk"), models).await }
         }
     };
     let node = simulation.spawn_node("node", 1, main.clone());
-    for number in 0..LIVES {
-        let mixed = (seed * LIVES + number).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    for number in 0..CRASHES {
+        let mixed = (seed * CRASHES + number).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         simulation.run_for(Duration::from_micros(5_000 + mixed % 150_000));
         let kind = if mixed.is_multiple_of(4) {
             Crash::Process
@@ -266,10 +269,12 @@ fn run(seed: u64) -> u64 {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_and_nothing_cut_comes_back() {
+fn acknowledged_batches_survive_and_truncated_ones_stay_gone() {
     // Set `RIVERRUN_CRASH_SEEDS=from..to` to run more seeds.
-    let asked = std::env::var("RIVERRUN_CRASH_SEEDS").ok();
-    let range = asked.as_deref().and_then(|range| range.split_once(".."));
+    let requested = std::env::var("RIVERRUN_CRASH_SEEDS").ok();
+    let range = requested
+        .as_deref()
+        .and_then(|range| range.split_once(".."));
     let (from, to) = match range {
         Some((from, to)) => (from.parse().unwrap(), to.parse().unwrap()),
         None => (0, runtime::testing::seeds(20)),
@@ -280,7 +285,7 @@ fn nothing_acknowledged_is_lost_and_nothing_cut_comes_back() {
 }
 
 #[test]
-fn a_first_start_that_was_killed_leaves_no_name_to_lose() {
+fn a_killed_first_start_leaves_no_unsynced_directory_entry() {
     for killed_after_us in (0..3_000).step_by(50) {
         let simulation = Simulation::new(killed_after_us);
         let (acknowledged, found) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
@@ -313,13 +318,13 @@ fn a_first_start_that_was_killed_leaves_no_name_to_lose() {
 }
 
 #[test]
-fn appends_that_all_wait_for_memory_are_given_some_whatever_the_disk_does() {
+fn appends_waiting_for_memory_make_progress_with_any_disk_timing() {
     for seed in 0..runtime::testing::seeds(60) {
         let simulation = Simulation::new(seed);
         let over = Rc::new(Cell::new(false));
-        let told = Rc::clone(&over);
+        let finished = Rc::clone(&over);
         let main = move |_mesh: runtime::Mesh<(), ()>| {
-            let told = Rc::clone(&told);
+            let finished = Rc::clone(&finished);
             async move {
                 let options = storage::StoreOptions {
                     tail_size_max: ByteCount::kib(64),
@@ -337,17 +342,17 @@ fn appends_that_all_wait_for_memory_are_given_some_whatever_the_disk_does() {
                     });
                 }
                 writers.join_all().await;
-                told.set(true);
+                finished.set(true);
             }
         };
         simulation.spawn_node("node", 1, main);
         let reached = simulation.run_until(Duration::from_mins(5), || over.get());
-        assert!(reached.is_ok(), "seed {seed}: every append waits");
+        assert!(reached.is_ok(), "seed {seed}: all appends are stuck");
     }
 }
 
 #[test]
-fn equal_seeds_run_equally() {
+fn the_same_seed_gives_the_same_trace() {
     assert_eq!(run(3), run(3));
 }
 

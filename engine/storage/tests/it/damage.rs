@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use record::Producer;
-use runtime::{Chunk, both_arms};
+use runtime::{Chunk, both_backends};
 use storage::{
-    AppendError, FirstBatch, FoundBatches, Log, ReadError, ReadLimits, ReadResult, RepairError,
-    Repeated, StoreOptions,
+    AppendError, Duplicate, FirstBatch, FoundBatches, Log, ReadError, ReadLimits, ReadResult,
+    RepairError, StoreOptions,
 };
 use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
@@ -27,7 +27,7 @@ pub(crate) async fn read(log: &Log, from: i64, until: i64) -> Result<ReadResult,
     log.read(offset(from), limits).await
 }
 
-both_arms!(
+both_backends!(
     damage_at_rest_is_not_served_and_the_rest_is,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
@@ -55,15 +55,15 @@ both_arms!(
         assert_eq!(whole.end, Some(offset(24)));
         let at = log.read(offset(24), limits).await;
         assert!(matches!(at, Err(ReadError::Corrupt { .. })), "{at:?}");
-        assert_eq!(log.positions().end, offset(60), "nothing is cut away");
-        let behind = read_from(&log, offset(40), 50_000).await.unwrap();
-        assert_eq!(behind.len(), 20);
+        assert_eq!(log.positions().end, offset(60), "nothing is truncated");
+        let after = read_from(&log, offset(40), 50_000).await.unwrap();
+        assert_eq!(after.len(), 20);
         append_durably(&log, &batch(1, 10, 99)).await;
         node.close().await;
     }
 );
 
-both_arms!(
+both_backends!(
     damage_before_the_snapshot_is_not_served_and_the_rest_is,
     |dir| async move {
         let config = || small_segments(ByteCount::mib(1));
@@ -92,13 +92,13 @@ both_arms!(
         assert_eq!(whole.end, Some(offset(4)));
         let at = log.read(offset(4), limits).await;
         assert!(matches!(at, Err(ReadError::Corrupt { .. })), "{at:?}");
-        let behind = read_from(&log, offset(20), 50_000).await.unwrap();
-        assert_eq!(behind.len(), 100);
+        let after = read_from(&log, offset(20), 50_000).await.unwrap();
+        assert_eq!(after.len(), 100);
         node.close().await;
     }
 );
 
-both_arms!(
+both_backends!(
     a_large_batch_is_checked_in_pieces_and_served_from_its_file,
     |dir| async move {
         let open = || Node::open_with(&dir, StoreOptions::default(), 1, config());
@@ -145,28 +145,28 @@ fn eighth() -> Bytes {
     numbered(7)
 }
 
-pub(crate) async fn send(log: &Log, sequence: i32) -> Result<Repeated, AppendError> {
+pub(crate) async fn send(log: &Log, sequence: i32) -> Result<Duplicate, AppendError> {
     let appended = append(log, &numbered(sequence)).await?;
     log.durable_to(appended.end).await?;
-    Ok(appended.repeated)
+    Ok(appended.duplicate)
 }
 
 /// Writes twelve batches to a segment without a snapshot, so that the next load rereads all of
 /// them.
-async fn twelve(dir: &Path) {
+async fn write_twelve_batches(dir: &Path) {
     let node = Node::open(dir, 1).await;
     for sequence in 0..12 {
-        assert_eq!(send(&node.log(0), sequence).await, Ok(Repeated::No));
+        assert_eq!(send(&node.log(0), sequence).await, Ok(Duplicate::No));
     }
     node.kill();
     // This restart replays the batches into the segment.
     Node::open(dir, 1).await.kill();
 }
 
-both_arms!(
-    damage_behind_the_snapshot_is_not_served_and_the_rest_is,
+both_backends!(
+    damage_after_the_snapshot_is_not_served_and_the_rest_is,
     |dir| async move {
-        twelve(&dir).await;
+        write_twelve_batches(&dir).await;
         // Corrupt the value of the eighth batch.
         flip(&only_segment(&dir, 0), 7 * ByteCount::of(&eighth()).0 + 500).await;
         for _ in 0..2 {
@@ -186,17 +186,17 @@ both_arms!(
             let before = log.read(offset(6), small).await.unwrap();
             assert_eq!(before.end, Some(offset(7)));
             for from in 8..12 {
-                let behind = read_from(&log, offset(from), 50_000).await.unwrap();
-                assert_eq!(behind.len(), usize::try_from(12 - from).unwrap());
+                let after = read_from(&log, offset(from), 50_000).await.unwrap();
+                assert_eq!(after.len(), usize::try_from(12 - from).unwrap());
             }
             // A duplicate is still detected, and is not written again.
-            assert_eq!(send(&log, 11).await, Ok(Repeated::Yes));
+            assert_eq!(send(&log, 11).await, Ok(Duplicate::Yes));
             assert_eq!(log.positions().end, offset(12));
             node.kill();
         }
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
-        assert_eq!(send(&log, 12).await, Ok(Repeated::No));
+        assert_eq!(send(&log, 12).await, Ok(Duplicate::No));
         // Moving the log start offset past the corruption makes the whole log readable again.
         assert_eq!(log.delete_prefix(offset(8)).await.unwrap(), offset(8));
         assert_eq!(read_all(&log).await.len(), 5);
@@ -204,10 +204,10 @@ both_arms!(
     }
 );
 
-both_arms!(
-    damage_that_hides_its_own_end_costs_the_rest_of_its_segment,
+both_backends!(
+    a_corrupt_length_makes_the_rest_of_its_segment_unreadable,
     |dir| async move {
-        twelve(&dir).await;
+        write_twelve_batches(&dir).await;
         let size = ByteCount::of(&eighth()).0;
         // Corrupt the length of the eighth batch. The bytes after it can no longer be trusted: they
         // could be a batch embedded in a record value.
@@ -221,8 +221,8 @@ both_arms!(
                 assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
             }
             append_durably(&log, &batch(1, 900, 50)).await;
-            let behind = read_from(&log, offset(12), 50_000).await.unwrap();
-            assert_eq!(behind.len(), end - 11, "what comes later can be read");
+            let after = read_from(&log, offset(12), 50_000).await.unwrap();
+            assert_eq!(after.len(), end - 11, "later appends are readable");
             node.close().await;
         }
     }
@@ -243,8 +243,8 @@ pub(crate) async fn found_in(log: &Log, from: Offset, until: Offset) -> Option<F
     })
 }
 
-both_arms!(
-    a_damaged_segment_is_whole_again_with_batches_of_another_log,
+both_backends!(
+    a_damaged_segment_is_repaired_from_another_replica,
     |dir| async move {
         let config = || small_segments(ByteCount::kib(64));
         let open = || Node::open_with(&dir, tiny_options(), 2, config());
@@ -272,9 +272,9 @@ both_arms!(
             let (log, other) = (node.log(0), node.log(1));
             let mut repaired = 0;
             while read_from(&log, offset(0), 50_000).await.is_err() {
-                let segment = log.damaged_segment().expect("damage was met");
-                let nobody = log.repair(segment, async |_, _| None).await;
-                let from = nobody.expect_err("nobody has it");
+                let segment = log.damaged_segment().expect("the damage was detected");
+                let without_source = log.repair(segment, async |_, _| None).await;
+                let from = without_source.expect_err("no replica has the batches");
                 assert!(matches!(from, RepairError::NotFound { .. }), "{from}");
                 let find = async |from, until| found_in(&other, from, until).await;
                 log.repair(segment, find).await.unwrap();

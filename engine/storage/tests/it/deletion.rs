@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use runtime::both_arms;
-use storage::{Repeated, Watermark};
+use runtime::both_backends;
+use storage::{Duplicate, Watermark};
 use types::ByteCount;
 
 use crate::compaction::{file_names, is_a};
@@ -20,13 +20,13 @@ async fn segment_names(dir: &Path) -> Vec<String> {
 async fn written(dir: &Path) -> Node {
     let node = Node::open(dir, 1).await;
     for sequence in 0..30 {
-        assert_eq!(send(&node.log(0), sequence).await, Ok(Repeated::No));
+        assert_eq!(send(&node.log(0), sequence).await, Ok(Duplicate::No));
     }
     node.close().await;
     Node::open(dir, 1).await
 }
 
-both_arms!(
+both_backends!(
     the_last_segment_is_deleted_with_its_last_record,
     |dir| async move {
         let node = written(&dir).await;
@@ -41,14 +41,14 @@ both_arms!(
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
         assert_eq!(segment_names(&dir).await, [] as [String; 0]);
-        assert_eq!(send(&log, 29).await, Ok(Repeated::Yes));
-        assert_eq!(send(&log, 30).await, Ok(Repeated::No));
+        assert_eq!(send(&log, 29).await, Ok(Duplicate::Yes));
+        assert_eq!(send(&log, 30).await, Ok(Duplicate::No));
         assert_eq!(read_all(&log).await.len(), 1);
         node.close().await;
     }
 );
 
-both_arms!(
+both_backends!(
     deleted_records_that_were_only_in_the_journal_are_never_written,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
@@ -67,12 +67,12 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_follower_closes_the_segment_that_its_start_has_moved_into,
+both_backends!(
+    a_follower_rolls_the_segment_that_contains_its_log_start_offset,
     |dir| async move {
         let node = written(&dir).await;
         let log = node.log(0);
-        log.set_watermark(Watermark::Told);
+        log.set_watermark(Watermark::Replicated);
         log.delete_prefix(offset(20)).await.unwrap();
         append_durably(&log, &batch(1, 100, 0)).await;
         log.delete_prefix(offset(30)).await.unwrap();
@@ -82,7 +82,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     files_that_a_crash_left_below_the_start_are_deleted,
     |dir| async move {
         let node = written(&dir).await;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use runtime::{LongWork, both_arms};
+use runtime::{BlockingWork, both_backends};
 use storage::{
     AppendError, DataDir, DataDirs, Error, FirstBatch, MetadataLog, Offline, OpenLog, ReadError,
     ReadLimits, Replayed, ShardStore, Shutdown, replay_journals,
@@ -22,7 +22,7 @@ async fn open(dir: &Path, others: &[&str]) -> Result<DataDirs, Error> {
 }
 
 /// Returns the result of opening each directory other than the first.
-fn beside(dirs: &DataDirs) -> Vec<Result<&DataDir, &Error>> {
+fn secondary_results(dirs: &DataDirs) -> Vec<Result<&DataDir, &Error>> {
     dirs.all().skip(1).map(|(_, opened)| opened).collect()
 }
 
@@ -35,7 +35,7 @@ async fn use_all(dirs: &DataDirs) {
             ShardId(0),
             tiny_options(),
             Vec::new(),
-            LongWork::new(),
+            BlockingWork::new(),
         );
         store.await.unwrap().close().await.unwrap();
     }
@@ -45,13 +45,13 @@ async fn make_empty(path: &Path) {
     runtime::create_dir_all(path).await.unwrap();
 }
 
-both_arms!(
-    directories_belong_to_one_cluster_and_are_known_again,
+both_backends!(
+    directories_share_a_cluster_id_and_keep_their_own_ids,
     |dir| async move {
         let dirs = open(&dir, &["a", "b"]).await.unwrap();
         assert!(dirs.is_complete());
         let (cluster, first) = (dirs.first().cluster_id(), dirs.first().directory_id());
-        let ids: Vec<_> = beside(&dirs)
+        let ids: Vec<_> = secondary_results(&dirs)
             .iter()
             .map(|it| it.unwrap().directory_id())
             .collect();
@@ -61,87 +61,87 @@ both_arms!(
         // The directories keep their IDs when they are listed in a different order.
         let dirs = open(&dir, &["b", "a"]).await.unwrap();
         assert!(dirs.is_complete());
-        let again: Vec<_> = beside(&dirs).iter().map(|it| it.unwrap()).collect();
+        let again: Vec<_> = secondary_results(&dirs)
+            .iter()
+            .map(|it| it.unwrap())
+            .collect();
         assert_eq!(again[0].directory_id(), ids[1]);
         assert_eq!(again[1].directory_id(), ids[0]);
         assert!(again.iter().all(|it| it.cluster_id() == cluster));
     }
 );
 
-both_arms!(
-    one_directory_alone_has_no_list_of_others,
-    |dir| async move {
-        let dirs = open(&dir, &[]).await.unwrap();
-        assert!(dirs.is_complete());
-        let list = dir.join("first/directories");
-        assert!(!runtime::exists(&list).await.unwrap());
-    }
-);
+both_backends!(a_single_directory_has_no_directory_list, |dir| async move {
+    let dirs = open(&dir, &[]).await.unwrap();
+    assert!(dirs.is_complete());
+    let list = dir.join("first/directories");
+    assert!(!runtime::exists(&list).await.unwrap());
+});
 
-both_arms!(
-    the_empty_place_of_a_missing_directory_is_never_made_one,
+both_backends!(
+    a_missing_directory_is_never_recreated_empty,
     |dir| async move {
         drop(open(&dir, &["a", "b"]).await.unwrap());
-        let (place, away) = (dir.join("a"), dir.join("away"));
-        runtime::rename(&place, &away).await.unwrap();
-        for is_there in [false, true] {
-            if is_there {
-                make_empty(&place).await;
+        let (mount_point, away) = (dir.join("a"), dir.join("away"));
+        runtime::rename(&mount_point, &away).await.unwrap();
+        for exists_on_disk in [false, true] {
+            if exists_on_disk {
+                make_empty(&mount_point).await;
             }
             let dirs = open(&dir, &["a", "b"]).await.unwrap();
             assert!(!dirs.is_complete());
-            let found = beside(&dirs);
+            let found = secondary_results(&dirs);
             assert!(matches!(
                 found[0],
                 Err(Error::DirectoryMissing { missing: 1, .. })
             ));
-            assert!(found[1].is_ok(), "the others are not concerned");
-            assert_eq!(runtime::exists(&place).await.unwrap(), is_there);
+            assert!(found[1].is_ok(), "the other directories are unaffected");
+            assert_eq!(runtime::exists(&mount_point).await.unwrap(), exists_on_disk);
         }
-        assert_eq!(runtime::list_dir(&place).await.unwrap(), []);
+        assert_eq!(runtime::list_dir(&mount_point).await.unwrap(), []);
         // While one is missing, no new directory is created, and removing it from the configuration
         // does not help.
         let dirs = open(&dir, &["b", "c"]).await.unwrap();
         assert!(matches!(
-            beside(&dirs)[1],
+            secondary_results(&dirs)[1],
             Err(Error::DirectoryMissing { .. })
         ));
         drop(dirs);
         assert!(!open(&dir, &["b"]).await.unwrap().is_complete());
         // Once the directory is back, the node opens normally.
-        runtime::remove_dir_all(&place).await.unwrap();
-        runtime::rename(&away, &place).await.unwrap();
+        runtime::remove_dir_all(&mount_point).await.unwrap();
+        runtime::rename(&away, &mount_point).await.unwrap();
         assert!(open(&dir, &["a", "b"]).await.unwrap().is_complete());
     }
 );
 
-both_arms!(
-    a_directory_is_given_up_by_removing_the_list_and_does_not_come_back,
+both_backends!(
+    removing_the_list_abandons_a_missing_directory_permanently,
     |dir| async move {
         let dirs = open(&dir, &["a", "b"]).await.unwrap();
         use_all(&dirs).await;
         drop(dirs);
-        let (place, away) = (dir.join("a"), dir.join("away"));
-        runtime::rename(&place, &away).await.unwrap();
+        let (mount_point, away) = (dir.join("a"), dir.join("away"));
+        runtime::rename(&mount_point, &away).await.unwrap();
         runtime::remove_file(&dir.join("first/directories"))
             .await
             .unwrap();
         let dirs = open(&dir, &["a", "b"]).await.unwrap();
         assert!(dirs.is_complete(), "a new one was made");
         drop(dirs);
-        runtime::remove_dir_all(&place).await.unwrap();
-        runtime::rename(&away, &place).await.unwrap();
+        runtime::remove_dir_all(&mount_point).await.unwrap();
+        runtime::rename(&away, &mount_point).await.unwrap();
         let dirs = open(&dir, &["a", "b"]).await.unwrap();
         assert!(matches!(
-            beside(&dirs)[0],
-            Err(Error::DirectoryGivenUp { .. })
+            secondary_results(&dirs)[0],
+            Err(Error::DirectoryRemoved { .. })
         ));
         assert!(!dirs.is_complete());
     }
 );
 
-both_arms!(
-    a_directory_that_a_cut_short_start_made_is_taken_in,
+both_backends!(
+    a_directory_created_by_an_interrupted_start_is_adopted,
     |dir| async move {
         drop(open(&dir, &["a"]).await.unwrap());
         let list = dir.join("first/directories");
@@ -150,36 +150,39 @@ both_arms!(
         runtime::write_file_durably(&list, &before).await.unwrap();
         assert!(open(&dir, &["a", "b"]).await.unwrap().is_complete());
         let after = runtime::read_file(&list, ByteCount::kib(4)).await.unwrap();
-        assert!(after.len() > before.len(), "and written down");
+        assert!(
+            after.len() > before.len(),
+            "the new directory was added to the list"
+        );
     }
 );
 
-both_arms!(
-    the_directory_with_the_metadata_is_the_first_or_nothing_is_opened,
+both_backends!(
+    the_metadata_directory_must_be_listed_first,
     |dir| async move {
         let dirs = open(&dir, &["a"]).await.unwrap();
         use_all(&dirs).await;
         drop(dirs);
         let first = dir.join("first");
         let away = dir.join("away");
-        let refused = |first: PathBuf, others: Vec<PathBuf>| async move {
+        let rejected = |first: PathBuf, others: Vec<PathBuf>| async move {
             let opened = DataDirs::open_first(&first, &others, NodeId(1)).await;
             opened.expect_err("the order is wrong")
         };
-        let turned = refused(dir.join("a"), vec![first.clone()]).await;
-        assert!(matches!(turned, Error::MetadataBeside { path } if path == first));
-        let alone = refused(dir.join("a"), Vec::new()).await;
+        let swapped = rejected(dir.join("a"), vec![first.clone()]).await;
+        assert!(matches!(swapped, Error::MetadataNotFirst { path } if path == first));
+        let alone = rejected(dir.join("a"), Vec::new()).await;
         assert!(matches!(alone, Error::NoMetadata { .. }), "{alone:?}");
         runtime::rename(&first, &away).await.unwrap();
         make_empty(&first).await;
-        let unmounted = refused(first.clone(), vec![dir.join("a")]).await;
+        let unmounted = rejected(first.clone(), vec![dir.join("a")]).await;
         assert!(matches!(unmounted, Error::NoMetadata { path } if path == first));
         assert_eq!(runtime::list_dir(&first).await.unwrap(), []);
     }
 );
 
-both_arms!(
-    what_is_wrong_with_another_directory_is_its_own_affair,
+both_backends!(
+    a_bad_secondary_directory_does_not_affect_the_others,
     |dir| async move {
         // The cases are a regular file, an unrelated directory, another cluster's directory, a
         // corrupt one and a locked one.
@@ -202,7 +205,7 @@ both_arms!(
             .unwrap();
         let used = DataDir::open(&dir.join("used"), NodeId(1)).await.unwrap();
         let dirs = open(&dir, &names).await.unwrap();
-        let found = beside(&dirs);
+        let found = secondary_results(&dirs);
         assert!(matches!(found[0], Err(Error::Io { .. })), "{:?}", found[0]);
         assert!(matches!(found[1], Err(Error::NotADataDirectory { .. })));
         assert!(matches!(found[2], Err(Error::ForeignCluster { .. })));
@@ -213,8 +216,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    logs_of_a_directory_out_of_service_are_offline_and_nowhere_near_empty,
+both_backends!(
+    logs_of_an_offline_directory_fail_instead_of_appearing_empty,
     |dir| async move {
         let logs = [0, 1].map(|number| OpenLog {
             id: log_id(number),
@@ -224,12 +227,12 @@ both_arms!(
         let path = dir.join("gone");
         let reason = "it is gone".to_owned();
         let (id, options) = (ShardId(0), tiny_options());
-        let store = ShardStore::out_of_service(&path, id, options, logs.to_vec(), reason.clone());
+        let store = ShardStore::new_offline(&path, id, options, logs.to_vec(), reason.clone());
         let made_later = store.create_log(log_id(2), config());
         let old = [0, 1].map(|number| store.log(log_id(number).incarnation).unwrap());
         for log in old.iter().chain([&made_later]) {
-            let refused = append(log, &batch(1, 10, 1)).await;
-            assert_eq!(refused, Err(AppendError::Offline(Offline::Failed)));
+            let rejected = append(log, &batch(1, 10, 1)).await;
+            assert_eq!(rejected, Err(AppendError::Offline(Offline::Failed)));
             let limits = ReadLimits {
                 size_max: ByteCount::mib(1),
                 until: offset(7),
@@ -242,7 +245,7 @@ both_arms!(
             assert!(matches!(size, Err(ReadError::Offline(Offline::Failed))));
             let epoch = log.epoch_end(LeaderEpoch::ZERO).await;
             assert!(matches!(epoch, Err(ReadError::Offline(Offline::Failed))));
-            let state = log.kept_state().await;
+            let state = log.legacy_state().await;
             assert!(matches!(state, Err(Error::Offline(Offline::Failed))));
         }
         let metrics = store.metrics();
@@ -255,11 +258,13 @@ both_arms!(
     }
 );
 
-both_arms!(
-    an_empty_log_is_known_to_its_directory_once_a_round_has_passed,
+both_backends!(
+    an_empty_log_is_recorded_in_its_directory_after_one_round,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
-        node.store.create_log(log_id(1), config()).make_known();
+        node.store
+            .create_log(log_id(1), config())
+            .register_in_journal();
         node.store.create_log(log_id(2), config());
         append_durably(&node.log(0), &batch(1, 10, 1)).await;
         let layout = node.dir.layout().clone();
@@ -276,8 +281,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    what_cannot_be_replayed_is_out_of_service_unless_it_is_the_first,
+both_backends!(
+    a_failed_replay_is_fatal_only_in_the_first_directory,
     |dir| async move {
         let none = known(&[]);
         let mut dirs = open(&dir, &["a", "b"]).await.unwrap();
@@ -289,30 +294,34 @@ both_arms!(
         };
         let (first, a, b) = (dir.join("first"), dir.join("a"), dir.join("b"));
         let noted = dirs
-            .note_replayed(&first, Ok(Replayed::default()), &none)
+            .persist_ends(&first, Ok(Replayed::default()), &none)
             .await;
         assert!(noted.unwrap().is_some());
         assert!(
-            dirs.note_replayed(&a, damaged(&a), &none)
+            dirs.persist_ends(&a, damaged(&a), &none)
                 .await
                 .unwrap()
                 .is_none()
         );
-        let noted = dirs.note_replayed(&b, Ok(Replayed::default()), &none).await;
+        let noted = dirs.persist_ends(&b, Ok(Replayed::default()), &none).await;
         assert!(noted.unwrap().is_some());
         assert!(!dirs.is_complete());
-        let found = beside(&dirs);
+        let found = secondary_results(&dirs);
         assert!(found[0].is_err() && found[1].is_ok());
         // Only directories that were closed cleanly get the `clean` marker.
         dirs.close_clean(&[true, true, false]).await.unwrap();
         let marks = [first, a.clone(), b].map(|path| path.join("clean"));
-        for (mark, is_there) in marks.iter().zip([true, false, false]) {
-            assert_eq!(runtime::exists(mark).await.unwrap(), is_there, "{mark:?}");
+        for (mark, exists_on_disk) in marks.iter().zip([true, false, false]) {
+            assert_eq!(
+                runtime::exists(mark).await.unwrap(),
+                exists_on_disk,
+                "{mark:?}"
+            );
         }
         let mut dirs = open(&dir, &["a"]).await.unwrap();
         let first = dir.join("first");
         assert!(
-            dirs.note_replayed(&first, damaged(&first), &none)
+            dirs.persist_ends(&first, damaged(&first), &none)
                 .await
                 .is_err()
         );

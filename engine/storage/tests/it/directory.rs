@@ -1,11 +1,11 @@
 //! Opening a single data directory.
 
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::{DataDir, Error, Shutdown};
 use types::{ByteCount, NodeId};
 
-both_arms!(
-    a_data_directory_is_one_process_and_one_nodes,
+both_backends!(
+    a_data_directory_belongs_to_one_process_and_one_node,
     |dir| async move {
         let path = dir.join("data");
         let first = DataDir::open(&path, NodeId(1)).await.unwrap();
@@ -31,7 +31,7 @@ both_arms!(
     }
 );
 
-both_arms!(a_directory_of_something_else_is_refused, |dir| async move {
+both_backends!(an_unrelated_directory_is_rejected, |dir| async move {
     let path = dir.join("photos");
     runtime::create_dir_all(&path).await.unwrap();
     runtime::write_file_durably(&path.join("holiday.jpg"), b"jpg")
@@ -44,25 +44,22 @@ both_arms!(a_directory_of_something_else_is_refused, |dir| async move {
     );
 });
 
-both_arms!(
-    a_newer_directory_and_a_damaged_one_are_refused,
-    |dir| async move {
-        let path = dir.join("data");
-        drop(DataDir::open(&path, NodeId(1)).await.unwrap());
-        let meta = path.join("meta");
-        let good = runtime::read_file(&meta, ByteCount::kib(4)).await.unwrap();
-        let mut newer = good.clone();
-        newer[8] = 9;
-        runtime::write_file_durably(&meta, &newer).await.unwrap();
-        let opened = DataDir::open(&path, NodeId(1)).await;
-        assert!(
-            matches!(opened, Err(Error::NewerFormat { found: 9, .. })),
-            "{opened:?}"
-        );
-        let mut damaged = good;
-        damaged[20] ^= 1;
-        runtime::write_file_durably(&meta, &damaged).await.unwrap();
-        let opened = DataDir::open(&path, NodeId(1)).await;
-        assert!(matches!(opened, Err(Error::Damaged { .. })), "{opened:?}");
-    }
-);
+both_backends!(a_newer_or_damaged_directory_is_rejected, |dir| async move {
+    let path = dir.join("data");
+    drop(DataDir::open(&path, NodeId(1)).await.unwrap());
+    let meta = path.join("meta");
+    let good = runtime::read_file(&meta, ByteCount::kib(4)).await.unwrap();
+    let mut newer = good.clone();
+    newer[8] = 9;
+    runtime::write_file_durably(&meta, &newer).await.unwrap();
+    let opened = DataDir::open(&path, NodeId(1)).await;
+    assert!(
+        matches!(opened, Err(Error::NewerFormat { found: 9, .. })),
+        "{opened:?}"
+    );
+    let mut damaged = good;
+    damaged[20] ^= 1;
+    runtime::write_file_durably(&meta, &damaged).await.unwrap();
+    let opened = DataDir::open(&path, NodeId(1)).await;
+    assert!(matches!(opened, Err(Error::Damaged { .. })), "{opened:?}");
+});

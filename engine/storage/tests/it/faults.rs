@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation, Simulation};
-use runtime::{Queue, both_arms};
+use runtime::{Queue, both_backends};
 use storage::{AppendError, Error, FirstBatch, Offline, ReadLimits, Shutdown, StoreOptions};
 use types::ByteCount;
 
@@ -14,8 +14,8 @@ use crate::support::*;
 /// The position of the first chunk in a new journal file.
 const FIRST_CHUNK: u64 = 4 * 4096;
 
-both_arms!(
-    a_hole_in_the_journal_is_reported_and_never_cut_away,
+both_backends!(
+    a_hole_in_the_journal_is_reported_and_never_truncated,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
@@ -35,7 +35,7 @@ both_arms!(
     }
 );
 
-both_arms!(a_torn_last_round_is_no_damage, |dir| async move {
+both_backends!(a_torn_last_round_is_not_corruption, |dir| async move {
     let node = Node::open(&dir, 1).await;
     let log = node.log(0);
     for seed in 0..10 {
@@ -53,7 +53,7 @@ both_arms!(a_torn_last_round_is_no_damage, |dir| async move {
     node.close().await;
 });
 
-both_arms!(a_lost_index_is_made_again, |dir| async move {
+both_backends!(a_lost_index_is_rebuilt, |dir| async move {
     let config = small_segments(ByteCount::kib(64));
     let node = Node::open_with(&dir, tiny_options(), 1, config)
         .await
@@ -113,38 +113,38 @@ async fn append_until_offline(node: &Node) -> (u64, Offline) {
     for seed in 0..10_000 {
         let appended = match append(&log, &batch(1, 3_000, seed)).await {
             Ok(appended) => appended,
-            Err(AppendError::Offline(why)) => return (seed, why),
+            Err(AppendError::Offline(reason)) => return (seed, reason),
             Err(other) => unreachable!("{other}"),
         };
-        if let Err(why) = log.durable_to(appended.end).await {
-            return (seed, why);
+        if let Err(reason) = log.durable_to(appended.end).await {
+            return (seed, reason);
         }
     }
-    unreachable!("the fault was planned")
+    unreachable!("the injected fault never occurred")
 }
 
 #[test]
 fn a_failed_write_or_sync_takes_the_store_offline_and_loses_nothing() {
-    let places = [
+    let targets = [
         (Operation::Write, "journal"),
         (Operation::Write, ".log"),
         (Operation::Sync, ".log"),
         (Operation::SyncDir, "logs"),
     ];
-    for (operation, place) in places {
+    for (operation, path_part) in targets {
         on_node(move |set_disk| async move {
             let dir = PathBuf::from("/disk");
             let node = Node::open(&dir, 2).await;
             let fault = DiskFault {
-                path_contains: place.to_owned(),
+                path_contains: path_part.to_owned(),
                 ..DiskFault::once(operation, 1, DiskError::Io)
             };
             set_disk(DiskPlan {
                 faults: vec![fault],
                 ..DiskPlan::default()
             });
-            let (count, why) = append_until_offline(&node).await;
-            assert_eq!(why, Offline::Failed);
+            let (count, reason) = append_until_offline(&node).await;
+            assert_eq!(reason, Offline::Failed);
             // The failure is permanent and affects every log of the store.
             let other = append(&node.log(1), &batch(1, 10, 1)).await;
             assert_eq!(other, Err(AppendError::Offline(Offline::Failed)));
@@ -161,7 +161,7 @@ fn a_failed_write_or_sync_takes_the_store_offline_and_loses_nothing() {
 /// A sequential reader gets file ranges computed from the index alone. The header of the first
 /// batch that does not fit is not read from disk.
 #[test]
-fn what_this_run_wrote_is_told_without_asking_the_disk() {
+fn sequential_reads_of_data_written_since_startup_need_no_disk_reads() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let node = Node::open(&dir, 1).await;
@@ -192,7 +192,7 @@ fn what_this_run_wrote_is_told_without_asking_the_disk() {
             next = log.read(next, limits).await.unwrap().end.unwrap();
         }
         let took = runtime::now().since(began);
-        assert!(took < Duration::from_secs(1), "a read was made: {took:?}");
+        assert!(took < Duration::from_secs(1), "the disk was read: {took:?}");
         set_disk(DiskPlan::default());
         node.close().await;
     });
@@ -212,7 +212,7 @@ fn slow(operation: Operation, path_contains: &str) -> DiskPlan {
 }
 
 /// Writes a log of many segments and restarts, so that none of its state is loaded.
-async fn started_again(dir: &Path, segment_size: ByteCount, batches: u64) -> Node {
+async fn restarted(dir: &Path, segment_size: ByteCount, batches: u64) -> Node {
     let config = small_segments(segment_size);
     let open = || Node::open_with(dir, tiny_options(), 2, config);
     let node = open().await.unwrap();
@@ -224,20 +224,20 @@ async fn started_again(dir: &Path, segment_size: ByteCount, batches: u64) -> Nod
 }
 
 #[test]
-fn a_log_that_is_removed_while_its_index_is_made_again_costs_nobody_else() {
+fn removing_a_log_during_an_index_rebuild_affects_no_other_log() {
     // Each read takes a second. Remove the log before, during and after the scan that rebuilds the
     // index.
     for half_seconds in 1..8 {
         on_node(move |set_disk| async move {
             let dir = PathBuf::from("/disk");
-            let node = started_again(&dir, ByteCount::kib(64), 200).await;
+            let node = restarted(&dir, ByteCount::kib(64), 200).await;
             let index = dir.join("data/logs").join(log_id(0).directory_name());
             let index = index.join("00000000000000000000.index");
             runtime::remove_file(&index).await.unwrap();
             set_disk(slow(Operation::Read, ".log"));
             let log = node.log(0);
             let reading = runtime::spawn(Queue::Latency, async move {
-                let _it_may_be_gone = read_from(&log, offset(0), 1_000).await;
+                let _may_fail = read_from(&log, offset(0), 1_000).await;
             });
             runtime::sleep(Duration::from_millis(500 * half_seconds)).await;
             node.store.remove_log(log_id(0).incarnation).await.unwrap();
@@ -250,12 +250,12 @@ fn a_log_that_is_removed_while_its_index_is_made_again_costs_nobody_else() {
 }
 
 #[test]
-fn a_segment_that_is_closed_while_the_past_is_read_is_known_whole() {
+fn a_segment_closed_while_the_log_loads_is_fully_indexed() {
     // Each sync takes a second. Load the log before, during and after the segment is closed.
     for half_seconds in 1..8 {
         on_node(move |set_disk| async move {
             let dir = PathBuf::from("/disk");
-            let node = started_again(&dir, ByteCount::kib(160), 100).await;
+            let node = restarted(&dir, ByteCount::kib(160), 100).await;
             let log = node.log(0);
             let newest = NOW.0 + 1_000;
             append_durably(&log, &batch_of(&[newest], 1_000, 1, None)).await;
@@ -282,8 +282,8 @@ fn a_segment_that_is_closed_while_the_past_is_read_is_known_whole() {
 
 /// The stores of a shard share no state, so each data directory can fail independently.
 #[test]
-fn a_failed_directory_takes_no_other_with_it() {
-    for (operation, place) in [
+fn a_failed_directory_does_not_affect_another() {
+    for (operation, path_part) in [
         (Operation::Write, "/bad/data/shard-0"),
         (Operation::Sync, "/bad/data/logs"),
     ] {
@@ -292,7 +292,7 @@ fn a_failed_directory_takes_no_other_with_it() {
             let healthy = Node::open(&good, 1).await;
             let failing = Node::open(&bad, 1).await;
             let fault = DiskFault {
-                path_contains: place.to_owned(),
+                path_contains: path_part.to_owned(),
                 times: u64::MAX,
                 ..DiskFault::once(operation, 1, DiskError::Io)
             };
@@ -300,8 +300,8 @@ fn a_failed_directory_takes_no_other_with_it() {
                 faults: vec![fault],
                 ..DiskPlan::default()
             });
-            let (_, why) = append_until_offline(&failing).await;
-            assert_eq!(why, Offline::Failed);
+            let (_, reason) = append_until_offline(&failing).await;
+            assert_eq!(reason, Offline::Failed);
             let log = healthy.log(0);
             for seed in 0..200 {
                 append_durably(&log, &batch(1, 3_000, seed)).await;
@@ -318,7 +318,7 @@ fn a_failed_directory_takes_no_other_with_it() {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_serves_reads_and_deletions_and_goes_on_by_itself() {
+fn a_full_disk_rejects_appends_serves_reads_and_recovers_after_a_deletion() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let config = small_segments(ByteCount::kib(128));
@@ -331,7 +331,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_deletions_and_goes_on_by_itself(
             ..DiskPlan::default()
         });
         let mut count = 0;
-        let refused = loop {
+        let rejected = loop {
             match append(&log, &batch(1, 8_000, count)).await {
                 Ok(appended) => log.durable_to(appended.end).await.unwrap(),
                 Err(error) => break error,
@@ -339,7 +339,7 @@ fn a_full_disk_refuses_appends_serves_reads_and_deletions_and_goes_on_by_itself(
             count += 1;
             assert!(count < 2_000, "the disk is smaller than that");
         };
-        assert_eq!(refused, AppendError::Full);
+        assert_eq!(rejected, AppendError::Full);
         assert!(node.store.metrics().is_full);
         assert_eq!(u64::try_from(read_all(&log).await.len()).unwrap(), count);
         // Deleting half of the log frees space.
@@ -372,7 +372,7 @@ fn without_descriptors_a_store_closes_files_and_loses_nothing() {
         let node = Node::open(&dir, LOGS).await;
         for round in 0..ROUNDS {
             if round == 10 {
-                this.leave_descriptors(Some(0));
+                this.limit_descriptors(Some(0));
             }
             for number in 0..LOGS {
                 append_durably(&node.log(number), &batch(1, 3_000, round)).await;
@@ -382,7 +382,7 @@ fn without_descriptors_a_store_closes_files_and_loses_nothing() {
             assert_eq!(read_all(&node.log(number)).await.len() as u64, ROUNDS);
         }
         assert_eq!(node.store.offline(), None);
-        this.leave_descriptors(None);
+        this.limit_descriptors(None);
         node.close().await;
         let node = Node::open(&dir, LOGS).await;
         for number in 0..LOGS {
@@ -392,8 +392,8 @@ fn without_descriptors_a_store_closes_files_and_loses_nothing() {
     });
 }
 
-both_arms!(
-    a_log_whose_segment_cannot_be_opened_goes_out_of_service_alone,
+both_backends!(
+    only_the_log_whose_segment_cannot_be_opened_goes_offline,
     |dir| async move {
         const LOGS: u64 = 30;
         let options = StoreOptions {
@@ -408,7 +408,7 @@ both_arms!(
         let node = Node::open_with(&dir, options, LOGS, config())
             .await
             .unwrap();
-        let taken = node.log(0);
+        let blocked = node.log(0);
         let segment = crate::damage::only_segment(&dir, 0);
         let elsewhere = dir.join("elsewhere");
         let mut rounds = 0;
@@ -421,23 +421,23 @@ both_arms!(
             rounds += 1;
         };
         // Wait until the segment has been created before replacing it.
-        append_durably(&taken, &batch(1, 3_000, 0)).await;
-        while taken.positions().written < taken.positions().end {
+        append_durably(&blocked, &batch(1, 3_000, 0)).await;
+        while blocked.positions().written < blocked.positions().end {
             write_to_others().await;
         }
         runtime::rename(&segment, &elsewhere).await.unwrap();
         runtime::create_dir_all(&segment).await.unwrap();
         let mut acknowledged = 1;
-        let refused = loop {
+        let rejected = loop {
             write_to_others().await;
-            match append(&taken, &batch(1, 3_000, acknowledged)).await {
-                Ok(at) if taken.durable_to(at.end).await.is_ok() => acknowledged += 1,
+            match append(&blocked, &batch(1, 3_000, acknowledged)).await {
+                Ok(at) if blocked.durable_to(at.end).await.is_ok() => acknowledged += 1,
                 Ok(_) => break Offline::Failed,
-                Err(AppendError::Offline(why)) => break why,
+                Err(AppendError::Offline(reason)) => break reason,
                 Err(other) => unreachable!("{other}"),
             }
         };
-        assert_eq!(refused, Offline::Failed);
+        assert_eq!(rejected, Offline::Failed);
         assert_eq!(node.store.offline(), None);
         assert_eq!(read_all(&node.log(2)).await.len() as u64, rounds);
         // The next start needs the failed log's acknowledged batches, so closing must keep the
@@ -457,7 +457,7 @@ both_arms!(
 );
 
 #[test]
-fn a_large_batch_on_a_slow_disk_holds_up_no_other_log() {
+fn a_large_batch_on_a_slow_disk_blocks_no_other_log() {
     on_node(|set_disk| async move {
         let dir = PathBuf::from("/disk");
         let node = Node::open(&dir, 2).await;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::LongWork;
+use runtime::BlockingWork;
 use runtime::sim::{Crash, Simulation};
 use storage::{DataDirs, KnownLogs, LogConfig, OpenLog, ShardStore, replay_journals};
 use types::{NodeId, ShardId};
@@ -19,7 +19,7 @@ use crate::support::*;
 async fn start() -> usize {
     let (first, others) = (Path::new("/deep/first"), [PathBuf::from("/deep/second")]);
     let opened = DataDirs::open_first(first, &others, NodeId(1)).await;
-    let dir = opened.expect("what a killed start left is no obstacle");
+    let dir = opened.expect("leftovers of a killed start do not prevent a start");
     let (metadata, mut content) = open_log(dir.layout()).await;
     let mut dirs = DataDirs::open(dir, &others).await.unwrap();
     assert!(dirs.is_complete());
@@ -30,7 +30,7 @@ async fn start() -> usize {
         .await
         .unwrap();
     let replayed = dirs
-        .note_replayed(first, Ok(replayed), &known)
+        .persist_ends(first, Ok(replayed), &known)
         .await
         .unwrap();
     let log = OpenLog {
@@ -38,10 +38,10 @@ async fn start() -> usize {
         config: LogConfig::default(),
         end: replayed.unwrap().end_of(log_id(0).incarnation),
     };
-    let (options, work) = (tiny_options(), LongWork::new());
+    let (options, work) = (tiny_options(), BlockingWork::new());
     let store = ShardStore::open(&layout, ShardId(0), options, vec![log], work).await;
     let store = store.unwrap();
-    dirs.tidy(1, &known).await.unwrap();
+    dirs.clean_up(1, &known).await.unwrap();
     let log = store.log(log_id(0).incarnation).unwrap();
     let found = read_all(&log).await.len();
     assert!(found >= content.entries.len());
@@ -52,9 +52,9 @@ async fn start() -> usize {
 }
 
 #[test]
-fn a_start_that_was_killed_at_any_operation_leaves_the_next_one_free() {
+fn a_start_succeeds_after_a_crash_at_any_operation_of_the_first() {
     for crash in [Crash::Process, Crash::Power] {
-        let mut is_whole = false;
+        let mut has_completed = false;
         for operations in 0.. {
             let simulation = Simulation::new(operations);
             let started = Rc::new(Cell::new(0));
@@ -74,7 +74,7 @@ fn a_start_that_was_killed_at_any_operation_leaves_the_next_one_free() {
                 node.disk_operations() >= operations || started.get() > 0
             });
             reached.unwrap();
-            is_whole |= started.get() > 0;
+            has_completed |= started.get() > 0;
             simulation.crash(&node, crash);
             for _ in 0..2 {
                 simulation.restart(&node, main.clone());
@@ -83,7 +83,7 @@ fn a_start_that_was_killed_at_any_operation_leaves_the_next_one_free() {
                 // directory entries.
                 simulation.crash(&node, Crash::Power);
             }
-            if is_whole {
+            if has_completed {
                 assert!(operations > 50, "{operations}");
                 break;
             }

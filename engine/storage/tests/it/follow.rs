@@ -5,26 +5,26 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use record::{Producer, stamp};
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::{
-    CopyError, Durability, EpochEnd, FirstBatch, Log, LogConfig, ReadLimits, Repeated, Watermark,
+    CopyError, Duplicate, Durability, EpochEnd, FirstBatch, Log, LogConfig, ReadLimits, Watermark,
 };
 use types::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::support::*;
 
 /// Returns a batch that a leader has stamped with its offset and epoch.
-fn led(first: i64, count: usize, leader_epoch: i32, seed: u64) -> Bytes {
-    led_of(&batch(count, 60, seed), first, leader_epoch)
+fn leader_batch(first: i64, count: usize, leader_epoch: i32, seed: u64) -> Bytes {
+    stamped(&batch(count, 60, seed), first, leader_epoch)
 }
 
-fn led_of(batch: &[u8], first: i64, leader_epoch: i32) -> Bytes {
+fn stamped(batch: &[u8], first: i64, leader_epoch: i32) -> Bytes {
     let mut bytes = BytesMut::from(batch);
     stamp(&mut bytes, offset(first), epoch(leader_epoch));
     bytes.freeze()
 }
 
-fn together(batches: &[Bytes]) -> Bytes {
+fn concat_batches(batches: &[Bytes]) -> Bytes {
     batches.concat().into()
 }
 
@@ -32,19 +32,19 @@ fn together(batches: &[Bytes]) -> Bytes {
 async fn copy(log: &Log, bytes: &Bytes) -> Result<Offset, CopyError> {
     loop {
         match log.copy(bytes, NOW) {
-            Err(CopyError::Busy) => log.room().await?,
+            Err(CopyError::Busy) => log.until_writable().await?,
             other => return other,
         }
     }
 }
 
 async fn copy_durably(log: &Log, batches: &[Bytes]) {
-    let end = copy(log, &together(batches)).await.unwrap();
+    let end = copy(log, &concat_batches(batches)).await.unwrap();
     log.durable_to(end).await.unwrap();
 }
 
 /// Reads from `from` to the log end offset, including unsynced data.
-async fn read_on(log: &Log, from: Offset, size_max: u64) -> Bytes {
+async fn read_to_end(log: &Log, from: Offset, size_max: u64) -> Bytes {
     let mut all = Vec::new();
     let mut next = from;
     while next < log.positions().end {
@@ -65,7 +65,7 @@ async fn read_on(log: &Log, from: Offset, size_max: u64) -> Bytes {
 }
 
 async fn all_of(log: &Log) -> Vec<Stored> {
-    stored(&read_on(log, log.positions().start, 10_000).await)
+    stored(&read_to_end(log, log.positions().start, 10_000).await)
 }
 
 async fn reopen(node: Node, dir: &Path, logs: u64) -> Node {
@@ -89,8 +89,8 @@ fn producer(sequence: i32) -> Producer {
     }
 }
 
-both_arms!(
-    a_copy_is_the_leaders_log_byte_by_byte_also_after_a_kill,
+both_backends!(
+    a_follower_log_is_identical_to_the_leaders_after_a_kill,
     |dir| async move {
         let node = open(&dir, 2).await;
         let (leader, follower) = (node.log(0), node.log(1));
@@ -110,9 +110,9 @@ both_arms!(
             let bytes = batch_of(&[NOW.0 + 5], size, number, Some(sequence));
             append(&leader, &bytes).await.unwrap();
             // The follower can fetch the batch before the leader has synced it.
-            let news = read_on(&leader, follower.positions().end, 100_000).await;
-            assert!(!news.is_empty());
-            copy(&follower, &news).await.unwrap();
+            let new_batches = read_to_end(&leader, follower.positions().end, 100_000).await;
+            assert!(!new_batches.is_empty());
+            copy(&follower, &new_batches).await.unwrap();
         }
         for log in [&leader, &follower] {
             log.durable_to(offset(60)).await.unwrap();
@@ -121,72 +121,69 @@ both_arms!(
         let (leader, follower) = (node.log(0), node.log(1));
         assert!(all_of(&leader).await == all_of(&follower).await);
         assert_eq!(follower.latest_epoch(), epoch(2));
-        for asked in 0..3 {
-            let ends = [&leader, &follower].map(|log| log.epoch_end(epoch(asked)));
+        for requested in 0..3 {
+            let ends = [&leader, &follower].map(|log| log.epoch_end(epoch(requested)));
             let [of_leader, of_follower] = ends;
             assert_eq!(of_leader.await.unwrap(), of_follower.await.unwrap());
         }
         // If the follower becomes the leader, it detects duplicates.
         let again = batch_of(&[NOW.0 + 5], 900, 59, Some(producer(59)));
         let again = append(&follower, &again).await.unwrap();
-        assert_eq!((again.first, again.repeated), (offset(59), Repeated::Yes));
+        assert_eq!((again.first, again.duplicate), (offset(59), Duplicate::Yes));
         node.close().await;
     }
 );
 
-both_arms!(
-    what_no_leader_sends_is_refused_and_nothing_of_it_is_kept,
-    |dir| async move {
-        let node = open(&dir, 1).await;
-        let log = node.log(0);
-        copy_durably(&log, &[led(0, 3, 2, 1)]).await;
-        let before = (log.positions(), log.latest_epoch());
-        let good = led(3, 2, 2, 2);
-        for (second, what) in [
-            (led(4, 1, 2, 3), "begins within the one before"),
-            (led(0, 1, 2, 3), "was there before"),
-            (led(5, 1, 1, 3), "is of an older epoch"),
-            (batch(1, 10, 3), "no leader has stamped it"),
-            (Bytes::from_static(b"no batch"), "is none"),
-        ] {
-            let refused = copy(&log, &together(&[good.clone(), second])).await;
-            assert!(refused.is_err(), "{what}");
-            assert_eq!((log.positions(), log.latest_epoch()), before, "{what}");
-        }
-        for length in 1..good.len() {
-            let refused = copy(&log, &good.slice(..length)).await;
-            assert!(
-                matches!(refused, Err(CopyError::Damaged(_))),
-                "{length} bytes"
-            );
-        }
-        // Skip the first 16 bytes, because the CRC does not cover the base offset and the leader
-        // epoch.
-        for bit in 16 * 8..good.len() * 8 {
-            let mut bytes = good.to_vec();
-            bytes[bit / 8] ^= 1 << (bit % 8);
-            let refused = copy(&log, &bytes.into()).await;
-            assert!(matches!(refused, Err(CopyError::Damaged(_))), "bit {bit}");
-        }
-        assert_eq!((log.positions(), log.latest_epoch()), before);
-        assert_eq!(copy(&log, &good).await, Ok(offset(5)));
-        assert_eq!(copy(&log, &Bytes::new()).await, Ok(offset(5)));
-        node.close().await;
+both_backends!(an_invalid_copy_is_rejected_as_a_whole, |dir| async move {
+    let node = open(&dir, 1).await;
+    let log = node.log(0);
+    copy_durably(&log, &[leader_batch(0, 3, 2, 1)]).await;
+    let before = (log.positions(), log.latest_epoch());
+    let good = leader_batch(3, 2, 2, 2);
+    for (second, case) in [
+        (leader_batch(4, 1, 2, 3), "overlaps the previous batch"),
+        (leader_batch(0, 1, 2, 3), "is already in the log"),
+        (leader_batch(5, 1, 1, 3), "has an older epoch"),
+        (batch(1, 10, 3), "has no leader epoch"),
+        (Bytes::from_static(b"no batch"), "is not a batch"),
+    ] {
+        let rejected = copy(&log, &concat_batches(&[good.clone(), second])).await;
+        assert!(rejected.is_err(), "{case}");
+        assert_eq!((log.positions(), log.latest_epoch()), before, "{case}");
     }
-);
+    for length in 1..good.len() {
+        let rejected = copy(&log, &good.slice(..length)).await;
+        assert!(
+            matches!(rejected, Err(CopyError::Damaged(_))),
+            "{length} bytes"
+        );
+    }
+    // Skip the first 16 bytes, because the CRC does not cover the base offset and the leader
+    // epoch.
+    for bit in 16 * 8..good.len() * 8 {
+        let mut bytes = good.to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let rejected = copy(&log, &bytes.into()).await;
+        assert!(matches!(rejected, Err(CopyError::Damaged(_))), "bit {bit}");
+    }
+    assert_eq!((log.positions(), log.latest_epoch()), before);
+    assert_eq!(copy(&log, &good).await, Ok(offset(5)));
+    assert_eq!(copy(&log, &Bytes::new()).await, Ok(offset(5)));
+    node.close().await;
+});
 
-both_arms!(
-    after_two_fail_overs_a_log_gets_an_older_epoch_than_it_had,
+both_backends!(
+    the_latest_epoch_can_decrease_after_two_failovers,
     |dir| async move {
         let mut node = open(&dir, 1).await;
         let log = node.log(0);
-        copy_durably(&log, &[led(0, 10, 1, 1)]).await;
+        copy_durably(&log, &[leader_batch(0, 10, 1, 1)]).await;
         // This replica led in epoch 5, but the new leader has records from epoch 3 at the same
         // offsets.
         log.start_epoch(epoch(5)).await.unwrap();
         append_durably(&log, &batch(10, 60, 2)).await;
         log.truncate(offset(10)).await.unwrap();
-        let older = [led(10, 2, 3, 3), led(12, 3, 3, 4)];
+        let older = [leader_batch(10, 2, 3, 3), leader_batch(12, 3, 3, 4)];
         for is_copied in [false, true] {
             if is_copied {
                 copy_durably(&node.log(0), &older).await;
@@ -215,35 +212,35 @@ both_arms!(
     }
 );
 
-both_arms!(
-    an_epoch_is_noted_once_its_start_is_reached_and_stays_unless_that_is_cut_off,
+both_backends!(
+    an_epoch_is_recorded_at_its_start_offset_and_kept_until_that_is_truncated,
     |dir| async move {
         let node = open(&dir, 1).await;
         let log = node.log(0);
-        copy_durably(&log, &[led(0, 5, 2, 1)]).await;
-        for (told, start, why) in [
-            (6, 8, "the log has not come so far"),
+        copy_durably(&log, &[leader_batch(0, 5, 2, 1)]).await;
+        for (reported, start, why) in [
+            (6, 8, "the start is past the log end offset"),
             (6, 4, "another epoch has a record there"),
-            (1, 5, "it is over"),
+            (1, 5, "the epoch is older than the latest"),
         ] {
-            log.note_epoch(epoch(told), offset(start));
+            log.assign_epoch(epoch(reported), offset(start));
             assert_eq!(log.latest_epoch(), epoch(2), "{why}");
         }
-        log.note_epoch(epoch(6), offset(5));
+        log.assign_epoch(epoch(6), offset(5));
         assert_eq!(log.latest_epoch(), epoch(6));
         // Recording an epoch does not wait for a sync, but any later sync makes it durable.
-        copy_durably(&log, &[led(5, 1, 6, 2)]).await;
+        copy_durably(&log, &[leader_batch(5, 1, 6, 2)]).await;
         log.truncate(offset(5)).await.unwrap();
         let node = reopen(node, &dir, 1).await;
         assert_eq!(node.log(0).latest_epoch(), epoch(6));
         let log = node.log(0);
         let last = log.last_record_epoch().await.unwrap();
-        assert_eq!(last, Some(epoch(2)), "that of epoch 6 was cut off");
+        assert_eq!(last, Some(epoch(2)), "the record of epoch 6 was truncated");
         // Another leader has a record from epoch 4 at this offset, which overrides an epoch with no
         // records.
-        copy_durably(&log, &[led(5, 1, 4, 3)]).await;
+        copy_durably(&log, &[leader_batch(5, 1, 4, 3)]).await;
         assert_eq!(log.latest_epoch(), epoch(4));
-        log.note_epoch(epoch(7), offset(6));
+        log.assign_epoch(epoch(7), offset(6));
         log.truncate(offset(5)).await.unwrap();
         assert_eq!(log.latest_epoch(), epoch(4));
         log.truncate(offset(4)).await.unwrap();
@@ -255,27 +252,27 @@ both_arms!(
     }
 );
 
-both_arms!(
-    offsets_may_be_missing_and_a_log_is_cut_among_them,
+both_backends!(
+    a_log_can_have_offset_gaps_and_be_truncated_inside_them,
     |dir| async move {
         let mut node = open(&dir, 1).await;
-        let large = |first| led_of(&batch(1, 200_000, 9), first, 1);
+        let large = |first| stamped(&batch(1, 200_000, 9), first, 1);
         // There are gaps before the first batch and on both sides of a batch too large for the
         // journal.
         let sent = [
-            led(7, 3, 0, 1),
-            led(20, 1, 1, 2),
+            leader_batch(7, 3, 0, 1),
+            leader_batch(20, 1, 1, 2),
             large(30),
-            led(40, 2, 1, 3),
-            led(50, 1, 1, 4),
+            leader_batch(40, 2, 1, 3),
+            leader_batch(50, 1, 1, 4),
         ];
         copy_durably(&node.log(0), &sent).await;
-        let all = stored(&together(&sent));
-        for _life in 0..2 {
+        let all = stored(&concat_batches(&sent));
+        for _run in 0..2 {
             let log = node.log(0);
             assert!(all_of(&log).await == all);
             for (from, want) in [(0, 0), (8, 0), (10, 1), (21, 2), (31, 3), (49, 4)] {
-                let found = stored(&read_on(&log, offset(from), 1).await);
+                let found = stored(&read_to_end(&log, offset(from), 1).await);
                 assert!(found == all[want..], "from {from}");
             }
             node = reopen(node, &dir, 1).await;
@@ -286,7 +283,10 @@ both_arms!(
             for is_in_memory in [true, false] {
                 let log = node.log(0);
                 let end = log.positions().end.get();
-                let more = [led(end + 5, 1, 1, 7), led(end + 10, 1, 2, 8)];
+                let more = [
+                    leader_batch(end + 5, 1, 1, 7),
+                    leader_batch(end + 10, 1, 2, 8),
+                ];
                 copy_durably(&log, &more).await;
                 if !is_in_memory {
                     node = reopen(node, &dir, 1).await;
@@ -300,74 +300,78 @@ both_arms!(
                 assert_eq!(log.positions().end, offset(to));
                 node = reopen(node, &dir, 1).await;
                 assert_eq!(node.log(0).positions().end, offset(to));
-                assert!(all_of(&node.log(0)).await == all[..left], "cut to {to}");
+                assert!(
+                    all_of(&node.log(0)).await == all[..left],
+                    "truncated to {to}"
+                );
             }
         }
-        copy_durably(&node.log(0), &[led(15, 1, 1, 5)]).await;
+        copy_durably(&node.log(0), &[leader_batch(15, 1, 1, 5)]).await;
         assert_eq!(all_of(&node.log(0)).await.len(), 2);
         node.close().await;
     }
 );
 
-both_arms!(
-    a_log_begins_anew_wherever_its_leader_does,
-    |dir| async move {
-        let mut node = open(&dir, 2).await;
-        let filled = node.log(0);
-        filled.set_watermark(Watermark::Told);
-        let fill = |first: i64, epoch: i32| -> Vec<Bytes> {
-            let led = |number: i64| {
-                let bytes = batch(2, 1_000, number.unsigned_abs());
-                led_of(&bytes, first + number * 2, epoch)
-            };
-            (0..40).map(led).collect()
+both_backends!(a_log_can_be_reset_to_any_start_offset, |dir| async move {
+    let mut node = open(&dir, 2).await;
+    let filled = node.log(0);
+    filled.set_watermark(Watermark::Replicated);
+    let fill = |first: i64, epoch: i32| -> Vec<Bytes> {
+        let leader_batch = |number: i64| {
+            let bytes = batch(2, 1_000, number.unsigned_abs());
+            stamped(&bytes, first + number * 2, epoch)
         };
-        copy_durably(&filled, &fill(0, 9)).await;
-        filled.advance_high_watermark(offset(70));
-        // Reset the log past its end, before its start, in the middle and at its end. The last case
-        // is a log that never had a file.
-        let begun = [(0, 500), (0, 20), (0, 60), (0, 143), (0, 0), (1, 99)];
-        for ((number, first), older) in begun.into_iter().zip((0..9).rev()) {
-            let log = node.log(number);
-            log.begin_at(offset(first)).await.unwrap();
-            for is_reopened in [false, true] {
-                if is_reopened {
-                    node = reopen(node, &dir, 2).await;
-                }
-                let log = node.log(number);
-                let positions = log.positions();
-                let marks = [positions.start, positions.high_watermark, positions.end];
-                assert_eq!(marks, [offset(first); 3]);
-                assert_eq!(all_of(&log).await, []);
-                assert_eq!(log.last_record_epoch().await.unwrap(), None);
+        (0..40).map(leader_batch).collect()
+    };
+    copy_durably(&filled, &fill(0, 9)).await;
+    filled.advance_high_watermark(offset(70));
+    // Reset the log past its end, before its start, in the middle and at its end. The last case
+    // is a log that never had a file.
+    let begun = [(0, 500), (0, 20), (0, 60), (0, 143), (0, 0), (1, 99)];
+    for ((number, first), older) in begun.into_iter().zip((0..9).rev()) {
+        let log = node.log(number);
+        log.truncate_fully_and_start_at(offset(first))
+            .await
+            .unwrap();
+        for is_reopened in [false, true] {
+            if is_reopened {
+                node = reopen(node, &dir, 2).await;
             }
             let log = node.log(number);
-            log.begin_at(offset(first)).await.unwrap();
-            // Copy different batches with an older epoch.
-            let sent = fill(first + 3, older);
-            copy_durably(&log, &sent).await;
-            node = reopen(node, &dir, 2).await;
-            assert!(all_of(&node.log(number)).await == stored(&together(&sent)));
+            let positions = log.positions();
+            let marks = [positions.start, positions.high_watermark, positions.end];
+            assert_eq!(marks, [offset(first); 3]);
+            assert_eq!(all_of(&log).await, []);
+            assert_eq!(log.last_record_epoch().await.unwrap(), None);
         }
-        node.close().await;
+        let log = node.log(number);
+        log.truncate_fully_and_start_at(offset(first))
+            .await
+            .unwrap();
+        // Copy different batches with an older epoch.
+        let sent = fill(first + 3, older);
+        copy_durably(&log, &sent).await;
+        node = reopen(node, &dir, 2).await;
+        assert!(all_of(&node.log(number)).await == stored(&concat_batches(&sent)));
     }
-);
+    node.close().await;
+});
 
-both_arms!(
-    a_leaders_start_within_a_batch_is_taken_over,
+both_backends!(
+    a_follower_adopts_a_log_start_offset_inside_a_batch,
     |dir| async move {
         let node = open(&dir, 2).await;
         let (leader, follower) = (node.log(0), node.log(1));
         append_durably(&leader, &batch(10, 60, 1)).await;
         let start = leader.delete_prefix(offset(4)).await.unwrap();
-        let bytes = read_on(&leader, start, 1_000).await;
-        follower.begin_at(start).await.unwrap();
-        let refused = copy(&follower, &bytes).await;
-        let Err(CopyError::Offset { first, end }) = refused else {
-            panic!("{refused:?}");
+        let bytes = read_to_end(&leader, start, 1_000).await;
+        follower.truncate_fully_and_start_at(start).await.unwrap();
+        let rejected = copy(&follower, &bytes).await;
+        let Err(CopyError::Offset { first, end }) = rejected else {
+            panic!("{rejected:?}");
         };
         assert_eq!((first, end), (offset(0), start));
-        follower.begin_at(first).await.unwrap();
+        follower.truncate_fully_and_start_at(first).await.unwrap();
         let end = copy(&follower, &bytes).await.unwrap();
         follower.durable_to(end).await.unwrap();
         follower.delete_prefix(start).await.unwrap();
@@ -377,8 +381,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    the_high_watermark_of_a_single_replica_is_what_is_acknowledged,
+both_backends!(
+    the_high_watermark_of_a_single_replica_is_the_acknowledged_offset,
     |dir| async move {
         let node = open(&dir, 2).await;
         node.log(1).set_config(LogConfig {
@@ -408,13 +412,13 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_high_watermark_that_is_told_lasts_and_moves_no_further_than_the_log,
+both_backends!(
+    a_replicated_high_watermark_is_persisted_and_capped_at_the_log_end,
     |dir| async move {
         let node = open(&dir, 1).await;
         let log = node.log(0);
-        log.set_watermark(Watermark::Told);
-        copy_durably(&log, &[led(0, 10, 0, 1)]).await;
+        log.set_watermark(Watermark::Replicated);
+        copy_durably(&log, &[leader_batch(0, 10, 0, 1)]).await;
         assert_eq!(log.positions().high_watermark, offset(0));
         let watched = {
             let log = node.log(0);
@@ -423,27 +427,27 @@ both_arms!(
                 log.progress().wait_until(moved).await.high_watermark
             })
         };
-        for (told, found) in [(7, 7), (3, 7), (900, 10)] {
-            log.advance_high_watermark(offset(told));
+        for (reported, found) in [(7, 7), (3, 7), (900, 10)] {
+            log.advance_high_watermark(offset(reported));
             assert_eq!(log.positions().high_watermark, offset(found));
         }
         assert!(watched.await >= offset(7));
         // The next journal frame persists the high watermark.
-        copy_durably(&log, &[led(10, 10, 0, 2)]).await;
+        copy_durably(&log, &[leader_batch(10, 10, 0, 2)]).await;
         let node = reopen(node, &dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.positions().high_watermark, offset(10));
         log.advance_high_watermark(offset(18));
         log.truncate(offset(10)).await.unwrap();
         assert_eq!(log.positions().high_watermark, offset(10));
-        copy_durably(&log, &[led(10, 3, 0, 3)]).await;
+        copy_durably(&log, &[leader_batch(10, 3, 0, 3)]).await;
         log.advance_high_watermark(offset(12));
         node.close().await;
         // A clean shutdown persists it too.
         let node = open(&dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.positions().high_watermark, offset(12));
-        log.set_watermark(Watermark::Own);
+        log.set_watermark(Watermark::Local);
         assert_eq!(log.positions().high_watermark, offset(13));
         append_durably(&log, &batch(1, 10, 4)).await;
         let node = reopen(node, &dir, 1).await;
@@ -452,40 +456,37 @@ both_arms!(
     }
 );
 
-both_arms!(
-    retention_keeps_what_may_be_cut_off_again,
-    |dir| async move {
-        let node = open(&dir, 1).await;
-        let log = node.log(0);
-        log.set_watermark(Watermark::Told);
-        log.set_config(LogConfig {
-            retention_size: Some(ByteCount(1)),
-            ..log.config()
-        });
-        let batches: Vec<Bytes> = (0..60)
-            .map(|number: i64| led_of(&batch(1, 1_000, number.unsigned_abs()), number, 0))
-            .collect();
-        copy_durably(&log, &batches).await;
-        let later = TimestampMs(NOW.0 + 1_000_000_000);
-        log.apply_retention(later).await.unwrap();
-        assert_eq!(log.positions().start, offset(0));
-        log.advance_high_watermark(offset(40));
-        log.apply_retention(later).await.unwrap();
-        let start = log.positions().start;
-        assert!(offset(20) < start && start <= offset(40), "{start}");
-        node.close().await;
-    }
-);
+both_backends!(retention_stops_at_the_high_watermark, |dir| async move {
+    let node = open(&dir, 1).await;
+    let log = node.log(0);
+    log.set_watermark(Watermark::Replicated);
+    log.set_config(LogConfig {
+        retention_size: Some(ByteCount(1)),
+        ..log.config()
+    });
+    let batches: Vec<Bytes> = (0..60)
+        .map(|number: i64| stamped(&batch(1, 1_000, number.unsigned_abs()), number, 0))
+        .collect();
+    copy_durably(&log, &batches).await;
+    let later = TimestampMs(NOW.0 + 1_000_000_000);
+    log.apply_retention(later).await.unwrap();
+    assert_eq!(log.positions().start, offset(0));
+    log.advance_high_watermark(offset(40));
+    log.apply_retention(later).await.unwrap();
+    let start = log.positions().start;
+    assert!(offset(20) < start && start <= offset(40), "{start}");
+    node.close().await;
+});
 
-both_arms!(
-    what_a_leader_removed_of_tombstones_is_known_to_who_copies_it,
+both_backends!(
+    a_follower_persists_the_leaders_tombstone_removal_offset,
     |dir| async move {
         let node = open(&dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.tombstones_removed(), offset(0));
-        log.note_tombstones_removed(offset(90));
-        copy_durably(&log, &[led(0, 50, 0, 1)]).await;
-        log.note_tombstones_removed(offset(80));
+        log.set_tombstones_removed(offset(90));
+        copy_durably(&log, &[leader_batch(0, 50, 0, 1)]).await;
+        log.set_tombstones_removed(offset(80));
         let node = reopen(node, &dir, 1).await;
         let log = node.log(0);
         assert_eq!(log.tombstones_removed(), offset(90));
@@ -496,16 +497,16 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_that_is_removed_during_a_truncation_does_not_hold_up_the_journal,
+both_backends!(
+    removing_a_log_during_a_truncation_does_not_block_the_journal,
     |dir| async move {
-        let mut was_half_way = false;
+        let mut was_interrupted = false;
         for waits in 1..6 {
             let node = Node::open(&dir.join(waits.to_string()), 2).await;
             let (removed, other) = (node.log(0), node.log(1));
             append_durably(&removed, &batch(1, 100, 1)).await;
             let _dropped = run_for(Box::pin(removed.truncate(offset(0))).as_mut(), waits).await;
-            was_half_way |= removed.check_online().is_err();
+            was_interrupted |= removed.check_online().is_err();
             node.store
                 .remove_log(removed.id().incarnation)
                 .await
@@ -516,6 +517,6 @@ both_arms!(
             }
             node.close().await;
         }
-        assert!(was_half_way);
+        assert!(was_interrupted);
     }
 );

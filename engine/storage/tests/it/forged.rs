@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::{LogConfig, ReadError};
 use types::ByteCount;
 
@@ -63,8 +63,8 @@ fn batch_of_chunks(chunk: &[u8], shift: usize) -> Bytes {
     builder.build().unwrap()
 }
 
-both_arms!(
-    records_that_look_like_chunks_of_the_journal_stay_records,
+both_backends!(
+    records_that_look_like_journal_chunks_are_not_replayed,
     |dir| async move {
         for (run, chunk) in [old_chunk(), chunk()].iter().enumerate() {
             let dir = dir.join(run.to_string());
@@ -102,8 +102,8 @@ fn of_value(value: &[u8]) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-both_arms!(
-    a_batch_within_a_record_is_never_read_for_one_of_the_log,
+both_backends!(
+    a_batch_embedded_in_a_record_is_never_served_as_a_batch,
     |dir| async move {
         // No index entry may point past the corruption.
         let config = LogConfig {
@@ -120,12 +120,12 @@ both_arms!(
         forged[..8].copy_from_slice(&2_i64.to_be_bytes());
         forged[12..16].fill(0);
         // The value is followed by one byte, the header count.
-        let place = damaged_end - (whole.len() - 1 - value.len());
-        value[place..place + forged.len()].copy_from_slice(&forged);
+        let position = damaged_end - (whole.len() - 1 - value.len());
+        value[position..position + forged.len()].copy_from_slice(&forged);
 
         let node = open().await.unwrap();
-        let (before, behind) = (of_value(b"before"), of_value(b"behind"));
-        for batch in [&before, &of_value(&value), &behind] {
+        let (before, after) = (of_value(b"before"), of_value(b"behind"));
+        for batch in [&before, &of_value(&value), &after] {
             append_durably(&node.log(0), batch).await;
         }
         node.close().await;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use runtime::sim::{Bound, DiskError, DiskFault, DiskPlan, NodeHandle, Operation, this_node};
+use runtime::sim::{DiskError, DiskFault, DiskPlan, NodeHandle, Operation, SpaceLimit, this_node};
 use storage::{AppendError, DataDir, Error, Log, LogConfig, MetadataLog, StoreOptions};
 use types::quorum::LogContent;
 use types::{ByteCount, NodeId};
@@ -42,39 +42,39 @@ async fn keep_state(dir: &Path, log: &Log) {
     runtime::create_dir_all(&directory).await.unwrap();
     let path = directory.join("state");
     runtime::write_file_durably(&path, b"groups").await.unwrap();
-    assert_eq!(log.kept_state().await.unwrap().unwrap(), b"groups");
+    assert_eq!(log.legacy_state().await.unwrap().unwrap(), b"groups");
 }
 
 /// Shrinks the disk so that no block is free.
-async fn fill(node: &NodeHandle, bound: Bound) {
+async fn fill(node: &NodeHandle, space_limit: SpaceLimit) {
     let space = runtime::disk_space(Path::new("/")).await.unwrap();
     node.set_disk(DiskPlan {
         capacity: ByteCount(space.total.0 - space.free.0),
-        bound,
+        space_limit,
         ..DiskPlan::default()
     });
 }
 
 /// Retries an append until it is accepted. Panics after one minute.
-async fn append_when_taken(node: &Node) {
+async fn append_when_accepted(node: &Node) {
     let log = node.log(0);
-    let taken = async {
+    let accepted = async {
         while let Err(error) = append(&log, &batch(1, 10, 0)).await {
             assert_eq!(error, AppendError::Full);
             runtime::sleep(Duration::from_millis(100)).await;
         }
     };
-    let taken = runtime::timeout(Duration::from_mins(1), taken).await;
-    taken.expect("there is room again");
+    let accepted = runtime::timeout(Duration::from_mins(1), accepted).await;
+    accepted.expect("appends resume once there is space");
 }
 
 #[test]
-fn a_start_without_a_free_block_serves_reads_and_deletions_and_takes_appends_when_it_can() {
-    for (is_clean, bound) in [
-        (true, Bound::Disk),
-        (false, Bound::Disk),
-        (true, Bound::Quota),
-        (false, Bound::Quota),
+fn a_start_on_a_full_disk_serves_reads_and_deletions_and_later_accepts_appends() {
+    for (is_clean, space_limit) in [
+        (true, SpaceLimit::Disk),
+        (false, SpaceLimit::Disk),
+        (true, SpaceLimit::Quota),
+        (false, SpaceLimit::Quota),
     ] {
         on_node(move |handle| async move {
             let dir = PathBuf::from("/disk");
@@ -89,32 +89,32 @@ fn a_start_without_a_free_block_serves_reads_and_deletions_and_takes_appends_whe
             } else {
                 node.kill();
             }
-            fill(&handle, bound).await;
+            fill(&handle, space_limit).await;
             let node = open(&dir).await.unwrap();
             let found = (read_all(&node.log(0)).await, read_all(&node.log(1)).await);
             assert!(found == before);
-            let refused = append(&node.log(0), &batch(1, 10, 0)).await;
-            if refused.is_err() {
-                assert_eq!(refused, Err(AppendError::Full));
+            let rejected = append(&node.log(0), &batch(1, 10, 0)).await;
+            if rejected.is_err() {
+                assert_eq!(rejected, Err(AppendError::Full));
             }
             assert_eq!(
                 node.log(0).delete_prefix(offset(90)).await.unwrap(),
                 offset(90)
             );
             handle.set_disk(DiskPlan::default());
-            append_when_taken(&node).await;
+            append_when_accepted(&node).await;
             node.close().await;
         });
     }
 }
 
 #[test]
-fn a_batch_too_large_for_the_reserve_waits_for_room() {
+fn a_batch_too_large_for_the_reserve_waits_for_space() {
     on_node(|handle| async move {
         let dir = PathBuf::from("/disk");
         let node = open(&dir).await.unwrap();
         append_durably(&node.log(1), &batch(1, 10, 0)).await;
-        fill(&handle, Bound::Disk).await;
+        fill(&handle, SpaceLimit::Disk).await;
         let appended = append(&node.log(0), &batch(1, 4_000_000, 0)).await.unwrap();
         let log = node.log(0);
         let early = runtime::timeout(Duration::from_secs(5), log.durable_to(appended.end)).await;
@@ -126,7 +126,7 @@ fn a_batch_too_large_for_the_reserve_waits_for_room() {
         assert_eq!(read_all(&node.log(1)).await.len(), 1);
         handle.set_disk(DiskPlan::default());
         log.durable_to(appended.end).await.unwrap();
-        append_when_taken(&node).await;
+        append_when_accepted(&node).await;
         node.close().await;
         let node = open(&dir).await.unwrap();
         assert_eq!(read_all(&node.log(0)).await.len(), 2);
@@ -158,7 +158,7 @@ fn no_operation_that_finds_the_disk_full_takes_a_store_offline() {
                 keep_state(&dir, &node.log(1)).await;
                 handle.set_disk(full_once(operation, after));
                 for seed in 0..40 {
-                    append_when_taken(&node).await;
+                    append_when_accepted(&node).await;
                     let appended = append(&node.log(1), &batch(1, 9_000, seed)).await;
                     if let Ok(appended) = appended {
                         node.log(1).durable_to(appended.end).await.unwrap();
@@ -170,8 +170,8 @@ fn no_operation_that_finds_the_disk_full_takes_a_store_offline() {
                         node.log(1).durable_to(appended.end).await.unwrap();
                     }
                 }
-                node.log(1).remove_state().await.unwrap();
-                assert_eq!(node.log(1).kept_state().await.unwrap(), None);
+                node.log(1).remove_legacy_state().await.unwrap();
+                assert_eq!(node.log(1).legacy_state().await.unwrap(), None);
                 node.log(1).delete_prefix(offset(20)).await.unwrap();
                 let before = (read_all(&node.log(0)).await, read_all(&node.log(1)).await);
                 node.close().await;
@@ -205,7 +205,7 @@ fn no_operation_that_finds_the_disk_full_prevents_a_start() {
                 let node = open(&dir).await;
                 let node = node.unwrap_or_else(|error| panic!("{operation:?} {after}: {error:?}"));
                 assert_eq!(read_all(&node.log(0)).await.len(), 20);
-                append_when_taken(&node).await;
+                append_when_accepted(&node).await;
                 node.close().await;
             });
         }
@@ -213,16 +213,20 @@ fn no_operation_that_finds_the_disk_full_prevents_a_start() {
 }
 
 /// Appends an entry to the metadata log and syncs it. Fails if there is no space.
-async fn decide(log: &MetadataLog, content: &mut LogContent, data: &[u8]) -> Result<(), Error> {
-    log.make_room(ByteCount::of(data)).await?;
+async fn append_and_sync(
+    log: &MetadataLog,
+    content: &mut LogContent,
+    data: &[u8],
+) -> Result<(), Error> {
+    log.preallocate(ByteCount::of(data)).await?;
     append_entry(log, content, data);
     log.sync().await
 }
 
 /// Deletions are recorded in the metadata log, so it must stay writable for space to be freed.
 #[test]
-fn the_metadata_log_takes_entries_on_a_full_disk() {
-    for bound in [Bound::Disk, Bound::Quota] {
+fn the_metadata_log_accepts_entries_on_a_full_disk() {
+    for space_limit in [SpaceLimit::Disk, SpaceLimit::Quota] {
         on_node(move |handle| async move {
             let path = PathBuf::from("/disk");
             let open = async || {
@@ -231,21 +235,25 @@ fn the_metadata_log_takes_entries_on_a_full_disk() {
                 (dir, log, content)
             };
             let (dir, log, mut content) = open().await;
-            decide(&log, &mut content, b"a topic").await.unwrap();
+            append_and_sync(&log, &mut content, b"a topic")
+                .await
+                .unwrap();
             drop((dir, log));
             // Another process takes all free space after every start. No start may need more space
             // than the previous one left reserved.
-            fill(&handle, bound).await;
+            fill(&handle, space_limit).await;
             for _ in 0..5 {
                 let (dir, log, _) = open().await;
-                fill(&handle, bound).await;
+                fill(&handle, space_limit).await;
                 drop((dir, log));
             }
             let (dir, log, mut content) = open().await;
-            fill(&handle, bound).await;
+            fill(&handle, space_limit).await;
             // Write more than fits in the last partial block.
             for _ in 0..100 {
-                decide(&log, &mut content, &[7; 1_000]).await.unwrap();
+                append_and_sync(&log, &mut content, &[7; 1_000])
+                    .await
+                    .unwrap();
             }
             drop((dir, log));
             let found = open().await.2;
@@ -255,30 +263,30 @@ fn the_metadata_log_takes_entries_on_a_full_disk() {
 }
 
 #[test]
-fn a_metadata_log_that_found_no_room_takes_entries_again_when_there_is_some() {
+fn a_full_metadata_log_accepts_entries_again_once_there_is_space() {
     on_node(|handle| async move {
         let dir = DataDir::open(Path::new("/disk"), NodeId(1)).await.unwrap();
         let (log, mut content) = open_log(dir.layout()).await;
-        fill(&handle, Bound::Disk).await;
-        let mut taken = 0;
-        while decide(&log, &mut content, &vec![taken; 30_000])
+        fill(&handle, SpaceLimit::Disk).await;
+        let mut accepted = 0;
+        while append_and_sync(&log, &mut content, &vec![accepted; 30_000])
             .await
             .is_ok()
         {
-            taken += 1;
+            accepted += 1;
         }
-        assert!(taken > 3, "{taken}");
+        assert!(accepted > 3, "{accepted}");
         assert_eq!(
             content.entries.len(),
-            usize::from(taken),
-            "nothing was begun"
+            usize::from(accepted),
+            "the failed append left no entry"
         );
         // The log stays usable after a snapshot fails for lack of space.
         let mut smaller = content.clone();
         smaller.snapshot.state = vec![1; 100_000];
         assert!(log.replace(&smaller).await.is_err());
         handle.set_disk(DiskPlan::default());
-        decide(&log, &mut content, b"after").await.unwrap();
+        append_and_sync(&log, &mut content, b"after").await.unwrap();
         drop(log);
         assert_eq!(open_log(dir.layout()).await.1, content);
     });
@@ -287,7 +295,7 @@ fn a_metadata_log_that_found_no_room_takes_entries_again_when_there_is_some() {
 /// After any operation fails on a full disk, the retry succeeds, and no entry is lost or
 /// duplicated.
 #[test]
-fn no_operation_that_finds_the_disk_full_ends_the_metadata_log() {
+fn no_operation_that_finds_the_disk_full_breaks_the_metadata_log() {
     for operation in [
         Operation::Open,
         Operation::Write,
@@ -301,7 +309,7 @@ fn no_operation_that_finds_the_disk_full_ends_the_metadata_log() {
                 handle.set_disk(full_once(operation, after));
                 for number in 0..10 {
                     let large = vec![number; 100_000];
-                    if decide(&log, &mut content, &large).await.is_err() {
+                    if append_and_sync(&log, &mut content, &large).await.is_err() {
                         log.sync().await.unwrap();
                     }
                     let mut smaller = content.clone();

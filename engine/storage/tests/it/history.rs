@@ -5,7 +5,7 @@ use std::time::Duration;
 
 #[cfg(feature = "uring")]
 use runtime::testing::on_uring;
-use runtime::{Either, Queue, both_arms, race};
+use runtime::{Either, Queue, both_backends, race};
 use storage::{Durability, EpochEnd, FirstBatch, Log, LogConfig, ReadError, ReadLimits};
 use types::{ByteCount, Offset, TimestampMs};
 
@@ -15,8 +15,8 @@ fn until() -> Offset {
     offset(i64::MAX)
 }
 
-both_arms!(
-    an_epoch_ends_where_the_next_starts_also_after_a_kill,
+both_backends!(
+    an_epoch_ends_where_the_next_starts_even_after_a_kill,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
@@ -48,8 +48,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_is_cut_in_the_tail_and_in_its_segments,
+both_backends!(
+    a_log_can_be_truncated_in_the_tail_and_in_its_segments,
     |dir| async move {
         let config = small_segments(ByteCount::kib(32));
         let node = Node::open_with(&dir, tiny_options(), 1, config)
@@ -86,51 +86,54 @@ both_arms!(
     }
 );
 
-both_arms!(indexes_before_a_cut_stay_as_they_are, |dir| async move {
-    let config = small_segments(ByteCount::kib(32));
-    let open = async || {
-        let node = Node::open_with(&dir, tiny_options(), 1, config).await;
-        node.unwrap()
-    };
-    let indexes = async || {
-        let directory = dir.join("data/logs").join(log_id(0).directory_name());
-        let mut found = Vec::new();
-        for entry in runtime::list_dir(&directory).await.unwrap() {
-            if entry.name.contains(".index") {
-                let path = directory.join(&entry.name);
-                let bytes = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
-                found.push((entry.name, bytes));
+both_backends!(
+    truncation_leaves_earlier_indexes_unchanged,
+    |dir| async move {
+        let config = small_segments(ByteCount::kib(32));
+        let open = async || {
+            let node = Node::open_with(&dir, tiny_options(), 1, config).await;
+            node.unwrap()
+        };
+        let indexes = async || {
+            let directory = dir.join("data/logs").join(log_id(0).directory_name());
+            let mut found = Vec::new();
+            for entry in runtime::list_dir(&directory).await.unwrap() {
+                if entry.name.contains(".index") {
+                    let path = directory.join(&entry.name);
+                    let bytes = runtime::read_file(&path, ByteCount::mib(1)).await.unwrap();
+                    found.push((entry.name, bytes));
+                }
             }
+            found
+        };
+        let node = open().await;
+        for seed in 0..60 {
+            append_durably(&node.log(0), &batch(2, 2_000, seed)).await;
         }
-        found
-    };
-    let node = open().await;
-    for seed in 0..60 {
-        append_durably(&node.log(0), &batch(2, 2_000, seed)).await;
+        node.close().await;
+        let before = indexes().await;
+        assert!(before.len() > 5);
+        // Truncate within the last segment. Rebuilding the earlier indexes would mean reading those
+        // segments in full.
+        let mut node = open().await;
+        for to in [117, 115] {
+            node.log(0).truncate(offset(to)).await.unwrap();
+            append_durably(&node.log(0), &batch(1, 10, 1)).await;
+            assert!(!read_all(&node.log(0)).await.is_empty());
+            node.kill();
+            node = open().await;
+            assert!(!read_all(&node.log(0)).await.is_empty());
+        }
+        node.close().await;
+        let after = indexes().await;
+        let closed = before.len() - 1;
+        assert!(before[..closed] == after[..closed]);
+        assert!(before[closed] != after[closed]);
     }
-    node.close().await;
-    let before = indexes().await;
-    assert!(before.len() > 5);
-    // Truncate within the last segment. Rebuilding the earlier indexes would mean reading those
-    // segments in full.
-    let mut node = open().await;
-    for to in [117, 115] {
-        node.log(0).truncate(offset(to)).await.unwrap();
-        append_durably(&node.log(0), &batch(1, 10, 1)).await;
-        assert!(!read_all(&node.log(0)).await.is_empty());
-        node.kill();
-        node = open().await;
-        assert!(!read_all(&node.log(0)).await.is_empty());
-    }
-    node.close().await;
-    let after = indexes().await;
-    let closed = before.len() - 1;
-    assert!(before[..closed] == after[..closed]);
-    assert!(before[closed] != after[closed]);
-});
+);
 
-both_arms!(
-    truncation_and_deletion_of_one_log_take_turns,
+both_backends!(
+    truncation_and_prefix_deletion_are_serialized,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
@@ -153,8 +156,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_start_and_an_epoch_are_told_when_they_are_durable_whoever_asked_first,
+both_backends!(
+    a_superseded_deletion_or_epoch_change_still_waits_for_the_sync,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
@@ -170,12 +173,19 @@ both_arms!(
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(first.as_mut().poll(&mut context).is_pending());
         assert!(leader.as_mut().poll(&mut context).is_pending());
-        assert_eq!(log.positions().start, offset(0), "nobody is told earlier");
+        assert_eq!(
+            log.positions().start,
+            offset(0),
+            "the new start is not visible before it is durable"
+        );
         assert_eq!(read_all(&log).await.len(), 50);
         let syncs = node.store.metrics().syncs;
         assert_eq!(log.delete_prefix(offset(20)).await.unwrap(), offset(30));
         log.start_epoch(epoch(2)).await.unwrap();
-        assert!(node.store.metrics().syncs > syncs, "told without a sync");
+        assert!(
+            node.store.metrics().syncs > syncs,
+            "returned without a sync"
+        );
         node.kill();
         let node = Node::open(&dir, 1).await;
         assert_eq!(node.log(0).positions().start, offset(30));
@@ -184,7 +194,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_read_ends_where_a_deletion_overtakes_it,
     |dir| async move {
         const LOGS: u64 = 24;
@@ -229,7 +239,7 @@ both_arms!(
             for pair in read.windows(2) {
                 assert_eq!(pair[0].end, pair[1].first, "a gap in log {index}");
             }
-            assert_eq!(read[0].first, offset(0), "another batch in log {index}");
+            assert_eq!(read[0].first, offset(0), "wrong first batch in log {index}");
             ends.insert(result.end);
         }
         assert!(ends.len() > 1, "no read was overtaken: {ends:?}");
@@ -237,7 +247,7 @@ both_arms!(
     }
 );
 
-both_arms!(a_deleted_prefix_stays_deleted, |dir| async move {
+both_backends!(a_deleted_prefix_stays_deleted, |dir| async move {
     let config = small_segments(ByteCount::kib(16));
     let node = Node::open_with(&dir, tiny_options(), 1, config)
         .await
@@ -270,7 +280,7 @@ both_arms!(a_deleted_prefix_stays_deleted, |dir| async move {
     node.close().await;
 });
 
-both_arms!(retention_deletes_by_size_and_by_age, |dir| async move {
+both_backends!(retention_deletes_by_size_and_by_age, |dir| async move {
     let by_size = LogConfig {
         retention_size: Some(ByteCount::kib(40)),
         retention_age: None,
@@ -319,8 +329,8 @@ both_arms!(retention_deletes_by_size_and_by_age, |dir| async move {
     node.close().await;
 });
 
-both_arms!(
-    records_without_timestamps_go_with_those_behind_them,
+both_backends!(
+    records_without_timestamps_expire_with_later_records,
     |dir| async move {
         let by_age = LogConfig {
             retention_age: Some(Duration::from_secs(100)),
@@ -347,80 +357,83 @@ both_arms!(
     }
 );
 
-both_arms!(a_time_finds_the_exact_record, |dir| async move {
-    let config = small_segments(ByteCount::kib(24));
-    let node = Node::open_with(&dir, tiny_options(), 1, config)
-        .await
-        .unwrap();
-    let log = node.log(0);
-    // Each batch has three records 10 ms apart. One record in the middle has a much later
-    // timestamp.
-    for number in 0..60_i64 {
-        let base = 1_000 + number * 30;
-        let late = if number == 30 { 90_000 } else { base + 20 };
-        let bytes = batch_of(&[base, base + 10, late], 400, number.unsigned_abs(), None);
-        append_durably(&log, &bytes).await;
-    }
-    for _life in 0..2 {
-        let log = node.log(0);
-        let find = |timestamp| {
-            let log = log.clone();
-            async move {
-                let found = log
-                    .offset_for_timestamp(TimestampMs(timestamp), until())
-                    .await;
-                found
-                    .unwrap()
-                    .map(|found| (found.timestamp.0, found.offset.get()))
-            }
-        };
-        assert_eq!(find(0).await, Some((1_000, 0)));
-        assert_eq!(find(1_011).await, Some((1_020, 2)));
-        assert_eq!(find(1_030 + 300).await, Some((1_330, 33)));
-        assert_eq!(find(2_780).await, Some((90_000, 92)));
-        assert_eq!(find(90_001).await, None);
-        let newest = log.max_timestamp(until()).await.unwrap().unwrap();
-        assert_eq!((newest.timestamp.0, newest.offset.get()), (90_000, 92));
-        let below = log
-            .offset_for_timestamp(TimestampMs(1_020), offset(2))
+both_backends!(
+    a_timestamp_lookup_finds_the_exact_record,
+    |dir| async move {
+        let config = small_segments(ByteCount::kib(24));
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
-        assert_eq!(below, None);
-        for from in [0, 1, 2, 3, 91, 100, 179] {
-            let offsets: Vec<_> = (from..from + 5).map(offset).collect();
-            let found = log.timestamps_of(&offsets, until()).await.unwrap();
-            let found = found.iter().map(|it| (it.timestamp.0, it.offset.get()));
-            let rest_of_batch = from..from - from % 3 + 3;
-            let time = |offset| {
-                if offset == 92 {
-                    90_000
-                } else {
-                    1_000 + 10 * offset
+        let log = node.log(0);
+        // Each batch has three records 10 ms apart. One record in the middle has a much later
+        // timestamp.
+        for number in 0..60_i64 {
+            let base = 1_000 + number * 30;
+            let late = if number == 30 { 90_000 } else { base + 20 };
+            let bytes = batch_of(&[base, base + 10, late], 400, number.unsigned_abs(), None);
+            append_durably(&log, &bytes).await;
+        }
+        for _run in 0..2 {
+            let log = node.log(0);
+            let find = |timestamp| {
+                let log = log.clone();
+                async move {
+                    let found = log
+                        .offset_for_timestamp(TimestampMs(timestamp), until())
+                        .await;
+                    found
+                        .unwrap()
+                        .map(|found| (found.timestamp.0, found.offset.get()))
                 }
             };
-            assert!(found.eq(rest_of_batch.map(|it| (time(it), it))), "{from}");
+            assert_eq!(find(0).await, Some((1_000, 0)));
+            assert_eq!(find(1_011).await, Some((1_020, 2)));
+            assert_eq!(find(1_030 + 300).await, Some((1_330, 33)));
+            assert_eq!(find(2_780).await, Some((90_000, 92)));
+            assert_eq!(find(90_001).await, None);
+            let newest = log.max_timestamp(until()).await.unwrap().unwrap();
+            assert_eq!((newest.timestamp.0, newest.offset.get()), (90_000, 92));
+            let below = log
+                .offset_for_timestamp(TimestampMs(1_020), offset(2))
+                .await
+                .unwrap();
+            assert_eq!(below, None);
+            for from in [0, 1, 2, 3, 91, 100, 179] {
+                let offsets: Vec<_> = (from..from + 5).map(offset).collect();
+                let found = log.timestamps_of(&offsets, until()).await.unwrap();
+                let found = found.iter().map(|it| (it.timestamp.0, it.offset.get()));
+                let rest_of_batch = from..from - from % 3 + 3;
+                let time = |offset| {
+                    if offset == 92 {
+                        90_000
+                    } else {
+                        1_000 + 10 * offset
+                    }
+                };
+                assert!(found.eq(rest_of_batch.map(|it| (time(it), it))), "{from}");
+            }
+            let twice = [offset(3), offset(3), offset(4)];
+            let below = log.timestamps_of(&twice, offset(4)).await.unwrap();
+            assert_eq!(below.len(), 2);
+            for (from, until) in [(offset(2), offset(2)), (offset(180), until())] {
+                assert_eq!(log.timestamps_of(&[from], until).await.unwrap(), []);
+            }
         }
-        let twice = [offset(3), offset(3), offset(4)];
-        let below = log.timestamps_of(&twice, offset(4)).await.unwrap();
-        assert_eq!(below.len(), 2);
-        for (from, until) in [(offset(2), offset(2)), (offset(180), until())] {
-            assert_eq!(log.timestamps_of(&[from], until).await.unwrap(), []);
-        }
+        node.kill();
+        let node = Node::open_with(&dir, tiny_options(), 1, config)
+            .await
+            .unwrap();
+        let newest = node.log(0).max_timestamp(until()).await.unwrap().unwrap();
+        assert_eq!(newest.offset, offset(92));
+        node.close().await;
     }
-    node.kill();
-    let node = Node::open_with(&dir, tiny_options(), 1, config)
-        .await
-        .unwrap();
-    let newest = node.log(0).max_timestamp(until()).await.unwrap().unwrap();
-    assert_eq!(newest.offset, offset(92));
-    node.close().await;
-});
+);
 
 /// Appends a small batch at offset 0, one that decompresses to many MiB at offsets 1 to 3, and a
 /// small one at offset 4.
-async fn append_one_that_is_large_inside(log: &Log) {
+async fn append_around_highly_compressed_batch(log: &Log) {
     append_durably(log, &batch_of(&[1_000], 10, 1, None)).await;
-    append_durably(log, &large_inside(&[2_000, 3_000, 2_500])).await;
+    append_durably(log, &highly_compressed(&[2_000, 3_000, 2_500])).await;
     append_durably(log, &batch_of(&[1_500], 10, 2, None)).await;
 }
 
@@ -430,12 +443,12 @@ async fn find(log: &Log, timestamp: i64) -> Option<i64> {
     found.unwrap().map(|found| found.offset.get())
 }
 
-both_arms!(
-    a_time_finds_the_exact_record_in_a_batch_that_is_large_inside,
+both_backends!(
+    a_timestamp_lookup_finds_the_exact_record_in_a_highly_compressed_batch,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
-        append_one_that_is_large_inside(&log).await;
+        append_around_highly_compressed_batch(&log).await;
         assert_eq!(find(&log, 900).await, Some(0));
         // The batch is in memory, so the lookup can only be pending because it runs on a helper
         // thread.
@@ -464,15 +477,15 @@ both_arms!(
 
 #[cfg(feature = "uring")]
 #[test]
-fn whoever_looks_through_a_large_batch_of_a_segment_waits_for_the_turn_and_holds_up_nobody() {
+fn scanning_a_large_batch_waits_for_the_helper_thread_and_blocks_no_other_lookup() {
     on_uring("turn", |dir| async move {
         let node = Node::open(&dir, 1).await;
-        append_one_that_is_large_inside(&node.log(0)).await;
+        append_around_highly_compressed_batch(&node.log(0)).await;
         node.close().await;
         let node = Node::open(&dir, 1).await;
         let log = node.log(0);
         let (done, doing) = std::sync::mpsc::channel();
-        let turn = node.long_work.clone();
+        let turn = node.blocking_work.clone();
         let before = runtime::spawn(Queue::Latency, async move {
             turn.run(move || doing.recv()).await.unwrap();
         });
@@ -490,7 +503,7 @@ fn whoever_looks_through_a_large_batch_of_a_segment_waits_for_the_turn_and_holds
     });
 }
 
-both_arms!(
+both_backends!(
     a_log_of_durability_os_is_acknowledged_before_it_is_durable,
     |dir| async move {
         let config = LogConfig {
@@ -529,8 +542,8 @@ async fn open_mixed(dir: &std::path::Path) -> Node {
     node
 }
 
-both_arms!(
-    what_a_killed_process_acknowledged_without_a_sync_is_there,
+both_backends!(
+    unsynced_acknowledged_batches_survive_a_process_kill,
     |dir| async move {
         let node = open_mixed(&dir).await;
         let (synced, unsynced) = (node.log(0), node.log(1));
@@ -555,7 +568,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_removed_log_is_gone_and_its_successor_is_empty,
     |dir| async move {
         let node = Node::open(&dir, 2).await;

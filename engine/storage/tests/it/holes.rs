@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use runtime::both_arms;
-use storage::{AppendError, EpochEnd, Log, ReadError, Repeated, Watermark};
+use runtime::both_backends;
+use storage::{AppendError, Duplicate, EpochEnd, Log, ReadError, Watermark};
 use types::ByteCount;
 
 use crate::damage::{found_in, numbered, only_segment, read, send};
@@ -20,12 +20,12 @@ const VALUE: u64 = 500;
 async fn replicas(dir: &Path, damaged: u64, field: u64) -> Node {
     let node = Node::open(dir, 2).await;
     for log in [node.log(0), node.log(1)] {
-        log.set_watermark(Watermark::Told);
+        log.set_watermark(Watermark::Replicated);
         for sequence in 0..12 {
             if [7, 8, 10].contains(&sequence) {
                 log.start_epoch(log.latest_epoch().next()).await.unwrap();
             }
-            assert_eq!(send(&log, sequence).await, Ok(Repeated::No));
+            assert_eq!(send(&log, sequence).await, Ok(Duplicate::No));
         }
     }
     node.kill();
@@ -54,16 +54,16 @@ async fn repair(node: &Node) {
     assert_eq!((log.fault(), log.damaged_segment()), (None, None));
 }
 
-async fn end_of(log: &Log, asked: i32) -> Result<(i32, i64), ReadError> {
-    let found = log.epoch_end(epoch(asked)).await;
-    let known = log.known_epoch_end(epoch(asked));
+async fn end_of(log: &Log, requested: i32) -> Result<(i32, i64), ReadError> {
+    let found = log.epoch_end(epoch(requested)).await;
+    let known = log.known_epoch_end(epoch(requested));
     assert_eq!(known, found.as_ref().ok().copied());
     let EpochEnd { epoch, end } = found?.unwrap();
     Ok((epoch.get(), end.get()))
 }
 
-both_arms!(
-    a_repeat_of_a_damaged_batch_waits_for_the_repair,
+both_backends!(
+    a_retry_of_a_damaged_batch_waits_for_the_repair,
     |dir| async move {
         let mut node = replicas(&dir, 11, VALUE).await;
         // A clean shutdown must not write a snapshot that hides the hole.
@@ -73,33 +73,33 @@ both_arms!(
             node = open(&dir).await;
         }
         repair(&node).await;
-        assert_eq!(send(&node.log(0), 11).await, Ok(Repeated::Yes));
-        assert_eq!(send(&node.log(0), 9).await, Ok(Repeated::Yes));
-        assert_eq!(send(&node.log(0), 12).await, Ok(Repeated::No));
+        assert_eq!(send(&node.log(0), 11).await, Ok(Duplicate::Yes));
+        assert_eq!(send(&node.log(0), 9).await, Ok(Duplicate::Yes));
+        assert_eq!(send(&node.log(0), 12).await, Ok(Duplicate::No));
         node.close().await;
     }
 );
 
-both_arms!(
+both_backends!(
     an_epoch_that_may_end_in_damage_has_no_end_until_the_repair,
     |dir| async move {
         let node = replicas(&dir, 7, VALUE).await;
         let log = node.log(0);
-        for asked in [0, 1] {
-            let end = end_of(&log, asked).await;
+        for requested in [0, 1] {
+            let end = end_of(&log, requested).await;
             assert!(matches!(end, Err(ReadError::Corrupt { .. })), "{end:?}");
         }
         assert_eq!(end_of(&log, 2).await.unwrap(), (2, 10));
         repair(&node).await;
-        for (asked, end) in [(0, 7), (1, 8), (2, 10), (3, 12)] {
-            assert_eq!(end_of(&log, asked).await.unwrap(), (asked, end));
+        for (requested, end) in [(0, 7), (1, 8), (2, 10), (3, 12)] {
+            assert_eq!(end_of(&log, requested).await.unwrap(), (requested, end));
         }
         node.close().await;
     }
 );
 
-both_arms!(
-    an_epoch_that_the_log_never_reached_is_damage,
+both_backends!(
+    an_epoch_beyond_the_latest_is_treated_as_damage,
     |dir| async move {
         let node = replicas(&dir, 11, EPOCH).await;
         let log = node.log(0);
@@ -112,8 +112,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_that_diverges_within_damage_is_cut_before_it,
+both_backends!(
+    a_log_that_diverges_within_damage_is_truncated_before_it,
     |dir| async move {
         let node = replicas(&dir, 7, LENGTH).await;
         let log = node.log(0);
@@ -133,14 +133,14 @@ both_arms!(
 
         log.truncate(offset(7)).await.unwrap();
         assert_eq!((log.fault(), log.damaged_segment()), (None, None));
-        assert_eq!(send(&log, 6).await, Ok(Repeated::Yes));
-        assert_eq!(send(&log, 7).await, Ok(Repeated::No));
+        assert_eq!(send(&log, 6).await, Ok(Duplicate::Yes));
+        assert_eq!(send(&log, 7).await, Ok(Duplicate::No));
         node.close().await;
     }
 );
 
-both_arms!(
-    a_log_is_cut_behind_damage_and_repaired_later,
+both_backends!(
+    a_log_can_be_truncated_after_damage_and_repaired_later,
     |dir| async move {
         let node = replicas(&dir, 8, VALUE).await;
         let log = node.log(0);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use record::{BatchBuilder, Compression, NewRecord};
-use runtime::{Queue, both_arms};
+use runtime::{Queue, both_backends};
 #[cfg(feature = "uring")]
 use storage::AppendError;
 use types::ByteCount;
@@ -46,18 +46,18 @@ async fn check(dir: &Path, sent: &[Bytes], segments: ByteCount) -> Node {
     node
 }
 
-both_arms!(
-    batches_larger_than_the_journal_takes_are_kept_among_small_ones,
+both_backends!(
+    batches_too_large_for_the_journal_survive_among_small_ones,
     |dir| async move {
         // Test with a single segment, and with a new segment for nearly every batch.
         for segments in [ByteCount::mib(1024), ByteCount::kib(400)] {
             let dir = dir.join(segments.0.to_string());
             let mut sent: Vec<Bytes> = Vec::new();
-            for life in 0..4_u8 {
+            for run in 0..4_u8 {
                 let node = check(&dir, &sent, segments).await;
                 let log = node.log(0);
                 for size in [100, 300_000, 1_100_000, 5_000, 262_144, 200_000, 90] {
-                    let batch = large(size, life);
+                    let batch = large(size, run);
                     // Wait for only some of the batches, so that the others overlap.
                     let appended = append(&log, &batch).await.unwrap();
                     if size % 100 == 0 {
@@ -67,7 +67,7 @@ both_arms!(
                 }
                 log.durable_to(log.positions().end).await.unwrap();
                 assert_eq!(read_all(&log).await.len(), sent.len());
-                if life == 2 {
+                if run == 2 {
                     node.close().await;
                 } else {
                     node.kill();
@@ -94,14 +94,14 @@ fn a_batch_may_fill_a_whole_request() {
         let found = read_from(&log, offset(0), 1).await.unwrap();
         assert!(found[0].body == checked(&largest).body());
         let beyond = large(FRAME_SIZE_MAX.as_usize(), 3);
-        let refused = append(&log, &beyond).await;
-        assert!(matches!(refused, Err(AppendError::TooLarge { .. })));
+        let rejected = append(&log, &beyond).await;
+        assert!(matches!(rejected, Err(AppendError::TooLarge { .. })));
         node.close().await;
     });
 }
 
-both_arms!(
-    a_store_that_closes_waits_for_a_batch_on_its_way_to_the_segment,
+both_backends!(
+    closing_a_store_waits_for_direct_segment_writes,
     |dir| async move {
         let node = Node::open(&dir, 1).await;
         let sent = [large(3_000_000, 1), large(10, 2), large(500_000, 3)];
@@ -114,8 +114,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_is_cut_and_deleted_from_around_large_batches,
+both_backends!(
+    truncation_and_prefix_deletion_work_around_large_batches,
     |dir| async move {
         let sent = [300_000, 50, 1_000_000, 400_000].map(|size| large(size, 9));
         for keeps in 0..4 {
@@ -146,7 +146,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_log_may_be_removed_while_its_large_batch_is_written,
     |dir| async move {
         let node = Rc::new(check(&dir, &[], ByteCount::mib(1024)).await);
@@ -164,8 +164,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    batches_that_come_together_are_written_once_and_can_be_cut_apart,
+both_backends!(
+    batches_appended_together_bypass_the_journal_and_can_be_truncated_individually,
     |dir| async move {
         let segments = ByteCount::mib(1024);
         let node = check(&dir, &[], segments).await;

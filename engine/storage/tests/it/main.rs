@@ -3,8 +3,6 @@
 #[cfg(test)]
 mod append_and_read;
 #[cfg(test)]
-mod behind;
-#[cfg(test)]
 mod budget;
 #[cfg(test)]
 mod compaction;
@@ -19,6 +17,8 @@ mod directories;
 #[cfg(test)]
 mod directory;
 #[cfg(test)]
+mod false_gaps;
+#[cfg(test)]
 #[cfg(feature = "sim")]
 mod faults;
 #[cfg(test)]
@@ -30,17 +30,18 @@ mod follow;
 mod forged;
 #[cfg(test)]
 #[cfg(feature = "sim")]
-mod full_disk;
+mod freeing_space;
 #[cfg(test)]
-mod heads;
+#[cfg(feature = "sim")]
+mod full_disk;
 #[cfg(test)]
 mod history;
 #[cfg(test)]
 mod holes;
 #[cfg(test)]
-mod large;
+mod journal_heads;
 #[cfg(test)]
-mod leaps;
+mod large;
 #[cfg(test)]
 mod metadata;
 #[cfg(test)]
@@ -52,10 +53,10 @@ mod missing;
 #[cfg(feature = "sim")]
 mod power;
 #[cfg(test)]
-mod producers;
-#[cfg(test)]
 #[cfg(feature = "sim")]
-mod rewind;
+mod producer_truncation;
+#[cfg(test)]
+mod producers;
 #[cfg(test)]
 mod segment_age;
 #[cfg(test)]
@@ -65,5 +66,4 @@ mod tombstones;
 #[cfg(test)]
 mod unknown_logs;
 #[cfg(test)]
-#[cfg(feature = "sim")]
-mod way_out;
+mod write_behind;

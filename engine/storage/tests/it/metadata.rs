@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use runtime::{File, OpenMode, both_arms};
+use runtime::{File, OpenMode, both_backends};
 use storage::{DataDir, Error, Layout, MetadataLog, join_records};
 use types::quorum::{Entry, EntryId, EntryKind, HardState, LogContent};
 use types::{ByteCount, NodeId, VoterId};
@@ -41,7 +41,7 @@ fn write(log: &MetadataLog, content: &mut LogContent, term: u64, index: u64, dat
     log.write(content.hard_state, vec![entry]);
 }
 
-both_arms!(what_is_synced_is_found_again, |dir| async move {
+both_backends!(synced_entries_survive_a_reopen, |dir| async move {
     let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let (log, mut content) = open_log(dir.layout()).await;
     assert_eq!(content, LogContent::founded_by(founder()));
@@ -61,28 +61,25 @@ both_arms!(what_is_synced_is_found_again, |dir| async move {
     assert!(log.size() > ByteCount(9_000));
 });
 
-both_arms!(
-    a_snapshot_takes_the_place_of_what_was_written_before,
-    |dir| async move {
-        let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
-        let (log, mut content) = open_log(dir.layout()).await;
-        append(&log, &mut content, &[7; 9_000]);
-        log.sync().await.unwrap();
-        append(&log, &mut content, b"contained, never synced");
-        content.snapshot.last = content.last();
-        // The state is large enough to be written in several pieces.
-        content.snapshot.state = vec![5; 3_000_000];
-        content.entries.clear();
-        log.replace(&content).await.unwrap();
-        assert!(log.size() < ByteCount(200));
-        append(&log, &mut content, b"behind it");
-        log.sync().await.unwrap();
-        drop(log);
-        assert_eq!(open_log(dir.layout()).await.1, content);
-    }
-);
+both_backends!(a_snapshot_replaces_earlier_entries, |dir| async move {
+    let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
+    let (log, mut content) = open_log(dir.layout()).await;
+    append(&log, &mut content, &[7; 9_000]);
+    log.sync().await.unwrap();
+    append(&log, &mut content, b"contained, never synced");
+    content.snapshot.last = content.last();
+    // The state is large enough to be written in several pieces.
+    content.snapshot.state = vec![5; 3_000_000];
+    content.entries.clear();
+    log.replace(&content).await.unwrap();
+    assert!(log.size() < ByteCount(200));
+    append(&log, &mut content, b"behind it");
+    log.sync().await.unwrap();
+    drop(log);
+    assert_eq!(open_log(dir.layout()).await.1, content);
+});
 
-both_arms!(a_torn_write_is_cut_off, |dir| async move {
+both_backends!(a_torn_write_is_truncated, |dir| async move {
     let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
     let (log, mut content) = open_log(dir.layout()).await;
     append(&log, &mut content, b"kept");
@@ -197,8 +194,8 @@ pub(crate) fn from_earlier_log() -> LogContent {
     content
 }
 
-both_arms!(
-    the_log_of_an_earlier_release_becomes_that_of_a_founder,
+both_backends!(
+    the_log_of_an_earlier_release_becomes_a_single_voter_log,
     |dir| async move {
         let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
         put_earlier_log(dir.layout()).await;
@@ -218,10 +215,10 @@ both_arms!(
     }
 );
 
-both_arms!(a_damaged_log_is_refused, |dir| async move {
+both_backends!(a_damaged_log_is_rejected, |dir| async move {
     let data = dir.join("data");
     let dir = DataDir::open(&data, NodeId(1)).await.unwrap();
-    let refused = async || {
+    let rejected = async || {
         let opened = MetadataLog::open(dir.layout(), founder()).await;
         let Err(Error::Damaged { path, .. }) = opened else {
             panic!("{opened:?}");
@@ -236,15 +233,15 @@ both_arms!(a_damaged_log_is_refused, |dir| async move {
     runtime::write_file_durably(&snapshot, &bytes)
         .await
         .unwrap();
-    assert_eq!(refused().await, metadata.join("log-00000000000000000003"));
+    assert_eq!(rejected().await, metadata.join("log-00000000000000000003"));
     // A log that ends before its snapshot.
     let log = metadata.join("log-00000000000000000000");
     let bytes = version_2::log(0, &[b"one"]);
     runtime::write_file_durably(&log, &bytes).await.unwrap();
-    assert_eq!(refused().await, log);
+    assert_eq!(rejected().await, log);
     // A file in no known format.
     runtime::write_file_durably(&log, b"whatever")
         .await
         .unwrap();
-    assert_eq!(refused().await, log);
+    assert_eq!(rejected().await, log);
 });

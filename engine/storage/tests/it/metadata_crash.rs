@@ -28,15 +28,15 @@ impl Written {
     /// Checks the recovered content and makes it the new baseline.
     fn find(&self, found: &LogContent) {
         let mut contents = self.contents.borrow_mut();
-        let place = contents.iter().rposition(|content| content == found);
-        let place = place.unwrap_or_else(|| panic!("never written: {found:?}"));
+        let index = contents.iter().rposition(|content| content == found);
+        let index = index.unwrap_or_else(|| panic!("never written: {found:?}"));
         assert!(
-            place >= self.synced.get(),
-            "{place} of {}",
+            index >= self.synced.get(),
+            "{index} of {}",
             self.synced.get()
         );
-        contents.truncate(place + 1);
-        self.synced.set(place);
+        contents.truncate(index + 1);
+        self.synced.set(index);
     }
 
     fn note_synced(&self) {
@@ -99,7 +99,7 @@ fn a_crash_at_any_operation_keeps_what_was_synced() {
                 node.disk_operations() >= operations || runs.get() > 0
             });
             reached.unwrap();
-            let is_whole = runs.get() > 0;
+            let has_completed = runs.get() > 0;
             simulation.crash(&node, crash);
             for _ in 0..2 {
                 simulation.restart(&node, main.clone());
@@ -108,7 +108,7 @@ fn a_crash_at_any_operation_keeps_what_was_synced() {
                 // directory entries.
                 simulation.crash(&node, Crash::Power);
             }
-            if is_whole {
+            if has_completed {
                 assert!(operations > 50, "{operations}");
                 break;
             }
@@ -117,7 +117,7 @@ fn a_crash_at_any_operation_keeps_what_was_synced() {
 }
 
 #[test]
-fn what_a_killed_first_start_left_is_durable_once_it_is_used() {
+fn files_left_by_a_killed_first_start_are_synced_before_use() {
     for seed in 0..runtime::testing::seeds(100) {
         let simulation = Simulation::new(seed);
         let written = Rc::new(Written::default());
@@ -149,7 +149,7 @@ fn what_a_killed_first_start_left_is_durable_once_it_is_used() {
 }
 
 #[test]
-fn a_crash_at_any_operation_costs_nothing_of_an_earlier_release() {
+fn a_crash_at_any_operation_of_an_upgrade_loses_nothing() {
     for crash in [Crash::Process, Crash::Power] {
         for operations in 0..100 {
             let simulation = Simulation::new(operations);
@@ -186,7 +186,7 @@ fn a_crash_at_any_operation_costs_nothing_of_an_earlier_release() {
 
 /// After a power failure, any subset of the sectors of an unsynced write may be on disk.
 #[test]
-fn writes_of_one_sync_may_be_torn_anywhere() {
+fn unsynced_writes_may_be_torn_anywhere() {
     for seed in 0..runtime::testing::seeds(1_000) {
         let simulation = Simulation::new(seed);
         let written = Rc::new(Written::default());

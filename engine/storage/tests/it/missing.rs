@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use runtime::{File, OpenMode, both_arms};
+use runtime::{File, OpenMode, both_backends};
 use storage::{FaultKind, FirstBatch, Log, LogConfig, ReadError, ReadLimits, StoreOptions};
 use types::{ByteCount, TimestampMs};
 
@@ -51,7 +51,7 @@ async fn written(dir: &Path) -> Node {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Harm {
+enum FileLoss {
     /// The segments with these base offsets are deleted, but not their indexes.
     Segments(&'static [i64]),
     WithIndexes(&'static [i64]),
@@ -61,33 +61,33 @@ enum Harm {
 }
 
 /// Each kind of file loss, with the offsets that it affects.
-const HARMS: [(Harm, std::ops::Range<i64>); 7] = [
-    (Harm::Segments(&[0, 10]), 0..20),
-    (Harm::WithIndexes(&[10, 20]), 10..30),
-    (Harm::WithIndexes(&[30]), 30..40),
-    (Harm::Segments(&[40]), 40..45),
-    (Harm::Emptied(20), 20..30),
-    (Harm::Emptied(40), 40..45),
-    (Harm::Directory, 0..45),
+const LOSSES: [(FileLoss, std::ops::Range<i64>); 7] = [
+    (FileLoss::Segments(&[0, 10]), 0..20),
+    (FileLoss::WithIndexes(&[10, 20]), 10..30),
+    (FileLoss::WithIndexes(&[30]), 30..40),
+    (FileLoss::Segments(&[40]), 40..45),
+    (FileLoss::Emptied(20), 20..30),
+    (FileLoss::Emptied(40), 40..45),
+    (FileLoss::Directory, 0..45),
 ];
 
-async fn harm(dir: &Path, harm: Harm) {
-    match harm {
-        Harm::Segments(bases) | Harm::WithIndexes(bases) => {
+async fn lose_files(dir: &Path, loss: FileLoss) {
+    match loss {
+        FileLoss::Segments(bases) | FileLoss::WithIndexes(bases) => {
             for &base in bases {
                 runtime::remove_file(&file(dir, base, "log")).await.unwrap();
-                if matches!(harm, Harm::WithIndexes(_)) {
+                if matches!(loss, FileLoss::WithIndexes(_)) {
                     runtime::remove_file(&file(dir, base, "index"))
                         .await
                         .unwrap();
                 }
             }
         }
-        Harm::Emptied(base) => {
+        FileLoss::Emptied(base) => {
             let file = File::open(&file(dir, base, "log"), OpenMode::Existing).await;
             file.unwrap().set_len(0).await.unwrap();
         }
-        Harm::Directory => runtime::remove_dir_all(&directory(dir)).await.unwrap(),
+        FileLoss::Directory => runtime::remove_dir_all(&directory(dir)).await.unwrap(),
     }
 }
 
@@ -135,20 +135,20 @@ enum When {
 
 /// Removes files from a log, then appends three batches. Unless the node was stopped cleanly, the
 /// journal holds two more batches at the time of the removal.
-async fn harmed(dir: &Path, what: Harm, when: When) -> Node {
+async fn with_lost_files(dir: &Path, loss: FileLoss, when: When) -> Node {
     let mut node = written(dir).await;
     if when != When::AfterStop {
         write(&node, 2).await;
     }
     match when {
-        When::Running => harm(dir, what).await,
+        When::Running => lose_files(dir, loss).await,
         When::AfterKill | When::AfterStop => {
             if when == When::AfterKill {
                 node.kill();
             } else {
                 node.close().await;
             }
-            harm(dir, what).await;
+            lose_files(dir, loss).await;
             node = open(dir).await;
         }
     }
@@ -160,9 +160,9 @@ async fn harmed(dir: &Path, what: Harm, when: When) -> Node {
 }
 
 async fn is_damage_until_repaired(dir: &Path, when: When) {
-    for (index, (what, lost)) in HARMS.iter().enumerate() {
+    for (index, (loss, lost)) in LOSSES.iter().enumerate() {
         let dir = dir.join(index.to_string());
-        let mut node = harmed(&dir, *what, when).await;
+        let mut node = with_lost_files(&dir, *loss, when).await;
         assert_lost(&node.log(0), lost).await;
         if index % 2 == 0 {
             node.kill();
@@ -176,43 +176,43 @@ async fn is_damage_until_repaired(dir: &Path, when: When) {
         let node = open(&dir).await;
         assert!(
             read_all(&node.log(0)).await == read_all(&node.log(1)).await,
-            "{what:?}"
+            "{loss:?}"
         );
         assert_eq!(node.log(0).fault(), None);
         node.close().await;
     }
 }
 
-both_arms!(
+both_backends!(
     files_deleted_while_running_are_damage_until_repaired,
     |dir| async move {
         is_damage_until_repaired(&dir, When::Running).await;
     }
 );
 
-both_arms!(
+both_backends!(
     files_deleted_after_a_kill_are_damage_until_repaired,
     |dir| async move {
         is_damage_until_repaired(&dir, When::AfterKill).await;
     }
 );
 
-both_arms!(
+both_backends!(
     files_deleted_after_a_stop_are_damage_until_repaired,
     |dir| async move {
         is_damage_until_repaired(&dir, When::AfterStop).await;
     }
 );
 
-both_arms!(
-    consumers_pass_a_gap_once_its_loss_is_accepted,
+both_backends!(
+    consumers_skip_a_gap_once_its_loss_is_accepted,
     |dir| async move {
-        for (index, (what, lost)) in HARMS.iter().enumerate() {
+        for (index, (loss, lost)) in LOSSES.iter().enumerate() {
             let dir = dir.join(index.to_string());
-            let node = harmed(&dir, *what, When::AfterStop).await;
+            let node = with_lost_files(&dir, *loss, When::AfterStop).await;
             let log = node.log(0);
-            let refused = log.repair(offset(lost.start), async |_, _| None).await;
-            assert!(refused.is_err());
+            let rejected = log.repair(offset(lost.start), async |_, _| None).await;
+            assert!(rejected.is_err());
             assert!(log.accept_loss() > 0);
             repair_from(&log, None).await;
             node.kill();
@@ -225,10 +225,10 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     accepting_a_loss_keeps_what_another_replica_has,
     |dir| async move {
-        let node = harmed(&dir, Harm::WithIndexes(&[10, 20]), When::AfterStop).await;
+        let node = with_lost_files(&dir, FileLoss::WithIndexes(&[10, 20]), When::AfterStop).await;
         let (log, other) = (node.log(0), node.log(1));
         other.delete_prefix(offset(17)).await.unwrap();
         log.accept_loss();
@@ -239,10 +239,15 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_repair_needs_nothing_below_the_start_and_makes_no_larger_segment,
+both_backends!(
+    a_repair_starts_at_the_log_start_offset_and_respects_the_segment_size,
     |dir| async move {
-        let node = harmed(&dir, Harm::WithIndexes(&[0, 10, 20, 30]), When::AfterStop).await;
+        let node = with_lost_files(
+            &dir,
+            FileLoss::WithIndexes(&[0, 10, 20, 30]),
+            When::AfterStop,
+        )
+        .await;
         let (log, other) = (node.log(0), node.log(1));
         for log in [&log, &other] {
             log.delete_prefix(offset(12)).await.unwrap();
@@ -258,10 +263,10 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_gap_is_not_skipped_by_time_and_does_not_stop_retention,
+both_backends!(
+    a_gap_fails_timestamp_lookups_but_does_not_stop_retention,
     |dir| async move {
-        let node = harmed(&dir, Harm::WithIndexes(&[0, 10]), When::AfterStop).await;
+        let node = with_lost_files(&dir, FileLoss::WithIndexes(&[0, 10]), When::AfterStop).await;
         let log = node.log(0);
         let found = log.offset_for_timestamp(NOW, offset(COUNT)).await;
         assert!(matches!(found, Err(ReadError::Corrupt { .. })), "{found:?}");
@@ -277,13 +282,13 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     records_written_after_the_last_segment_was_deleted_are_kept,
     |dir| async move {
         let node = written(&dir).await;
         let log = node.log(0);
         log.set_config(LogConfig::default());
-        harm(&dir, Harm::Directory).await;
+        lose_files(&dir, FileLoss::Directory).await;
         // Do not call `inspect_files`. The journal wraps around several times, and some batches
         // bypass it.
         for seed in 0..40 {
@@ -299,8 +304,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_missing_segment_of_a_compacted_log_is_not_taken_for_compaction,
+both_backends!(
+    a_missing_segment_of_a_compacted_log_is_not_mistaken_for_compaction,
     |dir| async move {
         let config = compacted(ByteCount::kib(8));
         let open = || Node::open_with(&dir, tiny_options(), 1, config);

@@ -21,7 +21,7 @@ async fn start(reports: bool, is_clean: bool) -> bool {
     let mut dirs = DataDirs::open(first.unwrap(), &[]).await.unwrap();
     let has_lost_power = dirs.first().has_lost_power();
     if reports {
-        dirs.power_failure_reported().await.unwrap();
+        dirs.clear_power_failure().await.unwrap();
         assert!(!dirs.first().has_lost_power());
     }
     if is_clean {
@@ -31,7 +31,7 @@ async fn start(reports: bool, is_clean: bool) -> bool {
 }
 
 #[test]
-fn only_a_power_failure_counts_and_until_it_is_reported() {
+fn only_a_power_failure_is_flagged_and_only_until_it_is_reported() {
     let (kill, power) = (End::Crash(Crash::Process), End::Crash(Crash::Power));
     // Each case lists how the previous run ended, whether a power failure is expected, and whether
     // this run reports it.

@@ -1,8 +1,8 @@
 //! A duplicate from an idempotent producer gets the original offset, also after a restart.
 
 use record::Producer;
-use runtime::both_arms;
-use storage::{AppendError, Log, Repeated, StoreOptions};
+use runtime::both_backends;
+use storage::{AppendError, Duplicate, Log, StoreOptions};
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
 use crate::support::*;
@@ -15,7 +15,7 @@ fn producer(sequence: i32) -> Producer {
     }
 }
 
-fn remembering(producers_max: usize) -> StoreOptions {
+fn with_producers_max(producers_max: usize) -> StoreOptions {
     StoreOptions {
         producers_max,
         ..tiny_options()
@@ -23,38 +23,38 @@ fn remembering(producers_max: usize) -> StoreOptions {
 }
 
 /// Sends the first batch of producer `id`, and returns whether the log saw it as a duplicate.
-async fn introduce(log: &Log, id: i64) -> Repeated {
+async fn send_first_batch(log: &Log, id: i64) -> Duplicate {
     let producer = Producer {
         id: ProducerId(id),
         ..producer(0)
     };
     let bytes = batch_of(&[NOW.0], 100, 1, Some(producer));
-    append(log, &bytes).await.unwrap().repeated
+    append(log, &bytes).await.unwrap().duplicate
 }
 
-async fn remembered(log: &Log) -> Vec<i64> {
+async fn producer_ids(log: &Log) -> Vec<i64> {
     let active = log.producers().await.unwrap();
     active.into_iter().map(|active| active.id.0).collect()
 }
 
-async fn send(log: &Log, sequence: i32) -> Result<(i64, Repeated), AppendError> {
+async fn send(log: &Log, sequence: i32) -> Result<(i64, Duplicate), AppendError> {
     let bytes = batch_of(&[NOW.0; 2], 3_000, 1, Some(producer(sequence)));
     let appended = append(log, &bytes).await?;
     log.durable_to(appended.end).await?;
-    Ok((appended.first.get(), appended.repeated))
+    Ok((appended.first.get(), appended.duplicate))
 }
 
-both_arms!(a_repeat_is_told_its_first_offset, |dir| async move {
+both_backends!(a_duplicate_gets_its_original_offset, |dir| async move {
     let node = Node::open(&dir, 1).await;
     let log = node.log(0);
     for number in 0..8 {
         assert_eq!(
             send(&log, number * 2).await,
-            Ok((i64::from(number) * 2, Repeated::No))
+            Ok((i64::from(number) * 2, Duplicate::No))
         );
     }
-    assert_eq!(send(&log, 14).await, Ok((14, Repeated::Yes)));
-    assert_eq!(send(&log, 6).await, Ok((6, Repeated::Yes)));
+    assert_eq!(send(&log, 14).await, Ok((14, Duplicate::Yes)));
+    assert_eq!(send(&log, 6).await, Ok((6, Duplicate::Yes)));
     assert!(matches!(
         send(&log, 4).await,
         Err(AppendError::OutOfOrderSequence { .. })
@@ -68,12 +68,12 @@ both_arms!(a_repeat_is_told_its_first_offset, |dir| async move {
     node.close().await;
 });
 
-both_arms!(
+both_backends!(
     producers_are_known_after_a_kill_and_after_a_clean_stop,
     |dir| async move {
         let config = small_segments(ByteCount::kib(64));
         let mut next = 0;
-        for life in 0..4 {
+        for run in 0..4 {
             let node = Node::open_with(&dir, tiny_options(), 1, config)
                 .await
                 .unwrap();
@@ -84,18 +84,18 @@ both_arms!(
                 let repeat = send(&log, next - 2).await;
                 assert_eq!(
                     repeat,
-                    Ok((i64::from(next) - 2, Repeated::Yes)),
-                    "life {life}"
+                    Ok((i64::from(next) - 2, Duplicate::Yes)),
+                    "run {run}"
                 );
                 let gap = send(&log, next + 2).await;
                 assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { .. })));
             }
             // Write enough to cause snapshots, checkpoints and segment rolls.
             for _ in 0..50 {
-                assert_eq!(send(&log, next).await, Ok((i64::from(next), Repeated::No)));
+                assert_eq!(send(&log, next).await, Ok((i64::from(next), Duplicate::No)));
                 next += 2;
             }
-            if life % 2 == 0 {
+            if run % 2 == 0 {
                 node.kill();
             } else {
                 node.close().await;
@@ -104,69 +104,72 @@ both_arms!(
     }
 );
 
-both_arms!(a_cut_forgets_what_it_cuts, |dir| async move {
-    let node = Node::open(&dir, 1).await;
-    let log = node.log(0);
-    for number in 0..4 {
-        send(&log, number * 2).await.unwrap();
-    }
-    log.truncate(offset(4)).await.unwrap();
-    assert_eq!(send(&log, 4).await, Ok((4, Repeated::No)));
-    assert_eq!(send(&log, 2).await, Ok((2, Repeated::Yes)));
-    node.kill();
-    let node = Node::open(&dir, 1).await;
-    let log = node.log(0);
-    assert_eq!(send(&log, 4).await, Ok((4, Repeated::Yes)));
-    assert_eq!(send(&log, 6).await, Ok((6, Repeated::No)));
-    node.close().await;
-});
-
-both_arms!(
-    producers_made_up_displace_each_other_and_not_those_of_other_logs,
+both_backends!(
+    truncation_discards_the_state_of_truncated_batches,
     |dir| async move {
-        let node = Node::open_with(&dir, remembering(20), 4, config())
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        for number in 0..4 {
+            send(&log, number * 2).await.unwrap();
+        }
+        log.truncate(offset(4)).await.unwrap();
+        assert_eq!(send(&log, 4).await, Ok((4, Duplicate::No)));
+        assert_eq!(send(&log, 2).await, Ok((2, Duplicate::Yes)));
+        node.kill();
+        let node = Node::open(&dir, 1).await;
+        let log = node.log(0);
+        assert_eq!(send(&log, 4).await, Ok((4, Duplicate::Yes)));
+        assert_eq!(send(&log, 6).await, Ok((6, Duplicate::No)));
+        node.close().await;
+    }
+);
+
+both_backends!(
+    a_flood_of_producers_does_not_evict_those_of_a_quiet_log,
+    |dir| async move {
+        let node = Node::open_with(&dir, with_producers_max(20), 4, config())
             .await
             .unwrap();
         let quiet = node.log(0);
         for id in 1..=4 {
-            assert_eq!(introduce(&quiet, id).await, Repeated::No);
+            assert_eq!(send_first_batch(&quiet, id).await, Duplicate::No);
         }
-        let mut made_up = 100;
+        let mut next_id = 100;
         for _ in 0..50 {
             for number in 1..4 {
-                introduce(&node.log(number), made_up).await;
-                made_up += 1;
+                send_first_batch(&node.log(number), next_id).await;
+                next_id += 1;
                 assert!(node.store.metrics().producers <= 20);
             }
         }
         assert_eq!(node.store.metrics().producers, 20);
         for id in 1..=4 {
-            assert_eq!(introduce(&quiet, id).await, Repeated::Yes);
+            assert_eq!(send_first_batch(&quiet, id).await, Duplicate::Yes);
         }
         // The other logs share the remaining entries and keep their newest producers.
         let mut newest = vec![];
         for number in 1..4 {
-            newest.extend(remembered(&node.log(number)).await);
+            newest.extend(producer_ids(&node.log(number)).await);
         }
         newest.sort_unstable();
-        assert_eq!(newest, (made_up - 16..made_up).collect::<Vec<_>>());
+        assert_eq!(newest, (next_id - 16..next_id).collect::<Vec<_>>());
         node.close().await;
     }
 );
 
-both_arms!(
-    logs_of_one_producer_each_take_turns_when_there_are_too_many,
+both_backends!(
+    logs_with_one_producer_each_evict_each_other_at_the_limit,
     |dir| async move {
-        let node = Node::open_with(&dir, remembering(3), 6, config())
+        let node = Node::open_with(&dir, with_producers_max(3), 6, config())
             .await
             .unwrap();
         for _ in 0..2 {
             for number in 0..6 {
                 let log = node.log(number);
-                assert_eq!(introduce(&log, 1).await, Repeated::No);
+                assert_eq!(send_first_batch(&log, 1).await, Duplicate::No);
                 assert_eq!(
-                    introduce(&log, 1).await,
-                    Repeated::Yes,
+                    send_first_batch(&log, 1).await,
+                    Duplicate::Yes,
                     "the newest is kept"
                 );
                 assert!(node.store.metrics().producers <= 3);
@@ -176,42 +179,42 @@ both_arms!(
     }
 );
 
-both_arms!(
-    producers_that_a_start_finds_in_the_logs_are_bounded_too,
+both_backends!(
+    producers_loaded_at_startup_count_against_the_limit,
     |dir| async move {
-        for life in 0..2 {
-            let node = Node::open_with(&dir, remembering(1_000), 3, config())
+        for run in 0..2 {
+            let node = Node::open_with(&dir, with_producers_max(1_000), 3, config())
                 .await
                 .unwrap();
             for number in 0..3 {
                 let log = node.log(number);
                 for id in 0..10 {
-                    introduce(&log, 100 * life + id).await;
+                    send_first_batch(&log, 100 * run + id).await;
                 }
                 log.durable_to(log.positions().end).await.unwrap();
             }
             assert_eq!(
                 node.store.metrics().producers,
-                30 * (life + 1).unsigned_abs()
+                30 * (run + 1).unsigned_abs()
             );
-            if life == 0 {
+            if run == 0 {
                 node.close().await;
             } else {
                 node.kill();
             }
         }
         // Some producers are in snapshots, and some only in later batches.
-        let node = Node::open_with(&dir, remembering(8), 3, config())
+        let node = Node::open_with(&dir, with_producers_max(8), 3, config())
             .await
             .unwrap();
         assert_eq!(node.store.metrics().producers, 0);
         let mut remaining = vec![];
         for number in 0..3 {
-            remembered(&node.log(number)).await;
+            producer_ids(&node.log(number)).await;
             assert_eq!(node.store.metrics().producers, 8);
         }
         for number in 0..3 {
-            remaining.extend(remembered(&node.log(number)).await);
+            remaining.extend(producer_ids(&node.log(number)).await);
         }
         assert_eq!(remaining.len(), 8);
         assert!(
@@ -222,16 +225,16 @@ both_arms!(
     }
 );
 
-both_arms!(
-    what_is_cut_expires_or_is_removed_makes_room_for_producers,
+both_backends!(
+    truncation_expiry_and_log_removal_free_producer_entries,
     |dir| async move {
-        let mut options = remembering(1_000);
+        let mut options = with_producers_max(1_000);
         options.producer_expiry = std::time::Duration::from_secs(1);
         let node = Node::open_with(&dir, options, 2, config()).await.unwrap();
         let (first, second) = (node.log(0), node.log(1));
         for id in 0..10 {
-            introduce(&first, id).await;
-            introduce(&second, id).await;
+            send_first_batch(&first, id).await;
+            send_first_batch(&second, id).await;
         }
         assert_eq!(node.store.metrics().producers, 20);
         first.truncate(offset(4)).await.unwrap();
@@ -240,7 +243,7 @@ both_arms!(
         context.now.0 += 1_001;
         let bytes = batch_of(&[NOW.0], 100, 1, Some(producer(0)));
         second.append(&checked(&bytes), context).unwrap();
-        assert_eq!(remembered(&second).await, [77]);
+        assert_eq!(producer_ids(&second).await, [77]);
         assert_eq!(node.store.metrics().producers, 5);
         node.store.remove_log(log_id(0).incarnation).await.unwrap();
         assert_eq!(node.store.metrics().producers, 1);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use record::TimestampType;
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::{AppendContext, AppendError, FirstSequence, Log, LogConfig};
 use types::TimestampMs;
 
@@ -37,7 +37,7 @@ async fn append_at(log: &Log, timestamp: i64, now: i64) {
     loop {
         match log.append(&checked(&bytes), context) {
             Ok(appended) => return log.durable_to(appended.end).await.unwrap(),
-            Err(AppendError::Busy) => log.room().await.unwrap(),
+            Err(AppendError::Busy) => log.until_writable().await.unwrap(),
             Err(error) => panic!("{error}"),
         }
     }
@@ -52,29 +52,26 @@ async fn segments(node: Node, dir: &Path) -> Vec<i64> {
     bases.map(|base| base.parse().unwrap()).collect()
 }
 
-both_arms!(
-    a_quiet_log_rolls_however_often_it_is_started,
-    |dir| async move {
-        // Append a record every half hour and restart before each. The earlier records are then in
-        // a segment, only in the journal, or both.
-        for turn in 0..8 {
-            let node = open(&dir, config(TimestampType::CreateTime)).await;
-            append_at(&node.log(0), NOW.0 + turn * HOUR_MS / 2, NOW.0).await;
-            if turn % 3 == 0 {
-                node.close().await;
-            } else {
-                node.kill();
-            }
-        }
+both_backends!(a_quiet_log_rolls_despite_restarts, |dir| async move {
+    // Append a record every half hour and restart before each. The earlier records are then in
+    // a segment, only in the journal, or both.
+    for step in 0..8 {
         let node = open(&dir, config(TimestampType::CreateTime)).await;
-        assert_eq!(read_all(&node.log(0)).await.len(), 8);
-        // A segment rolls when records are more than an hour apart, not exactly an hour.
-        assert_eq!(segments(node, &dir).await, [0, 3, 6]);
+        append_at(&node.log(0), NOW.0 + step * HOUR_MS / 2, NOW.0).await;
+        if step % 3 == 0 {
+            node.close().await;
+        } else {
+            node.kill();
+        }
     }
-);
+    let node = open(&dir, config(TimestampType::CreateTime)).await;
+    assert_eq!(read_all(&node.log(0)).await.len(), 8);
+    // A segment rolls when records are more than an hour apart, not exactly an hour.
+    assert_eq!(segments(node, &dir).await, [0, 3, 6]);
+});
 
-both_arms!(
-    records_without_the_brokers_clock_age_by_their_own,
+both_backends!(
+    create_time_segments_age_by_record_timestamps,
     |dir| async move {
         let node = open(&dir, config(TimestampType::CreateTime)).await;
         let log = node.log(0);
@@ -89,8 +86,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    append_times_and_records_without_times_age_by_the_clock,
+both_backends!(
+    log_append_time_and_missing_timestamps_age_by_the_clock,
     |dir| async move {
         let node = open(&dir, config(TimestampType::LogAppendTime)).await;
         append_at(&node.log(0), NOW.0, NOW.0).await;
@@ -104,8 +101,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    jitter_closes_each_segment_at_another_time_that_restarts_do_not_change,
+both_backends!(
+    jitter_differs_per_segment_and_is_stable_across_restarts,
     |dir| async move {
         let config = LogConfig {
             segment_jitter_max: Duration::from_mins(30),
@@ -115,12 +112,12 @@ both_arms!(
         for restarts in [false, true] {
             let dir = dir.join(restarts.to_string());
             let mut node = open(&dir, config).await;
-            for turn in 0..100 {
-                if restarts && turn % 15 == 14 {
+            for step in 0..100 {
+                if restarts && step % 15 == 14 {
                     node.kill();
                     node = open(&dir, config).await;
                 }
-                append_at(&node.log(0), NOW.0 + turn * HOUR_MS / 20, NOW.0).await;
+                append_at(&node.log(0), NOW.0 + step * HOUR_MS / 20, NOW.0).await;
             }
             found.push(segments(node, &dir).await);
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use record::{
     Batch, BatchBuilder, Batches, CheckedBatch, Compression, Header, NewRecord, Producer,
 };
-use runtime::{AlignedBuffer, Chunk, File, LongWork, OpenMode};
+use runtime::{AlignedBuffer, BlockingWork, Chunk, File, OpenMode};
 use storage::{
     AppendContext, AppendError, Appended, DataDir, Error, FirstBatch, FirstSequence, KnownLogs,
     Log, LogConfig, LogId, OpenLog, ReadError, ReadLimits, ShardStore, StoreOptions,
@@ -72,9 +72,9 @@ pub(crate) struct Node {
     pub(crate) store: ShardStore,
     #[cfg_attr(
         not(feature = "uring"),
-        expect(dead_code, reason = "only a real helper thread can be held up")
+        expect(dead_code, reason = "only a real helper thread can be blocked")
     )]
-    pub(crate) long_work: LongWork,
+    pub(crate) blocking_work: BlockingWork,
 }
 
 impl Node {
@@ -97,22 +97,22 @@ impl Node {
         let journals = dir.journals().await?;
         let replayed =
             replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await?;
-        dir.note_replayed(&replayed).await?;
+        dir.persist_ends(&replayed).await?;
         let open = |id: &LogId| OpenLog {
             id: *id,
             config,
             end: replayed.end_of(id.incarnation),
         };
         let logs = logs.iter().map(open).collect();
-        let long_work = LongWork::new();
-        let turn = long_work.clone();
+        let blocking_work = BlockingWork::new();
+        let turn = blocking_work.clone();
         let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, turn).await?;
         dir.retire_journals(1).await?;
         dir.remove_deleted_logs(&known).await?;
         Ok(Self {
             dir,
             store,
-            long_work,
+            blocking_work,
         })
     }
 
@@ -145,11 +145,11 @@ pub(crate) fn batch_of(
     }
     for (index, &timestamp) in timestamps.iter().enumerate() {
         let value: Vec<u8> = (0..size)
-            .map(|place| {
+            .map(|position| {
                 let mixed = (seed + index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 mixed
-                    .rotate_left(u32::try_from(place % 61).unwrap())
-                    .to_le_bytes()[place % 8]
+                    .rotate_left(u32::try_from(position % 61).unwrap())
+                    .to_le_bytes()[position % 8]
             })
             .collect();
         let record = NewRecord {
@@ -169,7 +169,7 @@ pub(crate) fn batch_of(
 }
 
 /// Builds a batch that is small when compressed but has one 6 MiB record per timestamp.
-pub(crate) fn large_inside(timestamps: &[i64]) -> Bytes {
+pub(crate) fn highly_compressed(timestamps: &[i64]) -> Bytes {
     let value = vec![7; 6 << 20];
     let mut builder = BatchBuilder::new(Compression::Zstd);
     for &timestamp in timestamps {
@@ -207,7 +207,7 @@ pub(crate) fn context(log: &Log) -> AppendContext {
 pub(crate) async fn append(log: &Log, bytes: &[u8]) -> Result<Appended, AppendError> {
     loop {
         match log.append(&checked(bytes), context(log)) {
-            Err(AppendError::Busy) => log.room().await?,
+            Err(AppendError::Busy) => log.until_writable().await?,
             other => return other,
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use record::Compression;
-use runtime::{File, OpenMode, both_arms};
+use runtime::{File, OpenMode, both_backends};
 use storage::{CompactionLimits, Compactor, Log};
 use types::{ByteCount, TimestampMs};
 
@@ -53,7 +53,7 @@ async fn write_and_compact(log: &Log, compactor: &Compactor, now: i64) {
             return;
         }
     }
-    panic!("compaction does not come to an end");
+    panic!("compaction does not terminate");
 }
 
 fn compactor(node: &Node) -> Compactor {
@@ -70,7 +70,7 @@ async fn damage(dir: &Path) {
     flip(&only_segment(dir, 0), ByteCount::of(&first).0 + 66).await;
 }
 
-both_arms!(
+both_backends!(
     a_tombstone_stays_until_the_damaged_segment_before_it_is_compacted,
     |dir| async move {
         for (case, is_repaired, restarts) in
@@ -112,7 +112,7 @@ both_arms!(
     }
 );
 
-both_arms!(
+both_backends!(
     a_value_that_a_repair_brings_back_is_removed_with_its_tombstone,
     |dir| async move {
         let node = open_two(&dir).await;
@@ -135,7 +135,7 @@ both_arms!(
     }
 );
 
-both_arms!(tombstones_are_kept_for_a_follower, |dir| async move {
+both_backends!(tombstones_are_kept_for_a_follower, |dir| async move {
     let node = open(&dir).await;
     let log = node.log(0);
     let tombstone = write_and_delete(&log).await;
@@ -150,7 +150,7 @@ both_arms!(tombstones_are_kept_for_a_follower, |dir| async move {
     node.close().await;
 });
 
-both_arms!(
+both_backends!(
     damage_is_repaired_from_a_replica_that_has_removed_a_tombstone_in_it,
     |dir| async move {
         let node = open_two(&dir).await;

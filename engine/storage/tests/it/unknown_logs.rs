@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use runtime::{LongWork, both_arms};
+use runtime::{BlockingWork, both_backends};
 use storage::{DataDir, KnownLogs, OpenLog, ShardStore, replay_journals};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
@@ -11,8 +11,8 @@ use crate::support::*;
 
 /// Returns metadata that contains the first `logs` logs. Of the later incarnations, it has
 /// allocated only `allocated`.
-fn metadata(logs: u64, given_out: std::ops::Range<u64>) -> KnownLogs {
-    let unused = [logs + 1..given_out.start, given_out.end..u64::MAX];
+fn metadata(logs: u64, allocated: std::ops::Range<u64>) -> KnownLogs {
+    let unused = [logs + 1..allocated.start, allocated.end..u64::MAX];
     let unused = unused.map(|range| Incarnation(range.start)..Incarnation(range.end));
     KnownLogs::new((0..logs).map(log_id), unused.to_vec())
 }
@@ -20,11 +20,11 @@ fn metadata(logs: u64, given_out: std::ops::Range<u64>) -> KnownLogs {
 /// Starts like a broker. Also returns the newest incarnation found on disk.
 async fn start(dir: &Path, mut known: KnownLogs, logs: u64) -> (Node, Option<Incarnation>) {
     let dir = DataDir::open(&dir.join("data"), NodeId(1)).await.unwrap();
-    let named = dir.look_for_logs(&mut known).await.unwrap();
+    let named = dir.scan_logs(&mut known).await.unwrap();
     let journals = dir.journals().await.unwrap();
     let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown()).await;
     let replayed = replayed.unwrap();
-    dir.note_replayed(&replayed).await.unwrap();
+    dir.persist_ends(&replayed).await.unwrap();
     dir.set_unknown_aside(&known, &replayed).await.unwrap();
     let open = |number| OpenLog {
         id: log_id(number),
@@ -32,14 +32,14 @@ async fn start(dir: &Path, mut known: KnownLogs, logs: u64) -> (Node, Option<Inc
         end: replayed.end_of(log_id(number).incarnation),
     };
     let logs = (0..logs).map(open).collect();
-    let (options, long_work) = (tiny_options(), LongWork::new());
-    let turn = long_work.clone();
+    let (options, blocking_work) = (tiny_options(), BlockingWork::new());
+    let turn = blocking_work.clone();
     let store = ShardStore::open(dir.layout(), ShardId(0), options, logs, turn).await;
     dir.remove_deleted_logs(&known).await.unwrap();
     let node = Node {
         store: store.unwrap(),
         dir,
-        long_work,
+        blocking_work,
     };
     (node, named.max(replayed.newest()))
 }
@@ -49,7 +49,7 @@ async fn names(directory: &Path) -> Vec<String> {
     listed.into_iter().map(|entry| entry.name).collect()
 }
 
-both_arms!(
+both_backends!(
     a_log_that_the_metadata_lost_is_replayed_and_set_aside,
     |dir| async move {
         let node = Node::open(&dir, 4).await;
@@ -100,8 +100,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_log_that_is_put_back_is_set_aside_again_beside_its_copy,
+both_backends!(
+    a_restored_unknown_log_is_set_aside_again_under_a_new_name,
     |dir| async move {
         let node = Node::open(&dir, 2).await;
         append_durably(&node.log(1), &batch(1, 10, 1)).await;

@@ -12,7 +12,7 @@ use crate::support::{Client, Host, LIMIT, request, within};
 /// Long enough for the server to finish all the work that it can do without further input.
 const SETTLED: Duration = Duration::from_millis(50);
 
-runtime::both_arms!(
+runtime::both_backends!(
     a_connection_is_read_no_further_than_its_window,
     |_dir| async move {
         let options = ServerOptions {
@@ -25,13 +25,13 @@ runtime::both_arms!(
             .map(|correlation| request(correlation, b"l\x01"))
             .collect();
         client.send(&burst).await;
-        within(host.toy.calls.wait_until(|&calls| calls == 8)).await;
+        within(host.service.calls.wait_until(|&calls| calls == 8)).await;
         runtime::sleep(SETTLED).await;
-        assert_eq!(host.toy.calls.get(), 8);
+        assert_eq!(host.service.calls.get(), 8);
         host.assert_serves_others().await;
-        host.toy.open(1);
+        host.service.open(1);
         for correlation in 0..50 {
-            assert_eq!(client.answer().await.0, correlation);
+            assert_eq!(client.response().await.0, correlation);
         }
     }
 );
@@ -43,8 +43,8 @@ fn held_request(correlation: i32) -> Bytes {
     request(correlation, &body)
 }
 
-runtime::both_arms!(
-    reading_stops_while_the_memory_of_the_shard_is_spent,
+runtime::both_backends!(
+    reading_stops_while_the_memory_budget_is_exhausted,
     |_dir| async move {
         // Small frames get 256 KiB across all connections, which fits 15 of these requests.
         let memory_max = ByteCount::kib(512);
@@ -59,21 +59,21 @@ runtime::both_arms!(
             client.send(&burst).await;
             clients.push(client);
         }
-        within(host.toy.calls.wait_until(|&calls| calls == 15)).await;
+        within(host.service.calls.wait_until(|&calls| calls == 15)).await;
         runtime::sleep(SETTLED).await;
-        assert_eq!(host.toy.calls.get(), 15);
+        assert_eq!(host.service.calls.get(), 15);
         assert!(host.server.metrics().memory_held <= memory_max);
-        host.toy.open(1);
+        host.service.open(1);
         for client in &mut clients {
             for correlation in 0..10 {
-                assert_eq!(client.answer().await.0, correlation);
+                assert_eq!(client.response().await.0, correlation);
             }
         }
-        host.assert_returns_its_memory().await;
+        host.assert_memory_released().await;
     }
 );
 
-runtime::both_arms!(
+runtime::both_backends!(
     large_frames_do_not_take_the_memory_of_small_ones,
     |_dir| async move {
         let memory_max = ByteCount::mib(8);
@@ -96,7 +96,7 @@ runtime::both_arms!(
     }
 );
 
-runtime::both_arms!(an_idle_connection_is_closed, |_dir| async move {
+runtime::both_backends!(an_idle_connection_is_closed, |_dir| async move {
     let host = Host::start(ServerOptions {
         idle_timeout: LIMIT,
         ..ServerOptions::default()
@@ -106,12 +106,12 @@ runtime::both_arms!(an_idle_connection_is_closed, |_dir| async move {
     busy.send(&[request(0, b"l\x01")]).await; // Not idle: a response is pending.
     idle.assert_closed().await;
     assert_eq!(host.ends(1).await, [Err("idle")]);
-    host.toy.open(1);
-    assert_eq!(busy.answer().await.0, 0);
+    host.service.open(1);
+    assert_eq!(busy.response().await.0, 0);
     assert_eq!(host.server.metrics().broken["idle"], 1);
 });
 
-runtime::both_arms!(
+runtime::both_backends!(
     a_frame_that_does_not_arrive_in_time_ends_the_connection,
     |_dir| async move {
         let frame_timeout = Duration::from_millis(200);
@@ -122,10 +122,10 @@ runtime::both_arms!(
         let mut slow = host.client().await;
         slow.send(&[request(0, b"n"), request(1, b"nnever").slice(..12)])
             .await;
-        assert_eq!(slow.answer().await.0, 0);
+        assert_eq!(slow.response().await.0, 0);
         slow.assert_closed().await;
         assert_eq!(host.ends(1).await, [Err("slow_writer")]);
-        host.assert_returns_its_memory().await;
+        host.assert_memory_released().await;
     }
 );
 
@@ -136,25 +136,25 @@ fn big_request(correlation: i32, size: u32) -> Bytes {
     request(correlation, &body)
 }
 
-runtime::both_arms!(
-    a_client_that_does_not_read_is_cut_and_holds_up_nobody,
+runtime::both_backends!(
+    a_client_that_does_not_read_is_closed_and_blocks_no_other,
     |_dir| async move {
         let host = Host::start(ServerOptions {
             write_timeout: LIMIT,
             ..ServerOptions::default()
         });
-        let mut deaf = host.client().await;
-        deaf.send(&[big_request(0, 20 << 20)]).await;
+        let mut stalled = host.client().await;
+        stalled.send(&[big_request(0, 20 << 20)]).await;
         host.assert_serves_others().await;
         assert!(host.server.metrics().memory_held >= ByteCount::mib(20));
         assert_eq!(host.ends(2).await[1], Err("slow_reader"));
-        host.assert_returns_its_memory().await;
+        host.assert_memory_released().await;
         host.assert_serves_others().await;
     }
 );
 
-runtime::both_arms!(
-    a_client_that_reads_slowly_has_its_whole_answer,
+runtime::both_backends!(
+    a_client_that_reads_slowly_gets_its_whole_response,
     |_dir| async move {
         const SIZE: usize = 24 << 20;
         let host = Host::start(ServerOptions {
@@ -181,8 +181,8 @@ runtime::both_arms!(
     }
 );
 
-runtime::both_arms!(
-    a_client_that_sends_slowly_has_its_request_answered,
+runtime::both_backends!(
+    a_client_that_sends_slowly_gets_a_response,
     |_dir| async move {
         let host = Host::start(ServerOptions {
             frame_timeout: LIMIT,
@@ -194,70 +194,68 @@ runtime::both_arms!(
             slow.send(&[whole.slice(at..=at)]).await;
             runtime::sleep(LIMIT / 8).await;
         }
-        assert_eq!(slow.answer().await, (4, Bytes::from("slowly")));
+        assert_eq!(slow.response().await, (4, Bytes::from("slowly")));
     }
 );
 
-runtime::both_arms!(
-    a_large_answer_that_nobody_reads_holds_up_nobody_else,
+runtime::both_backends!(
+    a_large_unread_response_blocks_no_other_client,
     |_dir| async move {
         let host = Host::start(ServerOptions {
             memory_max: ByteCount::mib(64), // 16 MiB for responses.
             ..ServerOptions::default()
         });
-        let mut deaf = host.client().await;
-        deaf.send(&[big_request(0, 40 << 20)]).await;
-        within(host.toy.calls.wait_until(|&calls| calls == 1)).await;
+        let mut stalled = host.client().await;
+        stalled.send(&[big_request(0, 40 << 20)]).await;
+        within(host.service.calls.wait_until(|&calls| calls == 1)).await;
         host.assert_serves_others().await;
         assert!(host.server.metrics().memory_held >= ByteCount::mib(40));
     }
 );
 
-runtime::both_arms!(
-    answers_that_nobody_reads_stop_reading_until_they_are_cut,
+runtime::both_backends!(
+    unread_responses_block_reading_until_their_connection_is_aborted,
     |_dir| async move {
         let options = ServerOptions {
             memory_max: ByteCount::mib(16), // 4 MiB for responses.
-            pressed_timeout: Duration::from_millis(300),
+            pressure_timeout: Duration::from_millis(300),
             ..ServerOptions::default()
         };
         let host = Host::start(options);
-        let mut deaf = host.client().await;
-        deaf.send(&[big_request(0, 30 << 20), big_request(1, 30 << 20)])
+        let mut stalled = host.client().await;
+        stalled
+            .send(&[big_request(0, 30 << 20), big_request(1, 30 << 20)])
             .await;
-        within(host.toy.calls.wait_until(|&calls| calls >= 1)).await;
+        within(host.service.calls.wait_until(|&calls| calls >= 1)).await;
         let mut other = host.client().await;
         other.send(&[request(5, b"nstill")]).await;
-        assert_eq!(other.answer().await, (5, Bytes::from("still")));
+        assert_eq!(other.response().await, (5, Bytes::from("still")));
         assert_eq!(host.ends(1).await, [Err("slow_reader")]);
         assert_eq!(
-            host.toy.calls.get(),
+            host.service.calls.get(),
             2,
-            "the second big answer was never made"
+            "the second big response was never built"
         );
     }
 );
 
-runtime::both_arms!(
-    a_large_answer_reaches_a_client_that_reads_on,
-    |_dir| async move {
-        let host = Host::start(ServerOptions::default());
-        let mut client = host.client().await;
-        let size = 5_000_001;
-        client
-            .send(&[big_request(0, size), request(1, b"nnext")])
-            .await;
-        let (correlation, body) = client.answer().await;
-        assert_eq!(
-            (correlation, body.len()),
-            (0, usize::try_from(size).unwrap())
-        );
-        assert!(body.iter().all(|&byte| byte == 7));
-        assert_eq!(client.answer().await, (1, Bytes::from("next")));
-    }
-);
+runtime::both_backends!(a_large_response_is_delivered_intact, |_dir| async move {
+    let host = Host::start(ServerOptions::default());
+    let mut client = host.client().await;
+    let size = 5_000_001;
+    client
+        .send(&[big_request(0, size), request(1, b"nnext")])
+        .await;
+    let (correlation, body) = client.response().await;
+    assert_eq!(
+        (correlation, body.len()),
+        (0, usize::try_from(size).unwrap())
+    );
+    assert!(body.iter().all(|&byte| byte == 7));
+    assert_eq!(client.response().await, (1, Bytes::from("next")));
+});
 
-runtime::both_arms!(
+runtime::both_backends!(
     connections_beyond_the_bounds_are_closed_at_once,
     |_dir| async move {
         let bounds = ConnectionBounds {
@@ -269,7 +267,7 @@ runtime::both_arms!(
         let mut second = host.client().await;
         for client in [&mut first, &mut second] {
             client.send(&[request(0, b"n")]).await;
-            assert_eq!(client.answer().await.0, 0);
+            assert_eq!(client.response().await.0, 0);
         }
         host.client().await.assert_closed().await;
         let metrics = host.acceptor.metrics();
@@ -287,8 +285,8 @@ runtime::both_arms!(
     }
 );
 
-runtime::both_arms!(
-    one_connection_that_never_pauses_leaves_turns_to_others,
+runtime::both_backends!(
+    a_connection_that_never_pauses_does_not_starve_others,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut flood = host.client().await;
@@ -300,7 +298,7 @@ runtime::both_arms!(
             loop {
                 flood.send(&burst).await;
                 for correlation in 0..500 {
-                    assert_eq!(flood.answer().await.0, correlation);
+                    assert_eq!(flood.response().await.0, correlation);
                 }
                 yield_if_due().await;
             }
@@ -308,7 +306,7 @@ runtime::both_arms!(
         let mut client = Client::connect(address).await;
         for correlation in 0..20 {
             client.send(&[request(correlation, b"n")]).await;
-            assert_eq!(client.answer().await.0, correlation);
+            assert_eq!(client.response().await.0, correlation);
         }
         drop(flooding);
     }

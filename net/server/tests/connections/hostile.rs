@@ -14,16 +14,16 @@ async fn end_of(host: &Host, bytes: &[u8]) -> Result<(), &'static str> {
         .send(&[request(1, b"nfirst"), Bytes::copy_from_slice(bytes)])
         .await;
     assert_eq!(
-        client.answer().await,
+        client.response().await,
         (1, Bytes::from("first")),
-        "what came before is answered"
+        "the earlier request gets its response"
     );
     client.assert_closed().await;
     host.ends(before + 1).await[before]
 }
 
-runtime::both_arms!(
-    lengths_that_are_not_served_end_the_connection,
+runtime::both_backends!(
+    an_invalid_frame_length_closes_the_connection,
     |_dir| async move {
         let frame_max = ByteCount::kib(64);
         let host = Host::start(ServerOptions {
@@ -41,40 +41,37 @@ runtime::both_arms!(
     }
 );
 
-runtime::both_arms!(
-    headers_that_are_not_served_end_the_connection,
-    |_dir| async move {
-        let host = Host::start(ServerOptions::default());
-        let mut long_client_id = header(METADATA, 0, 2);
-        long_client_id.truncate(8);
-        long_client_id.put_i16(i16::MAX);
-        let mut tag_bomb = header(METADATA, 9, 2);
-        tag_bomb.put_slice(&[0xff, 0xff, 0xff, 0xff, 0x07]);
-        for (header, label) in [
-            (header(999, 0, 2), "unknown_key"),
-            (header(-1, 0, 2), "unknown_key"),
-            (header(METADATA, 99, 2), "unknown_version"),
-            (header(METADATA, -1, 2), "unknown_version"),
-            (header(0, 2, 2), "unknown_version"), // Produce is advertised from v0 but supported from v3.
-            (long_client_id, "header"),
-            (tag_bomb, "header"),
-            (vec![0, 3, 0], "header"),
-            (Vec::new(), "header"),
-        ] {
-            assert_eq!(
-                end_of(&host, &framed(&header, b"")).await,
-                Err(label),
-                "{header:?}"
-            );
-        }
-        host.assert_serves_others().await;
-        assert_eq!(host.server.metrics().broken["unknown_version"], 3);
-        host.assert_returns_its_memory().await;
+runtime::both_backends!(an_invalid_header_closes_the_connection, |_dir| async move {
+    let host = Host::start(ServerOptions::default());
+    let mut long_client_id = header(METADATA, 0, 2);
+    long_client_id.truncate(8);
+    long_client_id.put_i16(i16::MAX);
+    let mut tag_bomb = header(METADATA, 9, 2);
+    tag_bomb.put_slice(&[0xff, 0xff, 0xff, 0xff, 0x07]);
+    for (header, label) in [
+        (header(999, 0, 2), "unknown_key"),
+        (header(-1, 0, 2), "unknown_key"),
+        (header(METADATA, 99, 2), "unknown_version"),
+        (header(METADATA, -1, 2), "unknown_version"),
+        (header(0, 2, 2), "unknown_version"), // Produce is advertised from v0 but supported from v3.
+        (long_client_id, "header"),
+        (tag_bomb, "header"),
+        (vec![0, 3, 0], "header"),
+        (Vec::new(), "header"),
+    ] {
+        assert_eq!(
+            end_of(&host, &framed(&header, b"")).await,
+            Err(label),
+            "{header:?}"
+        );
     }
-);
+    host.assert_serves_others().await;
+    assert_eq!(host.server.metrics().broken["unknown_version"], 3);
+    host.assert_memory_released().await;
+});
 
-runtime::both_arms!(
-    an_unknown_version_of_api_versions_is_answered_so_that_it_is_asked_again,
+runtime::both_backends!(
+    an_unknown_version_of_api_versions_gets_a_v0_error_response,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
@@ -84,30 +81,34 @@ runtime::both_arms!(
                 .send(&[framed(&header(18, version, 8)[..8], b"whatever")])
                 .await;
             let body = Bytes::from_static(&[0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
-            assert_eq!(client.answer().await, (8, body));
+            assert_eq!(client.response().await, (8, body));
         }
         client.send(&[request(9, b"nagain")]).await;
-        assert_eq!(client.answer().await, (9, Bytes::from("again")));
+        assert_eq!(client.response().await, (9, Bytes::from("again")));
     }
 );
 
-runtime::both_arms!(a_frame_cut_at_any_byte_is_not_answered, |_dir| async move {
+runtime::both_backends!(a_truncated_frame_gets_no_response, |_dir| async move {
     let host = Host::start(ServerOptions::default());
     let whole = request(4, b"nwhole");
-    for cut in 0..whole.len() {
+    for length in 0..whole.len() {
         let mut client = host.client().await;
-        client.send(&[whole.slice(..cut)]).await;
+        client.send(&[whole.slice(..length)]).await;
         client.finish().await;
         client.assert_closed().await;
-        let expected = if cut == 0 { Ok(()) } else { Err("io") };
-        assert_eq!(host.ends(cut + 1).await[cut], expected, "cut at {cut}");
+        let expected = if length == 0 { Ok(()) } else { Err("io") };
+        assert_eq!(
+            host.ends(length + 1).await[length],
+            expected,
+            "truncated at {length}"
+        );
     }
-    assert_eq!(host.toy.calls.get(), 0);
-    host.assert_returns_its_memory().await;
+    assert_eq!(host.service.calls.get(), 0);
+    host.assert_memory_released().await;
     host.assert_serves_others().await;
 });
 
-runtime::both_arms!(
+runtime::both_backends!(
     a_frame_that_arrives_byte_by_byte_is_served,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
@@ -116,6 +117,6 @@ runtime::both_arms!(
             client.send(&[Bytes::copy_from_slice(&[byte])]).await;
             runtime::sleep(std::time::Duration::from_micros(100)).await;
         }
-        assert_eq!(client.answer().await, (4, Bytes::from("slowly")));
+        assert_eq!(client.response().await, (4, Bytes::from("slowly")));
     }
 );

@@ -19,8 +19,8 @@ fn muting(correlation: i32, how: u8, time: Duration) -> Bytes {
     request(correlation, &body)
 }
 
-runtime::both_arms!(
-    the_answer_leaves_at_once_and_what_follows_waits,
+runtime::both_backends!(
+    the_response_is_sent_immediately_and_later_requests_wait,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
@@ -29,26 +29,26 @@ runtime::both_arms!(
         client
             .send(&[muting(0, b'm', time), request(1, b"n"), request(2, b"n")])
             .await;
-        assert_eq!(client.answer().await.0, 0);
+        assert_eq!(client.response().await.0, 0);
         // On a stalled machine, the mute may already be over by the time of these checks.
         let is_over = || runtime::now().since(begun) >= time;
-        let calls = host.toy.calls.get();
+        let calls = host.service.calls.get();
         assert!(calls == 1 || is_over(), "{calls} calls");
         host.assert_serves_others().await;
         let memory = host.server.metrics().memory_held;
         assert!(
             memory == ByteCount::ZERO || is_over(),
-            "nothing is held for what is not read: {memory}"
+            "unread requests must hold no memory: {memory}"
         );
         for correlation in [1, 2] {
-            assert_eq!(client.answer().await.0, correlation);
+            assert_eq!(client.response().await.0, correlation);
         }
         assert!(runtime::now().since(begun) >= time);
     }
 );
 
-runtime::both_arms!(
-    answers_that_are_owed_leave_during_the_mute,
+runtime::both_backends!(
+    pending_responses_are_sent_during_the_mute,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
@@ -58,37 +58,37 @@ runtime::both_arms!(
             request(2, b"nunread"),
         ];
         client.send(&burst).await;
-        within(host.toy.calls.wait_until(|&calls| calls == 2)).await;
-        host.toy.open(1);
-        assert_eq!(client.answer().await, (0, Bytes::from("owed")));
-        assert_eq!(client.answer().await.0, 1);
+        within(host.service.calls.wait_until(|&calls| calls == 2)).await;
+        host.service.open(1);
+        assert_eq!(client.response().await, (0, Bytes::from("owed")));
+        assert_eq!(client.response().await.0, 1);
         runtime::sleep(SETTLED).await;
-        assert_eq!(host.toy.calls.get(), 2);
+        assert_eq!(host.service.calls.get(), 2);
     }
 );
 
-runtime::both_arms!(
-    an_answer_that_mutes_late_stops_the_request_that_is_on_its_way,
+runtime::both_backends!(
+    a_mute_from_a_deferred_reply_stops_the_next_request,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         client
             .send(&[muting(0, b'M', Duration::from_secs(15))])
             .await;
-        within(host.toy.calls.wait_until(|&calls| calls == 1)).await;
+        within(host.service.calls.wait_until(|&calls| calls == 1)).await;
         // Let the reading half start waiting for the next frame before the mute begins.
         runtime::sleep(SETTLED).await;
-        host.toy.open(1);
-        assert_eq!(client.answer().await.0, 0);
+        host.service.open(1);
+        assert_eq!(client.response().await.0, 0);
         client.send(&[request(1, b"nunread")]).await;
         runtime::sleep(SETTLED).await;
-        assert_eq!(host.toy.calls.get(), 1);
-        host.assert_returns_its_memory().await;
+        assert_eq!(host.service.calls.get(), 1);
+        host.assert_memory_released().await;
     }
 );
 
-runtime::both_arms!(
-    a_muted_connection_is_not_idle_and_goes_on_afterwards,
+runtime::both_backends!(
+    a_muted_connection_is_not_idle_and_resumes_afterwards,
     |_dir| async move {
         let host = Host::start(ServerOptions {
             idle_timeout: LIMIT,
@@ -98,44 +98,44 @@ runtime::both_arms!(
         let time = LIMIT * 3 / 2;
         let begun = runtime::now();
         client.send(&[muting(0, b'm', time)]).await;
-        assert_eq!(client.answer().await.0, 0);
+        assert_eq!(client.response().await.0, 0);
         runtime::sleep_until(begun.after(time)).await;
         client.send(&[request(1, b"n")]).await;
-        assert_eq!(client.answer().await.0, 1);
+        assert_eq!(client.response().await.0, 1);
         client.assert_closed().await;
         assert_eq!(host.ends(1).await, [Err("idle")]);
     }
 );
 
-runtime::both_arms!(
-    a_client_that_leaves_during_the_mute_is_seen_at_once,
+runtime::both_backends!(
+    a_disconnect_during_the_mute_is_detected_immediately,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         client
             .send(&[muting(0, b'm', Duration::from_mins(1))])
             .await;
-        assert_eq!(client.answer().await.0, 0);
+        assert_eq!(client.response().await.0, 0);
         drop(client);
         host.ends(1).await;
     }
 );
 
-runtime::both_arms!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
+runtime::both_backends!(shutdown_does_not_wait_for_the_mute, |_dir| async move {
     let host = Host::start(ServerOptions::default());
     let mut client = host.client().await;
-    let for_ever = Duration::from_millis(u16::MAX.into());
+    let forever = Duration::from_millis(u16::MAX.into());
     client
-        .send(&[muting(0, b'm', for_ever), request(1, b"nread")])
+        .send(&[muting(0, b'm', forever), request(1, b"nread")])
         .await;
-    assert_eq!(client.answer().await.0, 0);
+    assert_eq!(client.response().await.0, 0);
     runtime::sleep(SETTLED).await;
-    let patience = Duration::from_secs(10);
+    let grace_period = Duration::from_secs(10);
     let begun = runtime::now();
-    within(host.server.shutdown(patience)).await;
-    assert!(runtime::now().since(begun) < patience);
-    assert_eq!(client.answer().await.0, 1);
+    within(host.server.shutdown(grace_period)).await;
+    assert!(runtime::now().since(begun) < grace_period);
+    assert_eq!(client.response().await.0, 1);
     client.assert_closed().await;
     assert_eq!(host.ends(1).await, [Ok(())]);
-    assert_eq!(host.toy.calls.get(), 2);
+    assert_eq!(host.service.calls.get(), 2);
 });

@@ -8,22 +8,22 @@ use wire::api::ApiKey;
 
 use crate::support::{Host, framed, header, request};
 
-runtime::both_arms!(
-    an_answer_carries_the_correlation_id_of_its_request,
+runtime::both_backends!(
+    a_response_carries_the_correlation_id_of_its_request,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
         for (correlation, text) in [(7, &b"nseven"[..]), (-1, b"n"), (i32::MAX, b"nmost")] {
             client.send(&[request(correlation, text)]).await;
             assert_eq!(
-                client.answer().await,
+                client.response().await,
                 (correlation, Bytes::copy_from_slice(&text[1..]))
             );
         }
     }
 );
 
-runtime::both_arms!(
+runtime::both_backends!(
     flexible_versions_have_tagged_fields_in_both_headers,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
@@ -31,17 +31,17 @@ runtime::both_arms!(
         let mut flexible = header(3, 9, 5);
         flexible.extend([1, 9, 2, b'?', b'?']); // One unknown tagged field.
         client.send(&[framed(&flexible, b"nbody")]).await;
-        assert_eq!(client.answer().await, (5, Bytes::from_static(b"\0body")));
+        assert_eq!(client.response().await, (5, Bytes::from_static(b"\0body")));
         // The response header of ApiVersions never has tagged fields.
         let mut flexible = header(18, 3, 6);
         flexible.push(0);
         client.send(&[framed(&flexible, b"nbody")]).await;
-        assert_eq!(client.answer().await, (6, Bytes::from_static(b"body")));
+        assert_eq!(client.response().await, (6, Bytes::from_static(b"body")));
     }
 );
 
-runtime::both_arms!(
-    answers_that_resolve_out_of_order_leave_in_order,
+runtime::both_backends!(
+    replies_that_resolve_out_of_order_are_sent_in_order,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
         let mut client = host.client().await;
@@ -52,22 +52,22 @@ runtime::both_arms!(
             request(3, b"l\x03fourth"),
         ];
         client.send(&requests).await;
-        host.toy.calls.wait_until(|&calls| calls == 4).await;
+        host.service.calls.wait_until(|&calls| calls == 4).await;
         for gate in [3, 2, 1] {
             assert!(
-                runtime::timeout(std::time::Duration::from_millis(20), client.answer())
+                runtime::timeout(std::time::Duration::from_millis(20), client.response())
                     .await
                     .is_err()
             );
-            host.toy.open(gate);
+            host.service.open(gate);
         }
         for (correlation, text) in [(0, "first"), (1, "second"), (2, "third"), (3, "fourth")] {
-            assert_eq!(client.answer().await, (correlation, Bytes::from(text)));
+            assert_eq!(client.response().await, (correlation, Bytes::from(text)));
         }
     }
 );
 
-runtime::both_arms!(
+runtime::both_backends!(
     a_call_that_waits_holds_back_the_next_call_of_its_connection,
     |_dir| async move {
         let host = Host::start(ServerOptions::default());
@@ -75,25 +75,25 @@ runtime::both_arms!(
         client
             .send(&[request(0, b"w\x01a"), request(1, b"nb")])
             .await;
-        host.toy.calls.wait_until(|&calls| calls == 1).await;
+        host.service.calls.wait_until(|&calls| calls == 1).await;
         host.assert_serves_others().await;
         assert_eq!(
-            host.toy.calls.get(),
+            host.service.calls.get(),
             2,
-            "the other connection's, not the second of this one"
+            "only the other connection's request was dispatched"
         );
-        host.toy.open(1);
-        assert_eq!(client.answer().await, (0, Bytes::from("a")));
-        assert_eq!(client.answer().await, (1, Bytes::from("b")));
+        host.service.open(1);
+        assert_eq!(client.response().await, (0, Bytes::from("a")));
+        assert_eq!(client.response().await, (1, Bytes::from("b")));
     }
 );
 
-runtime::both_arms!(
-    ten_thousand_pipelined_requests_are_answered_in_order,
+runtime::both_backends!(
+    ten_thousand_pipelined_requests_complete_in_order,
     |_dir| async move {
         const COUNT: i32 = 10_000;
         let host = Host::start(ServerOptions::default());
-        host.toy.open(1);
+        host.service.open(1);
         let mut client = host.client().await;
         let bodies: [&[u8]; 3] = [b"nnow", b"l\x01later", b"w\x01waited"];
         let mut correlation = 0;
@@ -107,7 +107,7 @@ runtime::both_arms!(
                 .collect();
             client.send(&burst).await;
             for expected in correlation..correlation + 1000 {
-                assert_eq!(client.answer().await.0, expected);
+                assert_eq!(client.response().await.0, expected);
             }
             correlation += 1000;
         }
@@ -115,25 +115,28 @@ runtime::both_arms!(
         let api = &metrics.apis[&ApiKey::Metadata];
         assert_eq!((api.requests, api.errors), (10_000, 0));
         assert_eq!(api.latencies.count(), 10_000);
-        host.assert_returns_its_memory().await;
-        assert_eq!(host.toy.in_flight.get(), 0);
+        host.assert_memory_released().await;
+        assert_eq!(host.service.in_flight.get(), 0);
     }
 );
 
-runtime::both_arms!(requests_without_an_answer_leave_no_gap, |_dir| async move {
-    let host = Host::start(ServerOptions::default());
-    let mut client = host.client().await;
-    let mut burst: Vec<_> = (0..200)
-        .map(|correlation| request(correlation, b"x"))
-        .collect();
-    burst.push(request(200, b"nend"));
-    client.send(&burst).await;
-    assert_eq!(client.answer().await, (200, Bytes::from("end")));
-    assert_eq!(host.server.metrics().apis[&ApiKey::Metadata].requests, 201);
-});
+runtime::both_backends!(
+    requests_without_a_response_do_not_block_later_ones,
+    |_dir| async move {
+        let host = Host::start(ServerOptions::default());
+        let mut client = host.client().await;
+        let mut burst: Vec<_> = (0..200)
+            .map(|correlation| request(correlation, b"x"))
+            .collect();
+        burst.push(request(200, b"nend"));
+        client.send(&burst).await;
+        assert_eq!(client.response().await, (200, Bytes::from("end")));
+        assert_eq!(host.server.metrics().apis[&ApiKey::Metadata].requests, 201);
+    }
+);
 
-runtime::both_arms!(
-    file_ranges_stand_between_the_bytes_around_them,
+runtime::both_backends!(
+    file_ranges_are_sent_in_order_with_memory_chunks,
     |dir| async move {
         const BLOCKS: u64 = 700; // Enough for several flushes.
         let host = Host::start(ServerOptions::default());
@@ -148,7 +151,7 @@ runtime::both_arms!(
         let content = Bytes::copy_from_slice(&buffer);
         file.write_at(buffer, 0).await.unwrap();
         let (position, length) = (10, BLOCKS * BLOCK_SIZE - 20);
-        *host.toy.file.borrow_mut() = Some(Chunk::File {
+        *host.service.file.borrow_mut() = Some(Chunk::File {
             reader: file.reader(),
             position,
             length,
@@ -160,14 +163,17 @@ runtime::both_arms!(
             .await;
         let expected = [b"before", &content[10..size - 10], b"behind"].concat();
         for correlation in 0..3 {
-            let (found, body) = client.answer().await;
+            let (found, body) = client.response().await;
             assert_eq!(found, correlation);
             let expected = if correlation == 1 {
                 &b"small"[..]
             } else {
                 &expected[..]
             };
-            assert!(body == expected, "answer {correlation} has other bytes");
+            assert!(
+                body == expected,
+                "response {correlation} has the wrong bytes"
+            );
         }
         let api = &host.server.metrics().apis[&ApiKey::Metadata];
         let bytes_out = 2 * (u64::try_from(expected.len()).unwrap() + 8) + 8 + 5;

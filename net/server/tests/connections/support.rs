@@ -25,25 +25,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use runtime::{
-    Chunk, ChunkWriter, ConnectionLimits, FrameReader, Listener, Queue, TaskGroup, Watch,
-};
+use runtime::{Chunk, ChunkWriter, FrameReader, Listener, Queue, TaskGroup, Watch};
 use server::{
-    Acceptor, Answer, Arrival, ConnectionBounds, Error, Refusal, Reply, Request, Response, Served,
-    Server, ServerOptions, Service, Session,
+    Acceptor, ConnectionBounds, DeferredReply, Error, IncomingConnection, Refusal, Reply, Request,
+    Response, Served, Server, ServerOptions, Service, Session,
 };
 use types::{ByteCount, ErrorCode, ShardId};
 
 pub(crate) const METADATA: i16 = 3;
 
 /// A wait that takes this long fails the test.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The server timeout for tests that wait for one to expire. It is long enough that a stalled
 /// machine does not trigger it early.
 pub(crate) const LIMIT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Toy {
+pub(crate) struct FakeService {
     /// The gates that are open.
     pub(crate) gates: Rc<Watch<BTreeSet<u8>>>,
     /// The number of calls started.
@@ -54,7 +52,7 @@ pub(crate) struct Toy {
     pub(crate) file: RefCell<Option<Chunk>>,
 }
 
-impl Toy {
+impl FakeService {
     fn new() -> Self {
         Self {
             gates: Rc::new(Watch::new(BTreeSet::new())),
@@ -85,7 +83,7 @@ impl Drop for Counted {
     }
 }
 
-impl Service for Toy {
+impl Service for FakeService {
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
         self.calls.update(|calls| *calls += 1);
         let counted = Counted::new(&self.in_flight);
@@ -99,7 +97,7 @@ impl Service for Toy {
             b'l' => Reply::later(async move {
                 let _counted = counted;
                 opened(body[1]).await;
-                Answer::Response(Response::from(body.slice(2..)))
+                DeferredReply::Response(Response::from(body.slice(2..)))
             }),
             b'w' => {
                 opened(body[1]).await;
@@ -114,7 +112,7 @@ impl Service for Toy {
                 Reply::later(async move {
                     opened(1).await;
                     mute(&session, &body);
-                    Answer::Response(Response::from(body.slice(3..)))
+                    DeferredReply::Response(Response::from(body.slice(3..)))
                 })
             }
             b's' => {
@@ -122,19 +120,21 @@ impl Service for Toy {
                 Reply::later(async move {
                     let _counted = counted;
                     opened(1).await;
-                    Answer::Response(Response::from(body.slice(2..)))
+                    DeferredReply::Response(Response::from(body.slice(2..)))
                 })
             }
             b'r' => {
                 let requests = session.requests().to_string();
                 Reply::Now(Response::from(Bytes::from(requests)))
             }
-            b'a' => Reply::Now(Response::from(Bytes::from(request.alone.to_string()))),
+            b'a' => Reply::Now(Response::from(Bytes::from(
+                request.is_only_in_flight.to_string(),
+            ))),
             b'x' => Reply::None,
-            b'c' => Reply::Close(Refusal::Unanswerable(ErrorCode::CorruptMessage)),
+            b'c' => Reply::Close(Refusal::NoResponse(ErrorCode::CorruptMessage)),
             b'C' => Reply::later(async move {
                 opened(body[1]).await;
-                Answer::Close(Refusal::Unanswerable(ErrorCode::CorruptMessage))
+                DeferredReply::Close(Refusal::NoResponse(ErrorCode::CorruptMessage))
             }),
             b'b' => {
                 let size = u32::from_be_bytes(body[1..5].try_into().unwrap());
@@ -147,7 +147,7 @@ impl Service for Toy {
                 let file = self.file.borrow().clone().unwrap();
                 Reply::Now(Response::new(vec![head, file, tail]))
             }
-            other => panic!("the toy knows no {other}"),
+            other => panic!("unknown command {other}"),
         }
     }
 }
@@ -163,10 +163,10 @@ fn mute(session: &Session, body: &[u8]) {
 
 /// A server and its acceptor, all on the current shard.
 pub(crate) struct Host {
-    pub(crate) toy: Rc<Toy>,
-    pub(crate) server: Rc<Server<Toy>>,
+    pub(crate) service: Rc<FakeService>,
+    pub(crate) server: Rc<Server<FakeService>>,
     /// A second server that connections can move to.
-    pub(crate) other: Rc<Server<Toy>>,
+    pub(crate) other: Rc<Server<FakeService>>,
     pub(crate) acceptor: Rc<Acceptor>,
     /// The result of each closed connection, in order of closing.
     pub(crate) ends: Rc<Watch<Vec<Result<(), &'static str>>>>,
@@ -186,15 +186,15 @@ impl Host {
     }
 
     pub(crate) fn bounded(options: ServerOptions, bounds: ConnectionBounds) -> Self {
-        let toy = Rc::new(Toy::new());
-        let server = Rc::new(Server::new(Rc::clone(&toy), options.clone()));
-        let other = Rc::new(Server::new(Rc::clone(&toy), options));
+        let service = Rc::new(FakeService::new());
+        let server = Rc::new(Server::new(Rc::clone(&service), options.clone()));
+        let other = Rc::new(Server::new(Rc::clone(&service), options));
         let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let acceptor = Rc::new(Acceptor::new(vec![listener], bounds, 1));
         let ends = Rc::new(Watch::new(Vec::new()));
         let tasks = Rc::new(TaskGroup::new());
         let host = Self {
-            toy,
+            service,
             server,
             other,
             address: acceptor.local_addrs()[0],
@@ -212,7 +212,7 @@ impl Host {
                 let (servers, acceptor) = (servers.clone(), Rc::clone(&acceptor));
                 let ends = Rc::clone(&ends);
                 group.upgrade().unwrap().spawn(Queue::Latency, async move {
-                    let ended = serve_at_each(&servers, Arrival::new(accepted)).await;
+                    let ended = serve_at_each(&servers, IncomingConnection::new(accepted)).await;
                     acceptor.closed(permit);
                     let ended = ended.map_err(|error: Error| error.label());
                     ends.update(|ends| ends.push(ended));
@@ -229,7 +229,7 @@ impl Host {
 
     /// Waits until all memory is released. The client can receive a response before the server sees
     /// the write complete.
-    pub(crate) async fn assert_returns_its_memory(&self) {
+    pub(crate) async fn assert_memory_released(&self) {
         let returned = async {
             while self.server.metrics().memory_held > ByteCount::ZERO {
                 runtime::sleep(Duration::from_millis(1)).await;
@@ -246,17 +246,20 @@ impl Host {
     pub(crate) async fn assert_serves_others(&self) {
         let mut client = self.client().await;
         client.send(&[request(1, b"nalive")]).await;
-        assert_eq!(client.answer().await, (1, Bytes::from_static(b"alive")));
+        assert_eq!(client.response().await, (1, Bytes::from_static(b"alive")));
     }
 }
 
 /// Serves a connection until it ends, following it across moves.
-async fn serve_at_each(servers: &[Rc<Server<Toy>>], first: Box<Arrival>) -> Result<(), Error> {
-    let (mut at, mut arrival) = (0, first);
+async fn serve_at_each(
+    servers: &[Rc<Server<FakeService>>],
+    first: Box<IncomingConnection>,
+) -> Result<(), Error> {
+    let (mut at, mut incoming) = (0, first);
     loop {
-        match servers[at].serve(arrival).await? {
+        match servers[at].serve(incoming).await? {
             Served::Ended => return Ok(()),
-            Served::Moves { to, arrival: next } => (at, arrival) = (to.index(), next),
+            Served::Moves { to, incoming: next } => (at, incoming) = (to.index(), next),
         }
     }
 }
@@ -269,9 +272,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        let connection = runtime::connect(address, ConnectionLimits::default())
-            .await
-            .unwrap();
+        let connection = runtime::connect(address).await.unwrap();
         let (reader, writer) = connection.split();
         Self {
             reader,
@@ -290,7 +291,7 @@ impl Client {
     /// Reads the next available bytes.
     pub(crate) async fn some_bytes(&mut self) -> Bytes {
         let bytes = within(self.reader.bytes()).await;
-        bytes.unwrap().expect("the connection goes on")
+        bytes.unwrap().expect("the connection is still open")
     }
 
     /// Shuts down the sending side.
@@ -299,12 +300,14 @@ impl Client {
     }
 
     /// Waits for the next response and returns its correlation ID and body.
-    pub(crate) async fn answer(&mut self) -> (i32, Bytes) {
-        self.answer_or_end().await.expect("an answer, not the end")
+    pub(crate) async fn response(&mut self) -> (i32, Bytes) {
+        self.response_or_end()
+            .await
+            .expect("the connection closed without a response")
     }
 
     /// Waits for the next response, or returns `None` if the connection is closed or reset.
-    pub(crate) async fn answer_or_end(&mut self) -> Option<(i32, Bytes)> {
+    pub(crate) async fn response_or_end(&mut self) -> Option<(i32, Bytes)> {
         let frame = within(self.reader.frame(ByteCount::mib(64)))
             .await
             .ok()
@@ -315,7 +318,7 @@ impl Client {
 
     /// Asserts that the server closes the connection without another response.
     pub(crate) async fn assert_closed(&mut self) {
-        assert_eq!(self.answer_or_end().await, None);
+        assert_eq!(self.response_or_end().await, None);
     }
 }
 
@@ -346,7 +349,7 @@ pub(crate) fn framed(header: &[u8], body: &[u8]) -> Bytes {
 
 /// Awaits `future`, and panics if it takes longer than [`TEST_TIMEOUT`].
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    runtime::timeout(PATIENCE, future)
+    runtime::timeout(TEST_TIMEOUT, future)
         .await
-        .expect("it happens in time")
+        .expect("the test timed out")
 }

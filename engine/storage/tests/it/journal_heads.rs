@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use runtime::{AlignedBuffer, File, OpenMode, both_arms};
+use runtime::{AlignedBuffer, File, OpenMode, both_backends};
 use storage::Error;
 use types::ByteCount;
 
@@ -32,7 +32,7 @@ async fn newest_file(dir: &Path) -> PathBuf {
     newest.unwrap().2
 }
 
-async fn spoil(path: &Path, blocks: impl Iterator<Item = u64>) {
+async fn corrupt(path: &Path, blocks: impl Iterator<Item = u64>) {
     let file = File::open(path, OpenMode::Existing).await.unwrap();
     for block in blocks {
         let garbage = AlignedBuffer::filled(4096, |bytes| {
@@ -45,7 +45,7 @@ async fn spoil(path: &Path, blocks: impl Iterator<Item = u64>) {
 }
 
 /// Appends `batches` acknowledged batches and kills the node, leaving them in the journal.
-async fn killed(dir: &Path, batches: u64) {
+async fn append_and_kill(dir: &Path, batches: u64) {
     let node = Node::open(dir, 1).await;
     for seed in 0..batches {
         append_durably(&node.log(0), &batch(1, 8_000, seed)).await;
@@ -53,13 +53,13 @@ async fn killed(dir: &Path, batches: u64) {
     node.kill();
 }
 
-both_arms!(
-    one_damaged_place_of_the_newest_head_costs_nothing,
+both_backends!(
+    one_corrupt_block_in_the_newest_head_loses_nothing,
     |dir| async move {
         for block in 0..HEAD_BLOCKS {
             let dir = dir.join(block.to_string());
-            killed(&dir, 50).await;
-            spoil(&newest_file(&dir).await, std::iter::once(block)).await;
+            append_and_kill(&dir, 50).await;
+            corrupt(&newest_file(&dir).await, std::iter::once(block)).await;
             let node = Node::open(&dir, 1).await;
             assert_eq!(read_all(&node.log(0)).await.len(), 50);
             node.close().await;
@@ -67,16 +67,16 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_newest_head_that_is_damaged_is_reported_and_never_passed_over,
+both_backends!(
+    a_fully_corrupt_newest_head_is_reported_and_never_skipped,
     |dir| async move {
         // With 3 batches, the corrupt head is the only one of its generation. With 50, there is an
         // older one.
         for batches in [3, 50] {
             let dir = dir.join(batches.to_string());
-            killed(&dir, 30).await;
-            killed(&dir, batches).await;
-            spoil(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
+            append_and_kill(&dir, 30).await;
+            append_and_kill(&dir, batches).await;
+            corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
             for _ in 0..2 {
                 let opened = Node::open_with(&dir, tiny_options(), 1, config()).await;
                 let error = opened.err().expect("acknowledged records are missing");
@@ -86,17 +86,17 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_newest_head_with_nothing_behind_it_may_be_torn,
+both_backends!(
+    a_newest_head_with_no_chunks_after_it_may_be_torn,
     |dir| async move {
-        killed(&dir, 50).await;
+        append_and_kill(&dir, 50).await;
         let node = Node::open(&dir, 1).await;
         node.kill();
-        spoil(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
+        corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
         node.close().await;
-        spoil(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
+        corrupt(&newest_file(&dir).await, 0..HEAD_BLOCKS).await;
         let node = Node::open(&dir, 1).await;
         assert_eq!(read_all(&node.log(0)).await.len(), 50);
         node.close().await;

@@ -12,14 +12,14 @@ use types::{ByteCount, TimestampMs};
 use crate::compaction::{compact, compacted, consume, fill};
 use crate::support::*;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn free() -> u64 {
     runtime::disk_space(Path::new("/")).await.unwrap().free.0
 }
 
 /// Shrinks the disk so that only `left` is free.
-async fn leave(left: ByteCount) {
+async fn leave_free(left: ByteCount) {
     let space = runtime::disk_space(Path::new("/")).await.unwrap();
     this_node().set_disk(DiskPlan {
         capacity: ByteCount(space.total.0 - space.free.0 + left.0),
@@ -52,7 +52,7 @@ async fn append_when_accepted(log: &Log) {
             runtime::sleep(Duration::from_millis(100)).await;
         }
     };
-    runtime::timeout(PATIENCE, accepted)
+    runtime::timeout(TIMEOUT, accepted)
         .await
         .expect("appends resume");
 }
@@ -83,7 +83,7 @@ async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCou
     append_durably(&node.log(1), &batch(1, 10, 0)).await;
     // Give the journal time to grow.
     runtime::sleep(Duration::from_secs(1)).await;
-    leave(ByteCount::mib(8)).await;
+    leave_free(ByteCount::mib(8)).await;
     fill_disk(&node, size).await;
     let log = node.log(0);
     let applied = async {
@@ -100,8 +100,10 @@ async fn recover(dir: &Path, remedy: Remedy, size: usize, tail_size_max: ByteCou
             Remedy::RemoveLog => node.store.remove_log(log_id(0).incarnation).await,
         }
     };
-    let applied = runtime::timeout(PATIENCE, applied).await;
-    applied.expect("it does not wait for room").unwrap();
+    let applied = runtime::timeout(TIMEOUT, applied).await;
+    applied
+        .expect("the remedy does not wait for space")
+        .unwrap();
     append_when_accepted(&node.log(1)).await;
     assert!(free().await > ByteCount::mib(1).0);
     if matches!(remedy, Remedy::RemoveLog) {
@@ -154,7 +156,7 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
         for seed in 0..20 {
             append_durably(&old, &batch(1, 200_000, seed)).await;
         }
-        leave(ByteCount::ZERO).await;
+        leave_free(ByteCount::ZERO).await;
         // None of this can be written to segments, and one round per batch quickly fills the
         // journal.
         let stalls = node.store.metrics().journal_stalls;
@@ -165,7 +167,7 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
             let _stalled = runtime::timeout(Duration::from_secs(1), started).await;
             let _full = append(&busy, &batch(1, 30_000, 0)).await;
         }
-        let deleted = runtime::timeout(PATIENCE, old.delete_prefix(offset(20))).await;
+        let deleted = runtime::timeout(TIMEOUT, old.delete_prefix(offset(20))).await;
         assert_eq!(deleted.unwrap().unwrap(), offset(20));
         append_when_accepted(&busy).await;
         node.close().await;
@@ -173,7 +175,7 @@ fn a_deletion_frees_a_disk_that_has_stopped_the_journal() {
 }
 
 #[test]
-fn compaction_needs_room_only_for_its_output() {
+fn compaction_needs_space_only_for_its_output() {
     on_sim("output", |dir| async move {
         let config = compacted(ByteCount::kib(512));
         let node = Node::open_with(&dir, tiny_options(), 1, config)
@@ -184,7 +186,7 @@ fn compaction_needs_room_only_for_its_output() {
         let node = Node::open_with(&dir, tiny_options(), 1, config)
             .await
             .unwrap();
-        leave(ByteCount::kib(128)).await;
+        leave_free(ByteCount::kib(128)).await;
         assert_eq!(compact(&node, NOW.0).await, 1);
         assert!(free().await > ByteCount::kib(512).0);
         assert!(consume(&node.log(0), 0, 64 * 1024).await.len() < 1_500);

@@ -19,13 +19,13 @@ const LIGHT_WORK_MAX: ByteCount = ByteCount::kib(256);
 /// A request must reserve its work memory once, before it reserves response memory. `memory.rs`
 /// explains why that order cannot deadlock.
 #[derive(Clone)]
-pub struct Room(pub(crate) Rc<Budget>);
+pub struct ResponseBudget(pub(crate) Rc<Budget>);
 
 /// Reserved memory. It is released on drop.
 #[must_use = "dropping a reservation returns the memory"]
 pub struct Reservation(Option<Charge>);
 
-impl Room {
+impl ResponseBudget {
     /// Creates a separate budget for a request that did not arrive on a client connection.
     pub fn of(total: ByteCount) -> Self {
         Self(Budget::new(total))
@@ -85,9 +85,9 @@ impl Reservation {
     }
 }
 
-impl fmt::Debug for Room {
+impl fmt::Debug for ResponseBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Room({})", self.share())
+        write!(f, "ResponseBudget({})", self.share())
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use record::Producer;
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::StoreOptions;
 use types::{ByteCount, ProducerEpoch, ProducerId, Sequence};
 
@@ -18,7 +18,7 @@ async fn log_directory(dir: &Path) -> PathBuf {
 }
 
 /// Waits until the file has at least `size_min` bytes.
-async fn grown(path: &Path, size_min: usize) {
+async fn wait_for_size(path: &Path, size_min: usize) {
     let has_grown = async {
         loop {
             let read = runtime::read_file(path, ByteCount::mib(1)).await;
@@ -29,11 +29,11 @@ async fn grown(path: &Path, size_min: usize) {
         }
     };
     let waited = runtime::timeout(Duration::from_secs(20), has_grown).await;
-    assert!(waited.is_ok(), "{} stays small", path.display());
+    assert!(waited.is_ok(), "{} did not grow", path.display());
 }
 
-both_arms!(
-    large_batches_are_in_the_index_and_in_a_snapshot_every_8_mib,
+both_backends!(
+    index_and_snapshot_are_written_every_8_mib,
     |dir| async move {
         let node = Node::open_with(&dir, StoreOptions::default(), 1, config())
             .await
@@ -50,14 +50,14 @@ both_arms!(
         }
         let directory = log_directory(&dir).await;
         // The index has a header and at least eight 32-byte entries, padded with zeros to a block.
-        grown(&directory.join("00000000000000000000.index"), 4096).await;
-        grown(&directory.join("snapshot-1"), 1).await;
+        wait_for_size(&directory.join("00000000000000000000.index"), 4096).await;
+        wait_for_size(&directory.join("snapshot-1"), 1).await;
         node.close().await;
     }
 );
 
-both_arms!(
-    the_index_of_a_log_that_is_not_busy_is_written_after_32_entries,
+both_backends!(
+    the_index_of_a_quiet_log_is_written_after_32_entries,
     |dir| async move {
         let node = Node::open_with(&dir, StoreOptions::default(), 1, config())
             .await
@@ -71,7 +71,7 @@ both_arms!(
             append_durably(&log, &batch(1, 16 * 1024, seed)).await;
         }
         let directory = log_directory(&dir).await;
-        grown(&directory.join("00000000000000000000.index"), 4096).await;
+        wait_for_size(&directory.join("00000000000000000000.index"), 4096).await;
         node.close().await;
     }
 );

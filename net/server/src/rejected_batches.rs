@@ -15,46 +15,48 @@ const PARTITIONS_MAX: usize = 4_096;
 
 /// The partitions whose latest batch on one connection was rejected with a retriable error.
 #[derive(Clone, Debug, Default)]
-pub struct RefusedBatches(BTreeMap<TopicPartition, Refused>);
+pub struct RejectedBatches(BTreeMap<TopicPartition, Rejected>);
 
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct Rejected {
     code: ErrorCode,
     /// The number of further batches that may have been in flight behind it. A gap after that many
     /// is real.
-    behind: usize,
+    followers_max: usize,
 }
 
-impl RefusedBatches {
+impl RejectedBatches {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Records the result of the partition's next batch, and returns the error code for the
     /// response.
-    pub fn answer(&mut self, partition: TopicPartition, code: ErrorCode) -> ErrorCode {
-        let refused = match (code, self.0.remove(&partition)) {
+    pub fn record_result(&mut self, partition: TopicPartition, code: ErrorCode) -> ErrorCode {
+        let rejected = match (code, self.0.remove(&partition)) {
             (
                 ErrorCode::NotLeaderOrFollower
                 | ErrorCode::NotEnoughReplicas
                 | ErrorCode::KafkaStorageError
                 | ErrorCode::RequestTimedOut,
                 _,
-            ) => Refused {
+            ) => Rejected {
                 code,
-                behind: PRODUCER_BATCHES_MAX - 1,
+                followers_max: PRODUCER_BATCHES_MAX - 1,
             },
-            (ErrorCode::OutOfOrderSequenceNumber, Some(before)) if before.behind > 0 => Refused {
-                behind: before.behind - 1,
-                ..before
-            },
+            (ErrorCode::OutOfOrderSequenceNumber, Some(before)) if before.followers_max > 0 => {
+                Rejected {
+                    followers_max: before.followers_max - 1,
+                    ..before
+                }
+            }
             _ => return code,
         };
         if self.0.len() == PARTITIONS_MAX {
             self.0.pop_first();
         }
-        self.0.insert(partition, refused);
-        refused.code
+        self.0.insert(partition, rejected);
+        rejected.code
     }
 }
 
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     const GAP: ErrorCode = ErrorCode::OutOfOrderSequenceNumber;
-    const REFUSED: ErrorCode = ErrorCode::NotLeaderOrFollower;
+    const REJECTED: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
     fn partition(index: i32) -> TopicPartition {
         TopicPartition {
@@ -75,29 +77,32 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_explains_four_gaps_of_its_own_partition() {
-        let mut batches = RefusedBatches::default();
-        assert_eq!(batches.answer(partition(0), REFUSED), REFUSED);
-        assert_eq!(batches.answer(partition(1), GAP), GAP);
-        let answers = [GAP; 5].map(|code| batches.answer(partition(0), code));
-        assert_eq!(answers, [REFUSED, REFUSED, REFUSED, REFUSED, GAP]);
+    fn a_rejection_explains_four_gaps_in_its_own_partition() {
+        let mut batches = RejectedBatches::default();
+        assert_eq!(batches.record_result(partition(0), REJECTED), REJECTED);
+        assert_eq!(batches.record_result(partition(1), GAP), GAP);
+        let codes = [GAP; 5].map(|code| batches.record_result(partition(0), code));
+        assert_eq!(codes, [REJECTED, REJECTED, REJECTED, REJECTED, GAP]);
         assert!(batches.is_empty());
     }
 
     #[test]
-    fn a_batch_that_is_not_sent_again_explains_no_gap() {
+    fn a_batch_that_is_not_retried_explains_no_gap() {
         for last in [ErrorCode::None, ErrorCode::MessageTooLarge] {
-            let mut batches = RefusedBatches::default();
-            let codes = [REFUSED, last, GAP];
-            assert_eq!(codes.map(|code| batches.answer(partition(0), code)), codes);
+            let mut batches = RejectedBatches::default();
+            let codes = [REJECTED, last, GAP];
+            assert_eq!(
+                codes.map(|code| batches.record_result(partition(0), code)),
+                codes
+            );
         }
     }
 
     #[test]
     fn memory_is_bounded() {
-        let mut batches = RefusedBatches::default();
+        let mut batches = RejectedBatches::default();
         for index in 0..5_000 {
-            batches.answer(partition(index), REFUSED);
+            batches.record_result(partition(index), REJECTED);
         }
         assert_eq!(batches.0.len(), PARTITIONS_MAX);
     }

@@ -10,11 +10,10 @@ use crate::grammar::read_fields;
 use crate::header::{BatchHeader, TimestampType};
 use crate::invalid::{Invalid, RecordErrors, Rejection};
 use crate::rules::{Keys, Rules, TimestampWindow};
-use crate::short::Fields;
-use crate::source::{Source, StreamFault};
+use crate::source::{Fields, Source, StreamFault};
 
 /// The state of one validation pass over a batch's records.
-pub(crate) struct Walk<'a> {
+pub(crate) struct RecordValidator<'a> {
     base_timestamp: i64,
     rules: &'a Rules,
     /// The accepted timestamps. Unbounded if the topic uses log append time.
@@ -26,7 +25,7 @@ pub(crate) struct Walk<'a> {
     timestamp_rejected: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> RecordValidator<'a> {
     pub(crate) fn new(header: &BatchHeader, rules: &'a Rules) -> Self {
         Self {
             base_timestamp: header.base_timestamp().0,
@@ -49,20 +48,20 @@ impl<'a> Walk<'a> {
         source: &mut S,
     ) -> Result<(), Invalid>
     where
-        Refused: From<S::Error>,
+        ReadFault: From<S::Error>,
     {
         for index in 0..record_count {
             let fields = match source.short_record() {
                 Some(fields) => fields,
-                None => read_fields(source).map_err(|error| Refused::from(error).at(index))?,
+                None => read_fields(source).map_err(|error| ReadFault::from(error).at(index))?,
             };
             self.check(index, &fields)?;
         }
         let last_index = record_count - 1;
-        match source.body_is_spent() {
+        match source.at_end_of_body() {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Refused(RecordFault::TrailingRecords.into()).at(last_index)),
-            Err(error) => Err(Refused::from(error).at(last_index)),
+            Ok(false) => Err(ReadFault(RecordFault::TrailingRecords.into()).at(last_index)),
+            Err(error) => Err(ReadFault::from(error).at(last_index)),
         }
     }
 
@@ -85,7 +84,7 @@ impl<'a> Walk<'a> {
         }
         if !record.has_key && self.rules.keys == Keys::Required {
             self.errors.push(batch_index, Rejection::KeyMissing);
-        } else if !self.window.takes(timestamp) {
+        } else if !self.window.accepts(timestamp) {
             self.timestamp_rejected = true;
             let window = self.window;
             self.errors
@@ -111,21 +110,21 @@ impl<'a> Walk<'a> {
 }
 
 /// A read error that has not yet been attributed to a record.
-pub(crate) struct Refused(StreamFault);
+pub(crate) struct ReadFault(StreamFault);
 
-impl From<RecordFault> for Refused {
+impl From<RecordFault> for ReadFault {
     fn from(fault: RecordFault) -> Self {
         Self(fault.into())
     }
 }
 
-impl From<StreamFault> for Refused {
+impl From<StreamFault> for ReadFault {
     fn from(fault: StreamFault) -> Self {
         Self(fault)
     }
 }
 
-impl Refused {
+impl ReadFault {
     #[cold]
     fn at(self, batch_index: u32) -> Invalid {
         match self.0 {

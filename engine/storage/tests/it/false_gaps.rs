@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use record::stamp;
-use runtime::both_arms;
+use runtime::both_backends;
 use storage::{FirstBatch, Log, ReadError, ReadLimits, StoreOptions};
 use types::ByteCount;
 
@@ -48,9 +48,13 @@ async fn write(dir: &Path, logs: u64, batches: &[Bytes]) {
 /// of reads that reported corruption.
 async fn check_reads(log: &Log, want: &[Stored]) -> usize {
     let until = log.positions().end;
-    let places = |it: &Stored| [it.first, offset(it.end.get() - 1), it.end];
+    let start_offsets = |it: &Stored| [it.first, offset(it.end.get() - 1), it.end];
     let mut damaged = 0;
-    for from in want.iter().flat_map(places).filter(|&from| from < until) {
+    for from in want
+        .iter()
+        .flat_map(start_offsets)
+        .filter(|&from| from < until)
+    {
         for size_max in [1, 5_000, 100_000].map(ByteCount) {
             let limits = ReadLimits {
                 size_max,
@@ -73,9 +77,9 @@ async fn check_reads(log: &Log, want: &[Stored]) -> usize {
     damaged
 }
 
-async fn repair(log: &Log, sound: &Log) {
-    let segment = log.damaged_segment().expect("damage was met");
-    let find = async |from, until| found_in(sound, from, until).await;
+async fn repair(log: &Log, intact: &Log) {
+    let segment = log.damaged_segment().expect("the damage was detected");
+    let find = async |from, until| found_in(intact, from, until).await;
     log.repair(segment, find).await.unwrap();
 }
 
@@ -96,21 +100,30 @@ async fn damage_each(dir: &Path, field: u64, count: u64) {
     node.close().await;
 }
 
-both_arms!(a_damaged_base_offset_is_no_gap, |dir| async move {
-    damage_each(&dir, BASE_OFFSET, BATCHES).await;
-});
+both_backends!(
+    a_damaged_base_offset_is_not_mistaken_for_a_gap,
+    |dir| async move {
+        damage_each(&dir, BASE_OFFSET, BATCHES).await;
+    }
+);
 
-both_arms!(a_damaged_count_of_offsets_is_no_gap, |dir| async move {
-    damage_each(&dir, LAST_OFFSET_DELTA, BATCHES).await;
-});
+both_backends!(
+    a_damaged_last_offset_delta_is_not_mistaken_for_a_gap,
+    |dir| async move {
+        damage_each(&dir, LAST_OFFSET_DELTA, BATCHES).await;
+    }
+);
 
-both_arms!(a_damaged_epoch_is_no_new_one, |dir| async move {
-    // A corrupt epoch in the last batch is undetectable, because no later batch contradicts it.
-    damage_each(&dir, EPOCH, BATCHES - 1).await;
-});
+both_backends!(
+    a_damaged_epoch_is_not_mistaken_for_a_new_epoch,
+    |dir| async move {
+        // A corrupt epoch in the last batch is undetectable, because no later batch contradicts it.
+        damage_each(&dir, EPOCH, BATCHES - 1).await;
+    }
+);
 
-both_arms!(
-    a_log_without_gaps_accepts_none_after_a_repair,
+both_backends!(
+    a_log_without_gaps_still_rejects_gaps_after_a_repair,
     |dir| async move {
         let batches = batches(0);
         let (want, size) = (stored(&batches.concat()), ByteCount::of(&batches[0]).0);
@@ -132,8 +145,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    a_repair_from_a_compacted_log_leaves_a_gap_that_is_no_damage,
+both_backends!(
+    a_repair_from_a_compacted_log_leaves_a_valid_gap,
     |dir| async move {
         let config = || compacted(ByteCount::mib(1));
         let open = || Node::open_with(&dir, StoreOptions::default(), 2, config());
@@ -157,8 +170,8 @@ both_arms!(
     }
 );
 
-both_arms!(
-    the_base_offset_of_a_batch_too_large_to_hold_is_checked_too,
+both_backends!(
+    the_base_offset_of_a_batch_too_large_to_buffer_is_checked,
     |dir| async move {
         let mut batches = batches(40);
         let mut large = BytesMut::from(&batch(65, 17_000, 0)[..]);
@@ -167,7 +180,7 @@ both_arms!(
         let node = Node::open_with(&dir, StoreOptions::default(), 1, config());
         let node = node.await.unwrap();
         for bytes in &batches {
-            node.log(0).room().await.unwrap();
+            node.log(0).until_writable().await.unwrap();
             let end = node.log(0).copy(bytes, NOW).unwrap();
             node.log(0).durable_to(end).await.unwrap();
         }

@@ -22,7 +22,7 @@ fn below(bound: usize) -> usize {
 
 /// Generates the next batch of a random producer. Low producer IDs are much more likely than high
 /// ones.
-fn draw(next: &mut Next) -> Bytes {
+fn random_batch(next: &mut Next) -> Bytes {
     let id = below(PRODUCERS).min(below(PRODUCERS + 1));
     let (epoch, sequence) = &mut next[id];
     if below(15) == 0 {
@@ -56,13 +56,13 @@ async fn assert_alike(truncated: &Log, twin: &Log, sent: &[Bytes]) {
 
 /// With `deletes`, all committed records are deleted before each truncation, so their producer
 /// state exists only in memory.
-async fn live(dir: &Path, watermark: Watermark, deletes: bool) {
+async fn truncate_and_compare(dir: &Path, watermark: Watermark, deletes: bool) {
     let mut node = open(dir).await;
     let (mut next, mut sent) = (Next::default(), Vec::new());
     for _ in 0..8 {
         node.log(0).set_watermark(watermark);
         for _ in 0..below(25) {
-            let bytes = draw(&mut next);
+            let bytes = random_batch(&mut next);
             for number in 0..2 {
                 append_durably(&node.log(number), &bytes).await;
             }
@@ -72,7 +72,7 @@ async fn live(dir: &Path, watermark: Watermark, deletes: bool) {
         node.log(0).advance_high_watermark(end);
         let mut lost = next;
         for _ in 0..below(40) {
-            append_durably(&node.log(0), &draw(&mut lost)).await;
+            append_durably(&node.log(0), &random_batch(&mut lost)).await;
         }
         if deletes {
             node.log(0).delete_prefix(end).await.unwrap();
@@ -99,20 +99,20 @@ async fn live(dir: &Path, watermark: Watermark, deletes: bool) {
 #[test]
 fn producer_state_is_rebuilt_from_the_log() {
     runtime::testing::on_sim("own", |dir| async move {
-        live(&dir, Watermark::Own, false).await;
+        truncate_and_compare(&dir, Watermark::Local, false).await;
     });
 }
 
 #[test]
 fn producer_state_of_a_replica_is_restored_across_restarts() {
-    runtime::testing::on_sim("told", |dir| async move {
-        live(&dir, Watermark::Told, false).await;
+    runtime::testing::on_sim("replica", |dir| async move {
+        truncate_and_compare(&dir, Watermark::Replicated, false).await;
     });
 }
 
 #[test]
 fn producer_state_of_a_replica_is_restored_although_its_batches_were_deleted() {
     runtime::testing::on_sim("deleted", |dir| async move {
-        live(&dir, Watermark::Told, true).await;
+        truncate_and_compare(&dir, Watermark::Replicated, true).await;
     });
 }
