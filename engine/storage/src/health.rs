@@ -148,7 +148,10 @@ pub(crate) fn damaged_segments(core: &LogCore) -> Vec<Offset> {
 /// Clears the fault of segments that were repaired or truncated. The next read detects any
 /// remaining damage.
 pub(crate) fn clear_rewritten(shared: &Shared, core: &LogCore, segments: impl RangeBounds<Offset>) {
-    let is_gone = |fault: &mut Fault| matches!(fault.lifetime, FaultLifetime::WithSegment(it) if segments.contains(&it));
+    let is_gone = |fault: &mut Fault| match fault.lifetime {
+        FaultLifetime::WithSegment(segment) => segments.contains(&segment),
+        FaultLifetime::Permanent | FaultLifetime::UntilRead => false,
+    };
     core.fault.borrow_mut().take_if(is_gone);
     report_holes(shared, core);
 }

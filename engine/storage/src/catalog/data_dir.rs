@@ -16,8 +16,8 @@ use crate::reclaim::{with_reclaim, with_reserves};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
-pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the records \
-     with Kafka's kafka-dump-log.sh --print-data-log --files FILE.log";
+pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the \
+     records with Kafka's kafka-dump-log.sh --print-data-log --files FILE.log";
 
 /// The name of the file that holds the ID of the last run that shut down cleanly.
 const STOPPED_RUN: &str = "stopped";

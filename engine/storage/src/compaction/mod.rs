@@ -3,7 +3,7 @@
 //! ```text
 //!   compactor ── which log, when ──► pass ── pieces of segments ──► work (helper thread) ──► rules
 //!                                      │                                                       │
-//!                                      └──► output: a new file ──► commit: journal entry, then rename
+//!                                      └──► output: a new file ──► commit: journal, rename
 //! ```
 //!
 //! `repair` uses the same output and commit steps to rewrite a damaged segment with batches from

@@ -3,7 +3,7 @@
 //! ```text
 //!   00000000000000000000.log     00000000000000000000.7.compacted    before
 //!   00000000000000000100.log
-//!   00000000000000000000.log                                         after: the new file has the first name
+//!   00000000000000000000.log                                         after
 //! ```
 //!
 //! The change is journaled first, so the next start completes it after a crash.
