@@ -7,7 +7,7 @@
 //! ```text
 //!   append ──copy──► tail ──one chunk, one sync──► journal        (acknowledged)
 //!                     │ ▲                             │
-//!             fetches ┘ └ lazily, 256 KiB and more ───┼──► segment (tail freed)
+//!             fetches ┘ └ lazily, about 1 MiB ────────┼──► segment (tail freed)
 //!                                                     │      │ synced by the checkpoint
 //!                                 file free again ◄───┴──────┘
 //! ```
