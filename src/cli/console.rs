@@ -58,7 +58,7 @@ impl Console {
         let builder = thread::Builder::new().name("console".to_owned());
         builder.spawn(move || {
             // Signals are for the shards, and none may stop or end the process from here.
-            if let Err(error) = runtime::hold_signals() {
+            if let Err(error) = runtime::block_signals() {
                 tracing::warn!(%error, "the thread that writes the log may be interrupted");
             }
             writing.write_all_lines(output);

@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use runtime::{
-    AlignedBuffer, Check, Chunk, ConnectionLimits, File, LaunchOptions, Listener, Mesh, OpenMode,
-    Outcome, Queue,
+    AlignedBuffer, Check, Chunk, File, LaunchOptions, Listener, Mesh, OpenMode, Outcome, Queue,
 };
 use types::{BLOCK_SIZE, ByteCount};
 
@@ -186,7 +185,11 @@ fn measure(directories: &[PathBuf]) -> Result<Vec<Measured>, Failure> {
 async fn measure_here(directories: &[PathBuf]) -> std::io::Result<Vec<Measured>> {
     let mut measured = Vec::new();
     for directory in directories {
-        let name = format!("{}doctor-{}", runtime::TRIAL_PREFIX, std::process::id());
+        let name = format!(
+            "{}doctor-{}",
+            runtime::PROBE_FILE_PREFIX,
+            std::process::id()
+        );
         let path = directory.join(name);
         let times = syncs(&path).await;
         runtime::remove_file(&path).await?;
@@ -224,7 +227,7 @@ async fn round_trips() -> std::io::Result<Vec<Duration>> {
     let address = listener.local_addr();
     let echo = runtime::spawn(Queue::Latency, async move {
         let accepted = listener.accept().await?;
-        let connection = accepted.into_connection(ConnectionLimits::default())?;
+        let connection = accepted.into_connection()?;
         let (mut reader, mut writer) = connection.split();
         while let Some(bytes) = reader.bytes().await? {
             writer.queue(Chunk::Memory(bytes));
@@ -232,7 +235,7 @@ async fn round_trips() -> std::io::Result<Vec<Duration>> {
         }
         writer.close().await
     });
-    let connection = runtime::connect(address, ConnectionLimits::default()).await?;
+    let connection = runtime::connect(address).await?;
     let (mut reader, mut writer) = connection.split();
     let mut times = Vec::with_capacity(SAMPLES);
     for _ in 0..SAMPLES {

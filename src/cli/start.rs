@@ -167,7 +167,7 @@ fn run_node(
         }
     };
     // Before any thread that does not expect them: one would end the process without a clean shutdown.
-    runtime::hold_signals()?;
+    runtime::block_signals()?;
     let plan = Arc::new(Plan {
         config,
         cluster,

@@ -2,12 +2,12 @@
 
 use std::cell::RefCell;
 
-use runtime::Seldom;
+use runtime::LogRateLimiter;
 
 /// Says one kind of thing about other nodes: each reason once, and then seldom.
 pub(super) struct Warnings {
     what: &'static str,
-    told: Seldom,
+    told: LogRateLimiter,
     /// The last reason that was told.
     last: RefCell<String>,
 }
@@ -16,7 +16,7 @@ impl Warnings {
     pub(super) fn new(what: &'static str) -> Self {
         Self {
             what,
-            told: Seldom::default(),
+            told: LogRateLimiter::default(),
             last: RefCell::default(),
         }
     }

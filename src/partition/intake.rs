@@ -9,7 +9,7 @@ use record::{
     Batch, Compression, DECOMPRESSED_SIZE_MAX, Invalid, OwnedBatch, RecompressError, Rules,
     recompress, validate_owned,
 };
-use runtime::LongWork;
+use runtime::BlockingWork;
 use types::ByteCount;
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 
@@ -37,7 +37,7 @@ impl Intake {
     /// Checks what a client sent, and puts it into the topic's codec.
     ///
     /// *Cost*: one that is large once it is decompressed is begun in place, and begun again beside it.
-    pub async fn take(self, records: &Bytes, work: &LongWork) -> Result<OwnedBatch, Unfit> {
+    pub async fn take(self, records: &Bytes, work: &BlockingWork) -> Result<OwnedBatch, Unfit> {
         if let Some(max) = self.in_place_max(records) {
             match self.convert(records, max) {
                 Err(Unfit::Invalid(Invalid::DecompressedTooLarge { .. })) => {}
@@ -130,7 +130,7 @@ mod tests {
 
     /// Whether another task of the shard has its turn before the batch is taken.
     async fn lets_others_run(intake: Intake, records: &Bytes) -> bool {
-        let work = LongWork::new();
+        let work = BlockingWork::new();
         let taken = race(intake.take(records, &work), async {}).await;
         matches!(taken, Either::Right(()))
     }
@@ -160,7 +160,7 @@ mod tests {
                 assert!(!lets_others_run(intake(target), &here).await, "{name}");
                 assert!(lets_others_run(intake(target), &beside).await, "{name}");
                 for sent in [here, beside] {
-                    let work = LongWork::new();
+                    let work = BlockingWork::new();
                     let taken = intake(target).take(&sent, &work).await.unwrap();
                     let compression = taken.checked().header().attributes().compression();
                     assert_eq!(compression, Ok(target.unwrap_or(source)), "{name}");
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_large_batch_is_refused_as_a_small_one_is() {
         on_uring("refused", |_| async {
-            let work = LongWork::new();
+            let work = BlockingWork::new();
             let mut garbled = batch(Compression::Zstd, &vec![7; 5 << 20]).to_vec();
             let last = garbled.len() - 1;
             garbled[last] ^= 1;

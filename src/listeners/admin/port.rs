@@ -5,9 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use runtime::{
-    Accepted, Chunk, ConnectionLimits, Listener, Permit, Queue, Semaphore, Task, TaskGroup,
-};
+use runtime::{Accepted, Chunk, Listener, Permit, Queue, Semaphore, Task, TaskGroup};
 
 use types::ByteCount;
 
@@ -122,7 +120,7 @@ async fn serve(site: Rc<Site>, listener: Listener) {
 
 async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
     let peer = accepted.peer_addr().ip();
-    let connection = accepted.into_connection(ConnectionLimits::default())?;
+    let connection = accepted.into_connection()?;
     let (mut reader, mut writer) = connection.split();
     let mut request = BytesMut::new();
     let (response, part, memory) = loop {

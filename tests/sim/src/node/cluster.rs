@@ -28,10 +28,10 @@ use super::script::Trouble;
 use super::topic::Topic;
 use super::vandal::{self, Harm};
 use super::witness;
-use crate::chance::Chance;
 use crate::history::{Durability, Event, Fault};
 use crate::life::Telling;
 use crate::outcome::Outcome;
+use crate::rng::Rng;
 
 /// How long the nodes may take to come together for the first time.
 const START_MAX: Duration = Duration::from_mins(1);
@@ -97,7 +97,7 @@ struct Life<'a> {
     nodes: Vec<Broker<'a>>,
     context: Rc<ClientContext>,
     view: Rc<View>,
-    chance: Chance,
+    rng: Rng,
     /// Whether records are acknowledged once they are written. Only one node at a time loses power then,
     /// so the promise is the same.
     is_written_enough: bool,
@@ -113,18 +113,18 @@ struct Life<'a> {
 /// Lives one life.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
-    let mut chance = Chance::new(seed);
-    let count = chance.pick(&[3, 3, 3, 5]);
-    let nodes = Broker::cluster(&simulation, count, &mut chance);
+    let mut rng = Rng::new(seed);
+    let count = rng.pick(&[3, 3, 3, 5]);
+    let nodes = Broker::cluster(&simulation, count, &mut rng);
     let brokers = nodes.iter().map(|it| it.node.address(PORT)).collect();
     let context = Rc::new(ClientContext::of_cluster(brokers));
-    let is_written_enough = chance.percent(25);
+    let is_written_enough = rng.percent(25);
     let mut life = Life {
         simulation: &simulation,
         nodes,
         context: Rc::clone(&context),
         view: Rc::default(),
-        chance,
+        rng,
         is_written_enough,
         guide: None,
         mover: None,
@@ -155,11 +155,11 @@ impl Life<'_> {
         let reached = self.simulation.run_until(START_MAX, are_there);
         reached.map_err(|_| self.unhealthy())?;
         self.start_clients()?;
-        if !self.is_written_enough && self.chance.percent(35) {
+        if !self.is_written_enough && self.rng.percent(35) {
             self.start_mover();
         }
-        for _ in 0..self.chance.between(2, 8) {
-            let calm_us = self.chance.between(1_000, 800_000);
+        for _ in 0..self.rng.between(2, 8) {
+            let calm_us = self.rng.between(1_000, 800_000);
             self.simulation.run_for(Duration::from_micros(calm_us));
             let step = self.draw();
             self.context.note(Event::Driven(format!("{step:?}")));
@@ -170,19 +170,19 @@ impl Life<'_> {
 
     fn start_guide(&mut self) {
         let (context, view) = (Rc::clone(&self.context), Rc::clone(&self.view));
-        let chance = self.chance.fork();
+        let rng = self.rng.fork();
         let main = move |_: Mesh<(), ()>| {
             let (context, view) = (Rc::clone(&context), Rc::clone(&view));
-            guide::look(context, view, chance.clone())
+            guide::look(context, view, rng.clone())
         };
         self.guide = Some(self.simulation.spawn_node("guide", 1, main));
     }
 
     fn start_mover(&mut self) {
-        self.may_harm = self.chance.percent(50);
+        self.may_harm = self.rng.percent(50);
         let fewest = if self.may_harm { 2 } else { 1 };
-        let (context, chance) = (Rc::clone(&self.context), self.chance.fork());
-        let main = move |_: Mesh<(), ()>| mover::run(Rc::clone(&context), fewest, chance.clone());
+        let (context, rng) = (Rc::clone(&self.context), self.rng.fork());
+        let main = move |_: Mesh<(), ()>| mover::run(Rc::clone(&context), fewest, rng.clone());
         self.mover = Some(self.simulation.spawn_node("mover", 1, main));
     }
 
@@ -194,7 +194,7 @@ impl Life<'_> {
         self.simulation.crash(&mover, Crash::Process);
         // What it has asked for last may still be on its way.
         self.simulation.run_for(Duration::from_secs(2));
-        let restore = mover::restore(Admin::new(&self.context, self.chance.fork()));
+        let restore = mover::restore(Admin::new(&self.context, self.rng.fork()));
         let restored = runtime::timeout(HEALING_MAX, Box::pin(restore));
         self.simulation.block_on(restored).map_err(|_| Cut::NoMove)
     }
@@ -213,7 +213,7 @@ impl Life<'_> {
     }
 
     fn start_clients(&mut self) -> Result<(), Cut> {
-        let mut admin = Admin::new(&self.context, self.chance.fork());
+        let mut admin = Admin::new(&self.context, self.rng.fork());
         let durability = if self.is_written_enough {
             "os"
         } else {
@@ -230,12 +230,12 @@ impl Life<'_> {
             durability,
         });
         let topic = Rc::new(Topic::new(TOPIC, id, 1, durability));
-        for number in 0..self.chance.between(1, 3) {
+        for number in 0..self.rng.between(1, 3) {
             let (context, topic) = (Rc::clone(&self.context), Rc::clone(&topic));
-            let chance = self.chance.fork();
+            let rng = self.rng.fork();
             context.begin();
             let main = move |_: Mesh<(), ()>| {
-                let producer = Producer::new(&context, &topic, chance.clone());
+                let producer = Producer::new(&context, &topic, rng.clone());
                 let context = Rc::clone(&context);
                 async move {
                     producer.run().await;
@@ -246,10 +246,10 @@ impl Life<'_> {
                 .spawn_node(&format!("producer {number}"), 1, main);
         }
         let topic_of_group = Rc::clone(&topic);
-        let (context, chance) = (Rc::clone(&self.context), self.chance.fork());
+        let (context, rng) = (Rc::clone(&self.context), self.rng.fork());
         context.begin();
         let main = move |_: Mesh<(), ()>| {
-            let consumer = Consumer::new(&context, &topic, chance.clone());
+            let consumer = Consumer::new(&context, &topic, rng.clone());
             let context = Rc::clone(&context);
             async move {
                 consumer.run().await;
@@ -264,17 +264,17 @@ impl Life<'_> {
     /// Starts a group: some clients commit, of which one may wait for a coordinator that is cut off, and another
     /// looks at what is committed.
     fn start_group(&mut self, topic: &Rc<Topic>) {
-        let chance = &mut self.chance;
-        let group = (self.context).open_group(|number| Group::new(number, topic, chance));
-        let commits = [(); 3].map(|()| self.chance.fork());
-        let looks = self.chance.fork();
+        let rng = &mut self.rng;
+        let group = (self.context).open_group(|number| Group::new(number, topic, rng));
+        let commits = [(); 3].map(|()| self.rng.fork());
+        let looks = self.rng.fork();
         let context = Rc::clone(&self.context);
         context.begin();
         let main = move |_: Mesh<(), ()>| {
             let (context, group) = (Rc::clone(&context), Rc::clone(&group));
             let users = TaskGroup::new();
-            for chance in commits.clone() {
-                let committing = committer::run(Rc::clone(&context), Rc::clone(&group), chance);
+            for rng in commits.clone() {
+                let committing = committer::run(Rc::clone(&context), Rc::clone(&group), rng);
                 users.spawn(Queue::Latency, committing);
             }
             let looking = witness::run(Rc::clone(&context), group, looks.clone());
@@ -290,22 +290,22 @@ impl Life<'_> {
     fn draw(&mut self) -> Step {
         let node = match self.view.leader.get() {
             // Nothing is as interesting as the leader.
-            Some(leader) if self.chance.percent(50) => leader,
-            _ => self.chance.index(self.nodes.len()),
+            Some(leader) if self.rng.percent(50) => leader,
+            _ => self.rng.index(self.nodes.len()),
         };
-        match self.chance.between(1, 19) {
+        match self.rng.between(1, 19) {
             17..=19 if std::mem::take(&mut self.may_harm) => Step::Harm {
                 node,
-                harm: self.chance.pick(&[Harm::Replaced, Harm::Damaged]),
+                harm: self.rng.pick(&[Harm::Replaced, Harm::Damaged]),
             },
             11..=13 => Step::Cut {
                 node,
-                ways: self.chance.pick(&[Ways::Out, Ways::In, Ways::Both]),
+                ways: self.rng.pick(&[Ways::Out, Ways::In, Ways::Both]),
             },
             14..=15 => Step::Pause { node },
             16 => Step::Jump {
                 node,
-                by_ms: self.chance.pick(&[-60_000, -1_000, 1_000, 60_000]),
+                by_ms: self.rng.pick(&[-60_000, -1_000, 1_000, 60_000]),
             },
             4..=6 if self.is_written_enough => Step::Strand { node },
             1..=3 => Step::Crash {
@@ -392,9 +392,9 @@ impl Life<'_> {
         self.context.note(Event::Failed(Fault::Kill));
         self.context.has_damage.set(harm == Harm::Damaged);
         self.nodes[node].crash(Crash::Process);
-        let (topic, chance) = (self.topic, self.chance.fork());
+        let (topic, rng) = (self.topic, self.rng.fork());
         let main = move |_: Mesh<(), ()>| {
-            let harmed = vandal::harm(harm, topic, chance.clone());
+            let harmed = vandal::harm(harm, topic, rng.clone());
             async { harmed.await.expect("the disk works") }
         };
         let host = &self.nodes[node].node;
@@ -408,11 +408,11 @@ impl Life<'_> {
 
     /// Gives a node a bad disk, or all of them a bad network, for a while.
     fn trouble(&mut self, node: usize) {
-        let trouble = match self.chance.between(1, 3) {
+        let trouble = match self.rng.between(1, 3) {
             1 => Trouble::SlowDisk,
             2 => Trouble::Resets,
             _ => Trouble::FullDisk {
-                capacity: ByteCount::kib(self.chance.between(100, 10_000)),
+                capacity: ByteCount::kib(self.rng.between(100, 10_000)),
             },
         };
         self.simulation.set_network(trouble.network());
@@ -432,8 +432,8 @@ impl Life<'_> {
     fn cut(&mut self, node: usize, ways: Ways) {
         let others = (0..self.nodes.len()).filter(|&it| it != node);
         let mut others: Vec<usize> = others.collect();
-        if self.chance.percent(40) {
-            let far = self.chance.index(others.len());
+        if self.rng.percent(40) {
+            let far = self.rng.index(others.len());
             others = vec![others[far]];
         }
         let node = &self.nodes[node].node;
@@ -447,21 +447,21 @@ impl Life<'_> {
             }
         }
         for (from, to) in &pairs {
-            self.simulation.cut(from, to);
+            self.simulation.cut_link(from, to);
         }
         self.wait(3_000);
         for (from, to) in &pairs {
-            self.simulation.join_network(from, to);
+            self.simulation.restore_link(from, to);
         }
     }
 
     fn wait(&mut self, most_ms: u64) {
-        let time_us = self.chance.between(0, most_ms * 1_000);
+        let time_us = self.rng.between(0, most_ms * 1_000);
         self.simulation.run_for(Duration::from_micros(time_us));
     }
 
     fn start(&mut self, node: usize) {
-        let shards = self.chance.pick(&[1, 1, 2]);
+        let shards = self.rng.pick(&[1, 1, 2]);
         self.nodes[node].start(shards);
     }
 
@@ -512,7 +512,7 @@ impl Life<'_> {
     }
 
     fn audit(&mut self) -> Result<(), Cut> {
-        let audit = audit(Rc::clone(&self.context), self.chance.fork());
+        let audit = audit(Rc::clone(&self.context), self.rng.fork());
         let audited = self
             .simulation
             .block_on(runtime::timeout(FINISH_MAX, Box::pin(audit)));

@@ -12,10 +12,10 @@ use super::context::ClientContext;
 use super::directories;
 use super::script::{self, Directories, Ending, Epoch, Trouble};
 use super::tenant;
-use crate::chance::Chance;
 use crate::history::{Event, Fault};
 use crate::life::Telling;
 use crate::outcome::Outcome;
+use crate::rng::Rng;
 
 /// How long clients may take to finish what they began, once everything is healthy.
 const FINISH_MAX: Duration = Duration::from_mins(2);
@@ -41,24 +41,24 @@ struct Life<'a> {
     simulation: &'a Simulation,
     broker: Broker<'a>,
     context: Rc<ClientContext>,
-    chance: Chance,
+    rng: Rng,
 }
 
 /// Lives one life.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
-    let mut chance = Chance::new(seed);
-    let directories = Directories::draw(&mut chance);
-    let epochs = script::epochs(&mut chance, directories);
-    let shards = script::shards(&mut chance);
-    let broker = Broker::spawn(&simulation, directories, shards, &mut chance);
+    let mut rng = Rng::new(seed);
+    let directories = Directories::draw(&mut rng);
+    let epochs = script::epochs(&mut rng, directories);
+    let shards = script::shards(&mut rng);
+    let broker = Broker::spawn(&simulation, directories, shards, &mut rng);
     let context = Rc::new(ClientContext::new(broker.node.address(PORT)));
-    start_clients(&simulation, &context, &mut chance);
+    start_clients(&simulation, &context, &mut rng);
     let mut life = Life {
         simulation: &simulation,
         broker,
         context: Rc::clone(&context),
-        chance,
+        rng,
     };
     if let Err(cut) = life.run(&epochs) {
         context.unexpected(cut.to_string());
@@ -70,14 +70,14 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     Outcome::judge(&history, simulation.trace_hash(), simulation.now())
 }
 
-fn start_clients(simulation: &Simulation, context: &Rc<ClientContext>, chance: &mut Chance) {
-    for plan in script::tenants(chance) {
-        let (context, chance) = (Rc::clone(context), chance.fork());
+fn start_clients(simulation: &Simulation, context: &Rc<ClientContext>, rng: &mut Rng) {
+    for plan in script::tenants(rng) {
+        let (context, rng) = (Rc::clone(context), rng.fork());
         context.begin();
         let name = format!("client of {}", plan.name);
         let main = move |_: Mesh<(), ()>| {
             let context = Rc::clone(&context);
-            tenant::live(context, plan.clone(), chance.clone())
+            tenant::live(context, plan.clone(), rng.clone())
         };
         simulation.spawn_node(&name, 1, main);
     }
@@ -111,9 +111,9 @@ impl Life<'_> {
             self.simulation.reset_connections(&self.broker.node);
         }
         let node = &self.broker.node;
-        node.leave_descriptors(epoch.trouble.descriptors_left());
+        node.limit_descriptors(epoch.trouble.descriptors_left());
         self.simulation.run_for(epoch.length.saturating_sub(before));
-        node.leave_descriptors(None);
+        node.limit_descriptors(None);
     }
 
     /// Ends the process of an epoch.
@@ -162,7 +162,7 @@ impl Life<'_> {
         if trouble.excuses_dirt() {
             self.context.note(Event::Failed(Fault::DirtyStop));
         }
-        if self.chance.percent(50) {
+        if self.rng.percent(50) {
             self.fail_power();
         }
         Ok(())
@@ -170,10 +170,10 @@ impl Life<'_> {
 
     /// Lets everybody finish on a healthy broker; audits, stops in order, starts, audits again.
     fn conclude(&mut self) -> Result<(), Cut> {
-        let shards = script::shards(&mut self.chance);
+        let shards = script::shards(&mut self.rng);
         self.start(shards);
         self.broker.wait_ready()?;
-        let calm_us = self.chance.between(20_000, 200_000);
+        let calm_us = self.rng.between(20_000, 200_000);
         self.simulation.run_for(Duration::from_micros(calm_us));
         self.context.finish();
         let finished = self
@@ -182,7 +182,7 @@ impl Life<'_> {
         finished.map_err(|_| Cut::ClientsDoNotFinish)?;
         self.audit()?;
         self.stop(&Trouble::None)?;
-        let shards = script::shards(&mut self.chance);
+        let shards = script::shards(&mut self.rng);
         self.start(shards);
         self.broker.wait_ready()?;
         self.audit()?;
@@ -192,7 +192,7 @@ impl Life<'_> {
     /// Looks whether the node serves what is not in the directory that fails.
     fn look_at_directories(&mut self) -> Result<(), Cut> {
         self.broker.wait_ready()?;
-        let look = directories::look(Rc::clone(&self.context), self.chance.fork());
+        let look = directories::look(Rc::clone(&self.context), self.rng.fork());
         let looked = self
             .simulation
             .block_on(runtime::timeout(AUDIT_MAX, Box::pin(look)));
@@ -200,7 +200,7 @@ impl Life<'_> {
     }
 
     fn audit(&mut self) -> Result<(), Cut> {
-        let audit = audit(Rc::clone(&self.context), self.chance.fork());
+        let audit = audit(Rc::clone(&self.context), self.rng.fork());
         let audited = self
             .simulation
             .block_on(runtime::timeout(AUDIT_MAX, Box::pin(audit)));

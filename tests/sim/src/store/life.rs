@@ -13,10 +13,10 @@ use super::model::Usage;
 use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
 use super::{upkeep, workload};
-use crate::chance::Chance;
 use crate::checkers::Violation;
 use crate::life::Telling;
 use crate::outcome::{Outcome, Tally};
+use crate::rng::Rng;
 
 /// How long a start, a comparison, or a close may take on a healthy disk.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -38,9 +38,9 @@ struct Signals {
 /// Lives one life.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
-    let mut chance = Chance::new(seed);
-    let setting = script::setting(seed, &mut chance);
-    let epochs = script::epochs(&mut chance, setting.logs);
+    let mut rng = Rng::new(seed);
+    let setting = script::setting(seed, &mut rng);
+    let epochs = script::epochs(&mut rng, setting.logs);
     let usage = Usage {
         compaction: setting.log.compaction,
         is_replicated: setting.is_replicated,
@@ -52,7 +52,7 @@ pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
         ledger: Rc::clone(&ledger),
         setting,
         node: None,
-        chance,
+        rng,
         telling,
         failures: 0,
     };
@@ -83,7 +83,7 @@ struct Life<'a> {
     ledger: Rc<Ledger>,
     setting: Setting,
     node: Option<NodeHandle>,
-    chance: Chance,
+    rng: Rng,
     telling: Telling,
     failures: u64,
 }
@@ -96,9 +96,9 @@ impl Life<'_> {
             let (node, signals) = self.start(epoch, is_healthy);
             node.set_disk(epoch.disk.clone());
             self.simulation.run_for(epoch.length / 2);
-            node.leave_descriptors(epoch.descriptors_left);
+            node.limit_descriptors(epoch.descriptors_left);
             self.simulation.run_for(epoch.length / 2);
-            node.leave_descriptors(None);
+            node.limit_descriptors(None);
             if epoch.moment == Moment::Deletion {
                 let before = self.ledger.deletions.get();
                 let is_deleted = || self.ledger.deletions.get() > before;
@@ -118,14 +118,14 @@ impl Life<'_> {
     fn start(&mut self, epoch: &Epoch, is_healthy: bool) -> (NodeHandle, Rc<Signals>) {
         let signals = Rc::new(Signals::default());
         let (ledger, setting) = (Rc::clone(&self.ledger), self.setting);
-        let (epoch, chance) = (epoch.clone(), self.chance.fork());
+        let (epoch, rng) = (epoch.clone(), self.rng.fork());
         let shared = Rc::clone(&signals);
         let main = move |_: Mesh<(), ()>| {
             let process = Process {
                 ledger: Rc::clone(&ledger),
                 setting,
                 signals: Rc::clone(&shared),
-                chance: chance.clone(),
+                rng: rng.clone(),
                 is_healthy,
             };
             process.run(epoch.clone())
@@ -166,8 +166,8 @@ impl Life<'_> {
     fn conclude(&mut self) {
         let epoch = Epoch {
             lost_log: None,
-            stores: script::stores(&mut self.chance),
-            options: script::options(&mut self.chance),
+            stores: script::stores(&mut self.rng),
+            options: script::options(&mut self.rng),
             length: Duration::ZERO,
             descriptors_left: None,
             spoils: false,
@@ -200,7 +200,7 @@ struct Process {
     ledger: Rc<Ledger>,
     setting: Setting,
     signals: Rc<Signals>,
-    chance: Chance,
+    rng: Rng,
     is_healthy: bool,
 }
 
@@ -231,7 +231,7 @@ impl Process {
         }
         vandal.heal().await.map_err(failed)?;
         if epoch.spoils {
-            let spoiled = vandal.spoil(directory, &mut self.chance.clone()).await;
+            let spoiled = vandal.spoil(directory, &mut self.rng.clone()).await;
             spoiled.map_err(failed)?;
             workload::inspect(&self.ledger, epoch.stores, logs).await?;
             vandal.heal().await.map_err(failed)?;
@@ -240,11 +240,11 @@ impl Process {
             self.ledger.note_start();
             Stores::lose_and_find(lost, logs).await?;
         }
-        let mut chance = self.chance.clone();
-        if self.setting.has_upkeep && chance.percent(50) {
-            let number = chance.between(0, logs - 1);
+        let mut rng = self.rng.clone();
+        if self.setting.has_upkeep && rng.percent(50) {
+            let number = rng.between(0, logs - 1);
             if !self.ledger.with(number, |model| model.is_cutting()) {
-                let robbed = upkeep::rob(&self.ledger, number, &mut chance).await;
+                let robbed = upkeep::rob(&self.ledger, number, &mut rng).await;
                 robbed.map_err(failed)?;
             }
         }
@@ -262,7 +262,7 @@ impl Process {
         let (ledger, shared) = (Rc::clone(&self.ledger), Rc::clone(&stores));
         let is_over = Rc::clone(&self.signals.close);
         let disk = epoch.disk.clone();
-        workload::work(ledger, shared, self.setting, disk, chance, is_over).await;
+        workload::work(ledger, shared, self.setting, disk, rng, is_over).await;
         let stores = Rc::into_inner(stores).expect("all who worked with it have ended");
         stores.close().await
     }

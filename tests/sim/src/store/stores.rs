@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use runtime::{Chunk, LocalQueue, LongWork, Queue, TaskGroup};
+use runtime::{BlockingWork, Chunk, LocalQueue, Queue, TaskGroup};
 use storage::{
     CompactionLimits, Compactor, DataDir, Error, FirstBatch, KnownLogs, Layout, Log, LogConfig,
     LogId, OpenLog, ReadError, ReadLimits, Replayed, ShardStore, StoreOptions, replay_journals,
@@ -71,7 +71,7 @@ impl Stores {
         let directory = DataDir::open(Path::new(DIRECTORY), NodeId(1)).await?;
         let known = known(logs);
         let replayed = replay(&directory, &known, count).await?;
-        directory.note_replayed(&replayed).await?;
+        directory.persist_ends(&replayed).await?;
         // The shards of a broker open their stores side by side.
         let opening = TaskGroup::new();
         let opened = Rc::new(LocalQueue::new(usize::from(count)));
@@ -112,9 +112,9 @@ impl Stores {
         let others = (0..logs).map(log_id).filter(|id| *id != lost);
         let unused = lost.incarnation..Incarnation(lost.incarnation.0 + 1);
         let mut known = KnownLogs::new(others, vec![unused]);
-        directory.look_for_logs(&mut known).await?;
+        directory.scan_logs(&mut known).await?;
         let replayed = replay(&directory, &known, 1).await?;
-        directory.note_replayed(&replayed).await?;
+        directory.persist_ends(&replayed).await?;
         directory.set_unknown_aside(&known, &replayed).await?;
         directory.remove_deleted_logs(&known).await?;
         put_back().await;
@@ -198,7 +198,7 @@ async fn open_one(
     options: StoreOptions,
     logs: Vec<OpenLog>,
 ) -> Result<ShardStore, Error> {
-    ShardStore::open(layout, shard, options, logs, LongWork::new()).await
+    ShardStore::open(layout, shard, options, logs, BlockingWork::new()).await
 }
 
 /// Replays the journals there are, as `count` shards would: each those whose turn it is.

@@ -32,23 +32,23 @@ impl Run<'_> {
             .chain(self.controller())
             .filter(|it| nodes.contains(it))
             .collect();
-        let candidates = if leaders.is_empty() || self.chance.percent(50) {
+        let candidates = if leaders.is_empty() || self.rng.percent(50) {
             nodes
         } else {
             leaders
         };
-        (!candidates.is_empty()).then(|| self.chance.pick(&candidates))
+        (!candidates.is_empty()).then(|| self.rng.pick(&candidates))
     }
 
     pub(super) fn repair_within(&mut self, most_ms: u64, node: NodeId, repair: Repair) {
-        let time = Duration::from_millis(self.chance.between(0, most_ms));
+        let time = Duration::from_millis(self.rng.between(0, most_ms));
         self.state.healthy_since.borrow_mut().remove(&node);
         self.repairs
             .push((self.simulation.now().after(time), node, repair));
     }
 
     pub(super) fn crash(&mut self, node: NodeId) {
-        let crash = self.chance.pick(&[Crash::Process, Crash::Power]);
+        let crash = self.rng.pick(&[Crash::Process, Crash::Power]);
         self.kill(node, crash);
     }
 
@@ -66,16 +66,14 @@ impl Run<'_> {
     pub(super) fn cut(&mut self, node: NodeId) {
         let mut others = self.fleet.members();
         others.retain(|&it| it != node);
-        if self.chance.percent(35) {
-            others = vec![self.chance.pick(&others)];
+        if self.rng.percent(35) {
+            others = vec![self.rng.pick(&others)];
         }
         self.cut_from(node, &others);
     }
 
     pub(super) fn cut_from(&mut self, node: NodeId, others: &[NodeId]) {
-        let (outgoing, incoming) = self
-            .chance
-            .pick(&[(true, true), (true, false), (false, true)]);
+        let (outgoing, incoming) = self.rng.pick(&[(true, true), (true, false), (false, true)]);
         let mut pairs: Vec<_> = others
             .iter()
             .filter(|_| outgoing)
@@ -85,7 +83,7 @@ impl Run<'_> {
         self.trace(&format!("cut: {pairs:?}"));
         for &(from, to) in &pairs {
             self.simulation
-                .cut(&self.fleet.handle(from), &self.fleet.handle(to));
+                .cut_link(&self.fleet.handle(from), &self.fleet.handle(to));
         }
         self.repair_within(3_500, node, Repair::Join(pairs));
     }
@@ -106,7 +104,7 @@ impl Run<'_> {
         }
         for node in self.fleet.members() {
             let host = self.fleet.host(node);
-            if host.backup.is_none() || self.chance.percent(30) {
+            if host.backup.is_none() || self.rng.percent(30) {
                 host.backup = Some(host.broker.node.copy_disk());
             }
         }
@@ -130,12 +128,12 @@ impl Run<'_> {
         if !self.can_lose_disk(node)? {
             return Ok(());
         }
-        if self.chance.percent(40)
+        if self.rng.percent(40)
             && let Some(other) = self.draw_node().filter(|&it| it != node)
         {
             // Another node misses what the lost disk had.
             let (outage, now) = (
-                Duration::from_millis(self.chance.between(100, 2_500)),
+                Duration::from_millis(self.rng.between(100, 2_500)),
                 self.simulation.now(),
             );
             self.crash(other);
@@ -143,7 +141,7 @@ impl Run<'_> {
                 .push((now.after(outage + outage / 8), other, Repair::Start));
             self.wait_until(outage, |_| false)?;
         }
-        if self.chance.percent(50) {
+        if self.rng.percent(50) {
             self.blackout();
         } else {
             self.crash(node);
@@ -198,20 +196,20 @@ impl Run<'_> {
                     .all(|other| other.log != it.log || other.base_offset <= it.base_offset)
             });
             let newest: Vec<&Segment> = newest.copied().collect();
-            let candidates = if self.chance.percent(70) {
+            let candidates = if self.rng.percent(70) {
                 &newest
             } else {
                 &closed
             };
-            let segment = self.chance.pick(candidates);
-            let position = self.chance.between(0, segment.size - 1);
+            let segment = self.rng.pick(candidates);
+            let position = self.rng.between(0, segment.size - 1);
             self.trace(&format!(
                 "node {node}: byte {position} of {} is damaged",
                 segment.path.display()
             ));
             self.state.context.has_damage.set(true);
-            self.fleet.handle(node).damage(&segment.path, position);
-            if self.chance.percent(50)
+            self.fleet.handle(node).corrupt(&segment.path, position);
+            if self.rng.percent(50)
                 && self.wait_until(Duration::from_secs(3), |run| {
                     run.fleet.shards().contains_key(&node)
                 })?
@@ -232,8 +230,8 @@ impl Run<'_> {
         self.crash(node);
         self.repair_within(300, node, Repair::Start);
         let segments = self.segments(node, "logs");
-        if let Some(segment) = segments.get(self.chance.index(segments.len().max(1))) {
-            let folder = segment.path.parent().filter(|_| self.chance.percent(40));
+        if let Some(segment) = segments.get(self.rng.index(segments.len().max(1))) {
+            let folder = segment.path.parent().filter(|_| self.rng.percent(40));
             let path = folder.unwrap_or(&segment.path);
             self.trace(&format!("node {node}: {} is deleted", path.display()));
             self.state.context.has_damage.set(true);

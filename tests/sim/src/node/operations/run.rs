@@ -18,7 +18,7 @@ use super::fleet::{Fleet, Shards};
 use super::monitor::{Monitor, describe};
 use super::operator::{Operator, THROTTLE};
 use super::state::State;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// The interval at which the monitor checks the shards.
 const TICK: Duration = Duration::from_millis(2);
@@ -50,7 +50,7 @@ pub(super) struct Run<'a> {
     pub(super) state: Rc<State>,
     pub(super) fleet: Fleet<'a>,
     pub(super) monitor: Monitor,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     /// The faults in progress, each with its end and its node.
     pub(super) repairs: Vec<(Monotonic, NodeId, Repair)>,
     /// Whether a disk has lost data since the cluster was last healthy.
@@ -65,14 +65,14 @@ impl<'a> Run<'a> {
         simulation: &'a Simulation,
         state: &Rc<State>,
         fleet: Fleet<'a>,
-        chance: Chance,
+        rng: Rng,
     ) -> Self {
         Self {
             simulation,
             state: Rc::clone(state),
             fleet,
             monitor: Monitor::default(),
-            chance,
+            rng,
             repairs: Vec::new(),
             is_degraded: false,
             needs_election: false,
@@ -94,7 +94,7 @@ impl<'a> Run<'a> {
     where
         F: Future<Output = ()> + 'static,
     {
-        let operator = Operator::new(Caller::new(&self.state, self.chance.fork()));
+        let operator = Operator::new(Caller::new(&self.state, self.rng.fork()));
         let future = RefCell::new(Some(Box::pin(client(operator))));
         let main = move |_: Mesh<(), ()>| future.take().expect("a client is started once");
         let host = self.simulation.spawn_node("client", 1, main);
@@ -124,7 +124,7 @@ impl<'a> Run<'a> {
 
     /// Lets up to `most_ms` pass.
     pub(super) fn wait(&mut self, most_ms: u64) -> Checked {
-        let time = Duration::from_millis(self.chance.between(0, most_ms));
+        let time = Duration::from_millis(self.rng.between(0, most_ms));
         self.wait_until(time, |_| false).map(drop)
     }
 
@@ -217,7 +217,7 @@ impl<'a> Run<'a> {
             Repair::Join(pairs) => {
                 for &(from, to) in pairs {
                     self.simulation
-                        .join_network(&self.fleet.handle(from), &self.fleet.handle(to));
+                        .restore_link(&self.fleet.handle(from), &self.fleet.handle(to));
                 }
             }
         }
@@ -227,7 +227,7 @@ impl<'a> Run<'a> {
     pub(super) fn start(&mut self, node: NodeId) {
         let (config, shards) = (
             self.fleet.config(node, true),
-            self.chance.pick(&[1, 1, 1, 2, 3]),
+            self.rng.pick(&[1, 1, 1, 2, 3]),
         );
         self.trace(&format!("node {node} starts with {shards} shards"));
         let host = self.fleet.host(node);
