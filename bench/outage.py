@@ -1,8 +1,8 @@
-"""How long a producer gets no acknowledgement when one of three nodes fails.
+"""Measures how long a producer gets no acknowledgements when one of three nodes fails.
 
 The producer is librdkafka with acks=all. It sends a record every 5 ms, without waiting, to a partition with three
-replicas, two of which must be in sync. The outage is the longest time between two acknowledgements from the fault on.
-The next trial begins when all replicas are in sync and led as before.
+replicas and min.insync.replicas=2. The outage is the longest gap between two acknowledgements after the fault.
+The next trial starts when all replicas are in sync and the preferred leaders are restored.
 """
 
 import argparse
@@ -23,12 +23,12 @@ from confluent_kafka.admin import AdminClient, NewTopic
 NODES = (1, 2, 3)
 TOPIC = "outage"
 PERIOD_S = 0.005
-# Acknowledgements before the fault, and after the producer is served again: a second's.
+# One second of acknowledgements, awaited before the fault and after recovery.
 STEADY = 200
-ANSWER_S = 5
-PATIENCE_S = 180
+REQUEST_TIMEOUT_S = 5
+WAIT_TIMEOUT_S = 180
 
-# What is done, whether to the controller or to another node, and whether that node leads the producer's partition.
+# The signal, whether the victim is the controller, and whether it leads the producer's partition.
 CASES = {
     "leader-killed": (signal.SIGKILL, False, True),
     "leader-stopped": (signal.SIGSTOP, False, True),
@@ -50,7 +50,7 @@ class Cluster:
             {
                 "bootstrap.servers": self.bootstrap,
                 "reconnect.backoff.max.ms": 500,
-                "socket.timeout.ms": ANSWER_S * 1000,
+                "socket.timeout.ms": REQUEST_TIMEOUT_S * 1000,
                 "log_level": 0,
             }
         )
@@ -65,7 +65,7 @@ class Cluster:
             "a topic with three replicas",
             lambda: succeeds(self.admin.create_topics([topic])[TOPIC]),
         )
-        self.wait_until_whole()
+        self.wait_until_healthy()
 
     def start(self, node):
         self.processes[node] = subprocess.Popen([self.home / str(node) / "run"])
@@ -75,20 +75,20 @@ class Cluster:
             process.kill()
             process.wait()
 
-    def ask(self, node, *command):
-        """What the command line says of the cluster, as one node sees it; None if that node cannot tell."""
+    def query(self, node, *command):
+        """Runs a riverrun command against one node and returns its JSON output, or None if it fails."""
         command = [os.environ["RIVERRUN"], *command, "--bootstrap", self.addresses[node], "--output", "json"]
         try:
-            told = subprocess.run(command, check=False, capture_output=True, timeout=ANSWER_S)
+            result = subprocess.run(command, check=False, capture_output=True, timeout=REQUEST_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             return None
-        return json.loads(told.stdout) if told.returncode == 0 else None
+        return json.loads(result.stdout) if result.returncode == 0 else None
 
     def controller(self):
-        return self.ask(1, "cluster", "quorum")["controller"]
+        return self.query(1, "cluster", "quorum")["controller"]
 
     def is_gone(self, node):
-        """Whether a process has ended or is stopped."""
+        """Returns whether the node's process has exited or is stopped."""
         process = self.processes[node]
         return (
             process.poll() is not None or Path(f"/proc/{process.pid}/stat").read_text().rsplit(")")[1].split()[0] == "T"
@@ -99,18 +99,18 @@ class Cluster:
             self.processes[node].send_signal(signal.SIGCONT)
         else:
             self.start(node)
-        self.wait_until_whole()
+        self.wait_until_healthy()
 
-    def wait_until_whole(self):
-        wait_for("all replicas in sync, led by the first of each", self._is_whole)
+    def wait_until_healthy(self):
+        wait_for("all replicas in sync, with preferred leaders", self._is_healthy)
 
-    def _is_whole(self):
+    def _is_healthy(self):
         ended = [node for node, process in self.processes.items() if process.poll() is not None]
         if ended:
-            raise SystemExit(f"outage: nodes {ended} have ended by themselves: see {self.home}")
-        # Every node is asked: one that was stopped still believes what was true before.
+            raise SystemExit(f"outage: nodes {ended} exited unexpectedly: see {self.home}")
+        # Query every node, because one that was stopped may still have stale metadata.
         for node in NODES:
-            topic = self.ask(node, "topic", "describe", TOPIC)
+            topic = self.query(node, "topic", "describe", TOPIC)
             if topic is None or any(len(partition["in_sync"]) < len(NODES) for partition in topic["partitions"]):
                 return False
             if any(partition["leader"] != partition["replicas"][0] for partition in topic["partitions"]):
@@ -121,10 +121,10 @@ class Cluster:
 
 
 class Load:
-    """The producer, and when what it sent was acknowledged."""
+    """The producer and the times of its acknowledgements."""
 
     def __init__(self, bootstrap, partition):
-        # The client finds out by itself that a silent node leads no longer, so it has to ask often.
+        # A stopped leader returns no error, so the client must refresh its metadata often to find the new one.
         self.producer = Producer(
             {
                 "bootstrap.servers": bootstrap,
@@ -138,25 +138,25 @@ class Load:
         self.partition = partition
         self.due = time.monotonic()
         self.acknowledged = []
-        self.sent_last = 0  # of the records acknowledged, when the newest was sent
+        self.sent_last = 0  # send time of the newest acknowledged record
 
     def run(self, what, done):
-        """Sends until it is done."""
-        deadline = time.monotonic() + PATIENCE_S
+        """Sends records until done() returns true."""
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while not done():
             if time.monotonic() > deadline:
-                raise SystemExit(f"outage: waited {PATIENCE_S} s for {what}")
+                raise SystemExit(f"outage: waited {WAIT_TIMEOUT_S} s for {what}")
             self.due += PERIOD_S
             self.producer.poll(0)
             while (left := self.due - time.monotonic()) > 0:
-                # librdkafka counts whole milliseconds: with less, this loop would spin.
+                # librdkafka rounds down to milliseconds, so a shorter timeout would make this loop spin.
                 self.producer.poll(max(left, 0.001))
             sent = time.monotonic()
             self.producer.produce(
                 TOPIC,
                 b"x" * 100,
                 partition=self.partition,
-                on_delivery=lambda error, _, sent=sent: self._take(error, sent),
+                on_delivery=lambda error, _, sent=sent: self._on_delivery(error, sent),
             )
 
     def run_steadily(self):
@@ -164,11 +164,11 @@ class Load:
         self.run("acknowledgements", lambda: len(self.acknowledged) >= count)
 
     def close(self):
-        """Ends the producer, whose threads would go on asking for metadata during all later trials."""
+        """Closes the producer. Its threads would otherwise keep requesting metadata during later trials."""
         self.producer.purge()
         self.producer.close()
 
-    def _take(self, error, sent):
+    def _on_delivery(self, error, sent):
         if error is None:
             self.acknowledged.append(time.monotonic())
             self.sent_last = max(self.sent_last, sent)
@@ -183,11 +183,11 @@ def succeeds(future):
 
 
 def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline:
-            raise SystemExit(f"outage: waited {PATIENCE_S} s for {what}")
-        time.sleep(0.05)  # between two questions
+            raise SystemExit(f"outage: waited {WAIT_TIMEOUT_S} s for {what}")
+        time.sleep(0.05)  # polling interval
 
 
 def trial(cluster, case):
@@ -201,9 +201,9 @@ def trial(cluster, case):
     load.run_steadily()
     start = time.monotonic()
     cluster.processes[victim].send_signal(fault)
-    load.run("the end of a node", lambda: cluster.is_gone(victim))
+    load.run("the node to stop", lambda: cluster.is_gone(victim))
     gone = time.monotonic()
-    # Whoever acknowledges what was sent from now on does so without the victim.
+    # Records sent from now on can only be acknowledged without the victim.
     load.run("an acknowledgement", lambda: load.sent_last > gone)
     load.run_steadily()
     load.close()
@@ -212,7 +212,7 @@ def trial(cluster, case):
 
 
 def measure(kind, cases, trials, scratch):
-    """Returns the outages of each case. The cases come in turns."""
+    """Returns the outages of each case. Trials alternate between the cases."""
     outages = {case: [] for case in cases}
     cluster = Cluster(kind, scratch / kind)
     try:
@@ -229,7 +229,7 @@ def measure(kind, cases, trials, scratch):
 
 
 def take_over(count, scratch):
-    """Kills each node in turn; prints how long it takes until living nodes lead all of so many partitions."""
+    """Kills each node in turn and prints the time until all `count` partitions have a live leader."""
     cluster = Cluster("riverrun", scratch / "many")
     try:
         cluster.begin()
@@ -237,7 +237,7 @@ def take_over(count, scratch):
         for created in cluster.admin.create_topics(topics).values():
             created.result()
 
-        def partitions(admin, timeout=ANSWER_S):
+        def partitions(admin, timeout=REQUEST_TIMEOUT_S):
             topics = admin.list_topics(timeout=timeout).topics.values()
             return [partition for topic in topics for partition in topic.partitions.values()]
 
@@ -253,7 +253,7 @@ def take_over(count, scratch):
             def are_taken_over(admin=admin, victim=victim):
                 try:
                     return all(partition.leader not in (victim, -1) for partition in partitions(admin, 0.3))
-                except KafkaException:  # it asked the one that is gone
+                except KafkaException:  # the request went to the dead node
                     return False
 
             start = time.monotonic()
@@ -282,7 +282,7 @@ def main():
         "--partitions", type=int, metavar="N", help="measure instead how long N partitions are without a leader"
     )
     options = parser.parse_args()
-    # Ended in order, so that no node is left.
+    # Exit through the finally blocks, so that no node is left running.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     target = os.environ.get("CARGO_TARGET_DIR", "target")
     with tempfile.TemporaryDirectory(prefix="outage.", dir=target) as scratch:

@@ -59,14 +59,14 @@ fn fill(builder: &mut BatchBuilder, values: &[Vec<u8>]) {
             value: Some(value),
             headers: &[],
         };
-        builder.push(&record).expect("a bench batch fits");
+        builder.push(&record).expect("the record fits in the batch");
     }
 }
 
 fn batch(compression: Compression, batch_size: usize, record_size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(compression);
     fill(&mut builder, &values(record_size, batch_size / record_size));
-    builder.build().expect("it has records").to_vec()
+    builder.build().expect("the batch is not empty").to_vec()
 }
 
 fn throughput(size: usize) -> Throughput {
@@ -81,21 +81,21 @@ fn checks(criterion: &mut Criterion) {
         let bytes = batch(Compression::None, batch_size, record_size);
         group.throughput(throughput(bytes.len()));
         group.bench_function(BenchmarkId::new("crc", &shape), |bencher| {
-            let batch = Batch::parse(&bytes).expect("built so");
-            bencher.iter(|| black_box(&batch).check_crc().expect("right"));
+            let batch = Batch::parse(&bytes).expect("the batch parses");
+            bencher.iter(|| black_box(&batch).check_crc().expect("the checksum matches"));
         });
         group.bench_function(BenchmarkId::new("stored", &shape), |bencher| {
-            let batch = Batch::parse(&bytes).expect("built so");
+            let batch = Batch::parse(&bytes).expect("the batch parses");
             bencher.iter(|| {
                 check_stored(black_box(batch))
-                    .expect("sound")
+                    .expect("the batch is valid")
                     .offset_count()
             });
         });
         group.bench_function(BenchmarkId::new("produced/none", &shape), |bencher| {
             bencher.iter(|| {
                 validate_produced(black_box(&bytes), &rules)
-                    .expect("valid")
+                    .expect("the batch is valid")
                     .offset_count()
             });
         });
@@ -109,7 +109,7 @@ fn checks(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new(name, shape), |bencher| {
             bencher.iter(|| {
                 validate_produced(black_box(&bytes), &rules)
-                    .expect("valid")
+                    .expect("the batch is valid")
                     .offset_count()
             });
         });
@@ -128,7 +128,7 @@ fn build(criterion: &mut Criterion) {
             bencher.iter(|| {
                 let mut builder = BatchBuilder::new(compression);
                 fill(&mut builder, black_box(&values));
-                builder.build().expect("it has records")
+                builder.build().expect("the batch is not empty")
             });
         });
     }
@@ -139,14 +139,20 @@ fn iterate(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record_iterate");
     for (batch_size, record_size) in SHAPES {
         let bytes = batch(Compression::None, batch_size, record_size);
-        let batch = Batch::parse(&bytes).expect("built so");
+        let batch = Batch::parse(&bytes).expect("the batch parses");
         group.throughput(throughput(bytes.len()));
         let shape = format!("{batch_size}/{record_size}");
         group.bench_function(BenchmarkId::new("none", shape), |bencher| {
             bencher.iter(|| {
-                let body = decompress(black_box(&batch), DECOMPRESSED_SIZE_MAX).expect("plain");
+                let body = decompress(black_box(&batch), DECOMPRESSED_SIZE_MAX)
+                    .expect("the batch is uncompressed");
                 Records::new(batch.header(), &body)
-                    .map(|record| record.expect("well-formed").value.map_or(0, <[u8]>::len))
+                    .map(|record| {
+                        record
+                            .expect("the record is valid")
+                            .value
+                            .map_or(0, <[u8]>::len)
+                    })
                     .sum::<usize>()
             });
         });

@@ -23,7 +23,7 @@ fn shape_name(partitions: i32, size_bytes: usize) -> String {
 
 /// Encodes a request as the broker sees it: one contiguous frame without the length prefix.
 fn frame_of<C: Call>(request: &C, version: i16) -> Bytes {
-    let parts = frame::request(request, version, 7, None).expect("the version can say it");
+    let parts = frame::request(request, version, 7, None).expect("the message is encodable");
     Bytes::from(parts.concat()).slice(frame::LENGTH_SIZE..)
 }
 
@@ -54,8 +54,10 @@ fn produce_request(criterion: &mut Criterion) {
         let name = BenchmarkId::from_parameter(shape_name(partitions, size_bytes));
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
-                let (header, body) = RequestHeader::parse(black_box(&frame)).expect("whole");
-                let view = produce::RequestView::parse(body, header.version).expect("whole");
+                let (header, body) =
+                    RequestHeader::parse(black_box(&frame)).expect("the frame is valid");
+                let view =
+                    produce::RequestView::parse(body, header.version).expect("the frame is valid");
                 let partitions = view.topics().flat_map(|topic| topic.partitions);
                 partitions.fold(0, |size, partition| {
                     size + partition.records.map_or(0, |records| records.len())
@@ -67,12 +69,12 @@ fn produce_request(criterion: &mut Criterion) {
 }
 
 /// Encodes the response to a request that was parsed as a view.
-fn produce_answer(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("wire/produce_answer");
+fn produce_response(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("wire/produce_response");
     for (partitions, size_bytes) in SHAPES {
         let frame = produce_frame(partitions, size_bytes);
-        let (header, body) = RequestHeader::parse(&frame).expect("whole");
-        let view = produce::RequestView::parse(body, header.version).expect("whole");
+        let (header, body) = RequestHeader::parse(&frame).expect("the frame is valid");
+        let view = produce::RequestView::parse(body, header.version).expect("the frame is valid");
         let outcome = |index| produce::PartitionResponse {
             index,
             base_offset: 1_000_000,
@@ -82,8 +84,8 @@ fn produce_answer(criterion: &mut Criterion) {
         let name = BenchmarkId::from_parameter(shape_name(partitions, size_bytes));
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
-                let answer = view.answer(black_box(&outcomes), 0, &[]);
-                answer.expect("the version can say it").into_bytes()
+                let response = view.encode_response(black_box(&outcomes), 0, &[]);
+                response.expect("the message is encodable").into_bytes()
             });
         });
     }
@@ -91,23 +93,23 @@ fn produce_answer(criterion: &mut Criterion) {
 }
 
 /// Encodes a Fetch response without copying the record bytes.
-fn fetch_answer(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("wire/fetch_answer");
+fn fetch_response(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("wire/fetch_response");
     for (partitions, size_bytes) in SHAPES {
         let records = Bytes::from(vec![7; size_bytes]);
         let name = BenchmarkId::from_parameter(shape_name(partitions, size_bytes));
         group.bench_function(name, |bencher| {
-            bencher.iter(|| write_fetch_answer(partitions, black_box(&records)));
+            bencher.iter(|| write_fetch_response(partitions, black_box(&records)));
         });
     }
     group.finish();
 }
 
-fn write_fetch_answer(partitions: i32, records: &Bytes) -> Vec<frame::Part<Bytes>> {
+fn write_fetch_response(partitions: i32, records: &Bytes) -> Vec<frame::Part<Bytes>> {
     let written = || {
         let head = fetch::ResponseHead::default();
         let mut writer = fetch::ResponseWriter::new(12, head, 1)?;
-        let count = usize::try_from(partitions).expect("a shape of this file");
+        let count = usize::try_from(partitions).expect("the count is positive");
         writer.topic(&TopicRef::Name("measurements".into()), count)?;
         for index in 0..partitions {
             let head = fetch::PartitionHead {
@@ -119,7 +121,7 @@ fn write_fetch_answer(partitions: i32, records: &Bytes) -> Vec<frame::Part<Bytes
         }
         writer.finish(&[])
     };
-    written().expect("the version can say it")
+    written().expect("the message is encodable")
 }
 
 /// Parses a Fetch request that lists every partition, like the first request of a session.
@@ -146,8 +148,10 @@ fn fetch_request(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(partitions.unsigned_abs().into()));
         group.bench_function(BenchmarkId::from_parameter(partitions), |bencher| {
             bencher.iter(|| {
-                let (header, body) = RequestHeader::parse(black_box(&frame)).expect("whole");
-                let view = fetch::RequestView::parse(body, header.version).expect("whole");
+                let (header, body) =
+                    RequestHeader::parse(black_box(&frame)).expect("the frame is valid");
+                let view =
+                    fetch::RequestView::parse(body, header.version).expect("the frame is valid");
                 let partitions = view.topics().flat_map(|topic| topic.partitions);
                 partitions.fold(0, |sum, partition| sum ^ partition.fetch_offset)
             });
@@ -174,7 +178,7 @@ fn metadata_response(criterion: &mut Criterion) {
         ..metadata::Response::default()
     };
     let encode = |response: &metadata::Response| {
-        let written = response.encode(12).expect("the version can say it");
+        let written = response.encode(12).expect("the message is encodable");
         written.into_bytes()
     };
     let body = encode(&response);
@@ -182,7 +186,8 @@ fn metadata_response(criterion: &mut Criterion) {
         bencher.iter(|| encode(black_box(&response)));
     });
     group.bench_function("decode/1000", |bencher| {
-        bencher.iter(|| metadata::Response::decode(black_box(&body), 12).expect("whole"));
+        bencher
+            .iter(|| metadata::Response::decode(black_box(&body), 12).expect("the frame is valid"));
     });
     group.finish();
 }
@@ -190,9 +195,9 @@ fn metadata_response(criterion: &mut Criterion) {
 criterion_group!(
     benches,
     produce_request,
-    produce_answer,
+    produce_response,
     fetch_request,
-    fetch_answer,
+    fetch_response,
     metadata_response
 );
 criterion_main!(benches);

@@ -7,7 +7,7 @@ use wire::api::ApiKey;
 use wire::messages::produce;
 
 use crate::clock;
-use crate::connection::{Connection, Outgoing};
+use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
 use crate::statistics::Random;
 use crate::topic::Topic;
@@ -39,7 +39,7 @@ impl Shape {
         let mut random = Random(1);
         let mut value = vec![0; self.record_size];
         let mut builder = BatchBuilder::new(Compression::None);
-        let mut bytes = builder.plain_size();
+        let mut bytes = builder.uncompressed_size();
         while bytes <= self.batch_size_max || builder.is_empty() {
             for eight in value.chunks_mut(8) {
                 let noise = random.next().to_le_bytes();
@@ -47,7 +47,7 @@ impl Shape {
             }
             push(&mut builder, timestamp, &value)?;
             // An upper bound for the size after the next record.
-            bytes = builder.plain_size() + self.record_size + RECORD_OVERHEAD_MAX;
+            bytes = builder.uncompressed_size() + self.record_size + RECORD_OVERHEAD_MAX;
         }
         Ok(Batch {
             records: builder.record_count().into(),
@@ -88,7 +88,7 @@ impl Stamped {
     pub(crate) fn batch(&mut self, due: Monotonic) -> Result<Bytes, Error> {
         let nanos = u64::try_from(due.since_start().as_nanos()).unwrap_or(u64::MAX);
         let stamp = self.value.first_chunk_mut();
-        *stamp.expect("a template has 8 bytes at least") = nanos.to_be_bytes();
+        *stamp.expect("the value has at least 8 bytes") = nanos.to_be_bytes();
         let mut builder = BatchBuilder::new(Compression::None);
         push(&mut builder, clock::wall(), &self.value)?;
         Ok(builder.build()?)
@@ -137,7 +137,7 @@ impl std::str::FromStr for Acks {
             "0" => Ok(Self::None),
             "1" => Ok(Self::Leader),
             "all" | "-1" => Ok(Self::All),
-            _ => Err("acks is 0, 1 or all"),
+            _ => Err("acks must be 0, 1 or all"),
         }
     }
 }
@@ -149,7 +149,7 @@ pub(crate) fn request(
     batch: &Bytes,
     acks: Acks,
     version: i16,
-) -> Result<Outgoing, Error> {
+) -> Result<EncodedRequest, Error> {
     let data = |&index: &i32| produce::PartitionData {
         index,
         records: Some(batch.clone()),
@@ -164,16 +164,16 @@ pub(crate) fn request(
         }],
         ..Default::default()
     };
-    Outgoing::of(&request, version)
+    EncodedRequest::of(&request, version)
 }
 
 /// Waits for a Produce response and checks that every batch was accepted.
-pub(crate) fn acknowledged(
-    incoming: &mut crate::connection::Incoming,
+pub(crate) fn wait_for_ack(
+    incoming: &mut crate::connection::ResponseReader,
     version: i16,
     correlation_id: i32,
 ) -> Result<(), Error> {
-    incoming.answer::<produce::Request, _>(version, correlation_id, |response| {
+    incoming.receive::<produce::Request, _>(version, correlation_id, |response| {
         let mut partitions = response
             .responses
             .iter()
@@ -184,7 +184,7 @@ pub(crate) fn acknowledged(
 
 /// Returns the partitions of connection `index`. If there are more connections than partitions,
 /// several connections share a partition.
-pub(crate) fn share(partitions: i32, connections: usize, index: usize) -> Vec<i32> {
+pub(crate) fn assigned_partitions(partitions: i32, connections: usize, index: usize) -> Vec<i32> {
     let count = usize::try_from(partitions).unwrap_or_default();
     let number = |partition: usize| i32::try_from(partition).unwrap_or(i32::MAX);
     if count <= connections {
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_fill_their_size_without_passing_it() {
+    fn batches_fill_up_to_the_size_limit() {
         for (batch_size_max, record_size) in [(65_536, 1024), (65_536, 100), (1 << 20, 1024)] {
             let shape = Shape {
                 batch_size_max,
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamped_record_gives_back_its_due_time() {
+    fn the_due_time_round_trips_through_a_record() {
         let due = Monotonic::from_start(Duration::from_nanos(1_234_567_890_123));
         let bytes = Stamped::new(0).batch(due).unwrap();
         let batch = record::Batch::parse(&bytes).unwrap();
@@ -244,10 +244,10 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_is_some_connections() {
+    fn every_partition_is_assigned_to_a_connection() {
         let shares = |partitions, connections: usize| -> Vec<Vec<i32>> {
-            let share = |index| share(partitions, connections, index);
-            (0..connections).map(share).collect()
+            let assigned_partitions = |index| assigned_partitions(partitions, connections, index);
+            (0..connections).map(assigned_partitions).collect()
         };
         assert_eq!(shares(5, 2), [vec![0, 2, 4], vec![1, 3]]);
         assert_eq!(shares(2, 5), [[0], [1], [0], [1], [0]]);

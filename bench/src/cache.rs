@@ -23,18 +23,18 @@ pub(crate) enum Dirty {
     /// Write them back, so that they are evicted too.
     Write,
     /// Leave them cached, because writeback would disturb a measurement in progress.
-    Stay,
+    Keep,
 }
 
 /// Evicts the large files under `directory` from the page cache. This starts one short-lived
 /// process per file.
-pub(crate) fn drop_pages(directory: &Path, dirty: Dirty) -> Result<(), Error> {
+pub(crate) fn evict(directory: &Path, dirty: Dirty) -> Result<(), Error> {
     let failed = |path: &Path| {
-        let doing = format!("cannot put {} out of the page cache", path.display());
-        move |source| Error::System { doing, source }
+        let action = format!("cannot evict {} from the page cache", path.display());
+        move |source| Error::System { action, source }
     };
     for file in files(directory).map_err(failed(directory))? {
-        drop_file(&file, dirty).map_err(failed(&file))?;
+        evict_file(&file, dirty).map_err(failed(&file))?;
     }
     Ok(())
 }
@@ -65,7 +65,7 @@ fn is_large(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|metadata| metadata.len() >= FILE_SIZE_MIN)
 }
 
-fn drop_file(file: &Path, dirty: Dirty) -> io::Result<()> {
+fn evict_file(file: &Path, dirty: Dirty) -> io::Result<()> {
     let operand = |name: &str| {
         let mut operand = OsString::from(name);
         operand.push(file);
@@ -77,7 +77,7 @@ fn drop_file(file: &Path, dirty: Dirty) -> io::Result<()> {
             .arg(operand("of="))
             .args(["if=/dev/null", "oflag=nocache"])
             .arg("conv=notrunc,nocreat,fdatasync"),
-        Dirty::Stay => dd
+        Dirty::Keep => dd
             .arg(operand("if="))
             .args(["of=/dev/null", "iflag=nocache"]),
     };
@@ -98,22 +98,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_keep_their_bytes_and_deep_ones_are_found() {
+    fn eviction_finds_nested_files_and_preserves_their_contents() {
         let root = std::env::temp_dir().join(format!("bench-cache-{}", std::process::id()));
         let deep = root.join("a/b");
         fs::create_dir_all(&deep).unwrap();
         fs::write(deep.join("file"), vec![7; 100_000]).unwrap();
         fs::write(deep.join("small"), [7; 100]).unwrap();
         let found = files(&root).unwrap();
-        let dropped = [Dirty::Write, Dirty::Stay].map(|dirty| drop_pages(&root, dirty));
+        let dropped = [Dirty::Write, Dirty::Keep].map(|dirty| evict(&root, dirty));
         let bytes = fs::read(deep.join("file")).unwrap();
         fs::remove_dir_all(&root).unwrap();
         assert_eq!(found, [deep.join("file")]);
         assert!(dropped.iter().all(Result::is_ok), "{dropped:?}");
         assert_eq!(bytes, vec![7; 100_000]);
-        assert!(
-            drop_pages(&root, Dirty::Stay).is_err(),
-            "the directory is gone"
-        );
+        assert!(evict(&root, Dirty::Keep).is_err(), "the directory is gone");
     }
 }

@@ -107,13 +107,13 @@ fn attempt(options: &args::Capacity, topic: &Topic, rate: NonZeroU32) -> Result<
 /// down to a thousandth of `first`.
 pub(crate) fn search(
     first: NonZeroU32,
-    mut holds: impl FnMut(NonZeroU32) -> Result<bool, Error>,
+    mut passes: impl FnMut(NonZeroU32) -> Result<bool, Error>,
 ) -> Result<Option<NonZeroU32>, Error> {
     let lowest = first.get() / 1000;
     let (mut held, mut failed) = (None, None);
     let mut rate = first;
     loop {
-        if holds(rate)? {
+        if passes(rate)? {
             held = Some(rate);
         } else {
             failed = Some(rate);
@@ -129,7 +129,7 @@ pub(crate) fn search(
                 Some(rate) => rate,
                 None => return Ok(Some(held)),
             },
-            (None, None) => unreachable!("a rate holds or fails"),
+            (None, None) => unreachable!("every attempt passes or fails"),
         };
     }
 }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_rate_that_holds_is_found_from_above_and_below() {
+    fn the_search_converges_from_above_and_below() {
         for limit in [3, 900, 1_000, 1_001, 8_500, 59_500, 1_000_000] {
             for first in [1_000, 64_000] {
                 let (rate, tried) = found(first, limit);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_holds_everything_or_nothing_ends_the_search() {
+    fn the_search_ends_if_all_rates_pass_or_all_fail() {
         assert_eq!(found(1_000, 0).0, None);
         assert!(found(1_000, u32::MAX).0.unwrap() >= RATE_MAX);
     }

@@ -30,7 +30,7 @@ pub(crate) fn wall() -> TimestampMs {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a thread of the generator waits for its turn"
+    reason = "a load generator paces itself in real time"
 )]
 pub(crate) fn sleep(duration: Duration) {
     std::thread::sleep(duration);
@@ -51,6 +51,6 @@ pub(crate) fn sleep_until(point: Monotonic) {
 /// proc_pid_timerslack_ns(5)). Returns whether it succeeded.
 ///
 /// Threads that start later inherit the setting.
-pub(crate) fn sharpen() -> bool {
+pub(crate) fn minimize_timer_slack() -> bool {
     std::fs::write("/proc/self/timerslack_ns", "1").is_ok()
 }

@@ -27,7 +27,7 @@ use crate::reader::Reader;
 use crate::report::{self, Environment};
 use crate::run::with_topic;
 use crate::statistics::Ratio;
-use crate::tally::Load;
+use crate::tally::Volume;
 use crate::threads;
 use crate::topic::Topic;
 use crate::units::mib;
@@ -80,7 +80,7 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
     })?;
     report::print(&report, target.json)?;
     match options.ratio_max {
-        Some(bound) if report.p99_ratio.median > bound => Err(Error::Missed {
+        Some(bound) if report.p99_ratio.median > bound => Err(Error::RatioExceeded {
             ratio: report.p99_ratio.median,
             bound,
         }),
@@ -91,8 +91,8 @@ pub(crate) fn run(options: &args::Cold) -> Result<(), Error> {
 /// Fills the history topic if it is empty.
 fn fill(options: &args::Cold, history: &Topic) -> Result<(), Error> {
     let mut connection = Connection::open(&options.target.broker)?;
-    let extents = history.extents(&mut connection)?;
-    if extents.iter().any(|it| it.start < it.end) {
+    let ranges = history.offset_ranges(&mut connection)?;
+    if ranges.iter().any(|it| it.start < it.end) {
         return Ok(());
     }
     let filling = args::Produce::history(&options.target, options.history);
@@ -159,14 +159,14 @@ fn quiet_round(options: &args::Cold, tail: &Topic) -> Result<(Round, Latencies),
         end_to_end: true,
     };
     let round = plan.run(WARM_UP, Duration::from_secs(options.seconds.into()))?;
-    let told = Round {
+    let summary = Round {
         side: Side::Quiet,
         end_to_end: round.end_to_end.percentiles(),
         slip: round.slips.slip(),
         history_bytes: 0,
         usage: Usage::between(&round.first, &round.last, Work::default()),
     };
-    Ok((told, round.end_to_end))
+    Ok((summary, round.end_to_end))
 }
 
 fn disturbed_round(
@@ -176,14 +176,14 @@ fn disturbed_round(
 ) -> Result<(Round, Latencies), Error> {
     let mut readers = Vec::new();
     for mut connection in batches::connect(&options.target.broker, options.readers.get())? {
-        let extents = history.extents(&mut connection)?;
-        readers.push(Reader::new(connection, history, &options.sizes, extents)?);
+        let ranges = history.offset_ranges(&mut connection)?;
+        readers.push(Reader::new(connection, history, &options.sizes, ranges)?);
     }
     if let Some(directory) = &options.data {
-        cache::drop_pages(directory, Dirty::Write)?;
+        cache::evict(directory, Dirty::Write)?;
     }
     let stop = AtomicBool::new(false);
-    let (loads, (mut round, latencies)) = threads::run(
+    let (volumes, (mut round, latencies)) = threads::run(
         readers,
         |reader| read_until(reader, options.data.as_deref(), &stop),
         || {
@@ -193,25 +193,25 @@ fn disturbed_round(
         },
     )?;
     round.side = Side::Disturbed;
-    round.history_bytes = loads.iter().map(|load| load.bytes).sum();
+    round.history_bytes = volumes.iter().map(|volume| volume.bytes).sum();
     Ok((round, latencies))
 }
 
 /// Reads the history repeatedly until `stop` is set, evicting it from the page cache between
 /// passes.
-fn read_until(mut reader: Reader, data: Option<&Path>, stop: &AtomicBool) -> Result<Load, Error> {
-    let mut load = Load::default();
+fn read_until(mut reader: Reader, data: Option<&Path>, stop: &AtomicBool) -> Result<Volume, Error> {
+    let mut volume = Volume::default();
     clock::sleep(WARM_UP);
     while !stop.load(Ordering::Relaxed) {
-        load.add(reader.fetch(|_| Ok(()))?);
+        volume.add(reader.fetch(|_| Ok(()))?);
         if reader.is_drained() {
             if let Some(directory) = data {
-                cache::drop_pages(directory, Dirty::Stay)?;
+                cache::evict(directory, Dirty::Keep)?;
             }
             reader.rewind();
         }
     }
-    Ok(load)
+    Ok(volume)
 }
 
 impl fmt::Display for Report {
@@ -229,7 +229,7 @@ impl fmt::Display for Report {
                 if round.slip.valid {
                     ""
                 } else {
-                    "; the generator slipped: INVALID"
+                    "; the generator was late: INVALID"
                 }
             )?;
             writeln!(f, "{}", round.usage)?;

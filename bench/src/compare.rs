@@ -69,7 +69,7 @@ pub(crate) fn run(options: &args::Compare) -> Result<(), Error> {
 /// Reads a file with one line of JSON per run.
 fn results(file: &Path) -> Result<Vec<Value>, Error> {
     let text = fs::read_to_string(file).map_err(|source| Error::System {
-        doing: format!("cannot read {}", file.display()),
+        action: format!("cannot read {}", file.display()),
         source,
     })?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
@@ -79,7 +79,7 @@ fn results(file: &Path) -> Result<Vec<Value>, Error> {
 fn figures(file: &Path, results: &[Value], field: &str) -> Result<Vec<f64>, Error> {
     let figure = |(index, result): (usize, &Value)| {
         let value = result.pointer(field).and_then(Value::as_f64);
-        value.ok_or_else(|| Error::NoFigure {
+        value.ok_or_else(|| Error::MissingField {
             file: file.display().to_string(),
             line: index + 1,
             field: field.to_owned(),
@@ -122,13 +122,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_found_by_their_place_in_the_result() {
+    fn fields_are_found_by_json_pointer() {
         let results = [json!({"broker": {"cpu_s": 2}}), json!({"broker": {}})];
         let file = Path::new("a.json");
         let found = figures(file, &results[..1], "/broker/cpu_s").unwrap();
         assert_eq!(found.len(), 1);
         assert!((found[0] - 2.0).abs() < f64::EPSILON);
         let missing = figures(file, &results, "/broker/cpu_s");
-        assert!(matches!(missing, Err(Error::NoFigure { line: 2, .. })));
+        assert!(matches!(missing, Err(Error::MissingField { line: 2, .. })));
     }
 }

@@ -23,7 +23,7 @@ use crate::error::Error;
 pub(crate) const CLIENT_ID: &str = "riverrun-bench";
 
 /// The default read and write timeout.
-const ANSWER_WAIT: Duration = Duration::from_mins(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The size of the read buffer. Larger frames bypass it.
 const READ_SIZE: usize = 64 << 10;
@@ -32,16 +32,16 @@ const READ_SIZE: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) outgoing: Socket,
-    pub(crate) incoming: Incoming,
+    pub(crate) incoming: ResponseReader,
     versions: BTreeMap<i16, VersionRange>,
 }
 
 /// The receiving half of a connection.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct ResponseReader {
     reader: BufReader<Socket>,
     /// The previous frame's buffer, kept for reuse.
-    spare: BytesMut,
+    buffer_cache: BytesMut,
 }
 
 /// A socket that one thread can write while another reads. Clones share one file descriptor,
@@ -50,7 +50,7 @@ pub(crate) struct Incoming {
 pub(crate) struct Socket(Arc<TcpStream>);
 
 impl Socket {
-    pub(crate) fn never_wait(&self) -> io::Result<()> {
+    pub(crate) fn set_nonblocking(&self) -> io::Result<()> {
         self.0.set_nonblocking(true)
     }
 }
@@ -90,33 +90,33 @@ impl Write for Socket {
 impl Connection {
     /// Connects and requests the broker's supported API versions.
     pub(crate) fn open(address: &str) -> Result<Self, Error> {
-        Self::open_within(address, ANSWER_WAIT)
+        Self::open_with_timeout(address, RESPONSE_TIMEOUT)
     }
 
     /// Like [`Self::open`], with a custom read and write timeout.
-    pub(crate) fn open_within(address: &str, wait: Duration) -> Result<Self, Error> {
+    pub(crate) fn open_with_timeout(address: &str, timeout: Duration) -> Result<Self, Error> {
         let connect = |source| Error::Connect {
             address: address.to_owned(),
             source,
         };
         let stream = TcpStream::connect(address).map_err(connect)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(wait))?;
-        stream.set_write_timeout(Some(wait))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         let outgoing = Socket::from(stream);
         let reader = BufReader::with_capacity(READ_SIZE, outgoing.clone());
-        let incoming = Incoming {
+        let incoming = ResponseReader {
             reader,
-            spare: BytesMut::new(),
+            buffer_cache: BytesMut::new(),
         };
         let mut connection = Self {
             outgoing,
             incoming,
             versions: BTreeMap::new(),
         };
-        let answer = connection.call_in(&api_versions::Request::default(), 0)?;
-        Error::check(ApiKey::ApiVersions, answer.error_code)?;
-        for api in answer.api_keys {
+        let response = connection.call_with_version(&api_versions::Request::default(), 0)?;
+        Error::check(ApiKey::ApiVersions, response.error_code)?;
+        for api in response.api_keys {
             let range = VersionRange {
                 min: api.min_version,
                 max: api.max_version,
@@ -129,29 +129,33 @@ impl Connection {
     /// Returns the highest version of an API that both sides support. Fails with
     /// [`Error::UnsupportedApi`] if there is none.
     pub(crate) fn version(&self, key: ApiKey) -> Result<i16, Error> {
-        let theirs = self.versions.get(&key.wire());
-        theirs
-            .and_then(|theirs| key.api().served.highest_common(*theirs))
-            .ok_or(Error::NotServed { key })
+        let supported = self.versions.get(&key.wire());
+        supported
+            .and_then(|supported| key.api().served.highest_common(*supported))
+            .ok_or(Error::UnsupportedApi { key })
     }
 
     /// Sends a request and waits for the response. No other request may be in flight.
     pub(crate) fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
-        self.call_in(request, self.version(C::KEY)?)
+        self.call_with_version(request, self.version(C::KEY)?)
     }
 
-    fn call_in<C: Call>(&mut self, request: &C, version: i16) -> Result<C::Response, Error> {
-        Outgoing::of(request, version)?.send(&mut self.outgoing, 0)?;
-        self.incoming.answer::<C, _>(version, 0, Ok)
+    fn call_with_version<C: Call>(
+        &mut self,
+        request: &C,
+        version: i16,
+    ) -> Result<C::Response, Error> {
+        EncodedRequest::of(request, version)?.send(&mut self.outgoing, 0)?;
+        self.incoming.receive::<C, _>(version, 0, Ok)
     }
 }
 
-impl Incoming {
+impl ResponseReader {
     /// Waits for the next frame and decodes it as the response to `correlation_id`.
     ///
     /// The response may share the frame's buffer. The result of `read` should not, or the buffer
     /// cannot be reused for the next frame.
-    pub(crate) fn answer<C: Call, T>(
+    pub(crate) fn receive<C: Call, T>(
         &mut self,
         version: i16,
         correlation_id: i32,
@@ -160,7 +164,7 @@ impl Incoming {
         self.frame(|frame| {
             let (header, body) = ResponseHeader::parse(frame, C::KEY.api(), version)?;
             if header.correlation_id != correlation_id {
-                return Err(Error::AnswerOutOfOrder {
+                return Err(Error::CorrelationMismatch {
                     got: header.correlation_id,
                     want: correlation_id,
                 });
@@ -170,7 +174,7 @@ impl Incoming {
     }
 
     /// Returns whether part or all of another response has already been read from the socket.
-    pub(crate) fn holds_more(&self) -> bool {
+    pub(crate) fn has_buffered_data(&self) -> bool {
         !self.reader.buffer().is_empty()
     }
 
@@ -186,15 +190,17 @@ impl Incoming {
             size: length.into(),
             size_max,
         })?;
-        let mut memory = std::mem::take(&mut self.spare);
-        if memory.len() < size {
-            memory.resize(size, 0);
+        let mut buffer = std::mem::take(&mut self.buffer_cache);
+        if buffer.len() < size {
+            buffer.resize(size, 0);
         }
-        let place = memory.get_mut(..size).expect("resized to hold the frame");
-        self.reader.read_exact(place)?;
-        let memory = memory.freeze();
-        let result = read(&memory.slice(..size));
-        self.spare = memory.try_into_mut().unwrap_or_default();
+        let target = buffer
+            .get_mut(..size)
+            .expect("the buffer was resized to fit");
+        self.reader.read_exact(target)?;
+        let buffer = buffer.freeze();
+        let result = read(&buffer.slice(..size));
+        self.buffer_cache = buffer.try_into_mut().unwrap_or_default();
         result
     }
 }
@@ -203,26 +209,26 @@ impl Incoming {
 pub(crate) const CORRELATION_AT: std::ops::Range<usize> = 8..12;
 
 /// Requests up to this size are copied into one buffer. Larger ones keep their records in place.
-const ONE_PIECE_SIZE_MAX: usize = 16 << 10;
+const COPY_SIZE_MAX: usize = 16 << 10;
 
 /// An encoded request that can be sent repeatedly with different correlation IDs.
 ///
 /// Sending it patches the correlation ID and normally takes one system call.
 #[derive(Clone, Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct EncodedRequest {
     /// The start of the frame, up to and including the correlation ID at least.
     head: Vec<u8>,
     /// The remaining pieces, in order.
     rest: Vec<Bytes>,
 }
 
-impl Outgoing {
+impl EncodedRequest {
     pub(crate) fn of<C: Call>(request: &C, version: i16) -> Result<Self, Error> {
         let client_id = Text::new(Bytes::from_static(CLIENT_ID.as_bytes()));
         let mut rest = frame::request(request, version, 0, client_id.as_ref())?;
         let size: usize = rest.iter().map(Bytes::len).sum();
         let mut head = Vec::new();
-        while head.len() < CORRELATION_AT.end || (size <= ONE_PIECE_SIZE_MAX && !rest.is_empty()) {
+        while head.len() < CORRELATION_AT.end || (size <= COPY_SIZE_MAX && !rest.is_empty()) {
             head.extend_from_slice(&rest.remove(0));
         }
         Ok(Self { head, rest })
@@ -233,8 +239,8 @@ impl Outgoing {
         stream: &mut impl Write,
         correlation_id: i32,
     ) -> Result<(), Error> {
-        let place = self.head.get_mut(CORRELATION_AT);
-        place
+        let target = self.head.get_mut(CORRELATION_AT);
+        target
             .expect("the head holds the request header")
             .copy_from_slice(&correlation_id.to_be_bytes());
         if self.rest.is_empty() {
@@ -280,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn a_request_arrives_whole_under_the_correlation_id_of_its_sending() {
+    fn a_request_is_sent_intact_with_the_given_correlation_id() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut receiver, _) = listener.accept().unwrap();
         for (size, correlation_id) in [(100, 1), (60 << 10, -2), (100, i32::MAX)] {
-            let mut outgoing = Outgoing::of(&request(size), 9).unwrap();
+            let mut outgoing = EncodedRequest::of(&request(size), 9).unwrap();
             outgoing.send(&mut sender, correlation_id).unwrap();
             let mut length = [0; 4];
             receiver.read_exact(&mut length).unwrap();
@@ -299,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_length_is_not_believed_beyond_the_limit() {
+    fn an_oversized_frame_is_rejected() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let broker = std::thread::scope(|scope| {

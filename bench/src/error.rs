@@ -21,36 +21,36 @@ pub(crate) enum Error {
     Connection(#[source] io::Error),
     #[error("the broker closed the connection")]
     Disconnected,
-    #[error("the broker's answer cannot be read")]
+    #[error("cannot decode the broker's response")]
     Malformed(#[from] Malformed),
-    #[error("the broker announces a frame of {size} bytes, at most {size_max} can be one")]
+    #[error("the broker sent a frame of {size} bytes, but the limit is {size_max}")]
     FrameTooLarge {
         /// The frame's length prefix.
         size: i64,
         size_max: usize,
     },
-    #[error("a batch cannot be read")]
+    #[error("cannot parse a batch")]
     Batch(#[from] record::Malformed),
-    #[error("a batch is damaged")]
+    #[error("a batch is corrupt")]
     Checksum(#[from] record::ChecksumMismatch),
     /// A consumed record has no valid stamp from this run.
     #[error("a record at the tail was not written by this run")]
     ForeignRecord,
-    #[error("a batch cannot be built")]
+    #[error("cannot build a batch")]
     Build(#[from] BuildError),
     /// The broker's version of the API cannot express the request.
-    #[error("a request cannot be written for this broker")]
+    #[error("cannot encode a request for this broker")]
     Unencodable(#[from] Unencodable),
     /// A response does not belong to the oldest request in flight.
-    #[error("answer {got} where {want} is due")]
-    AnswerOutOfOrder { got: i32, want: i32 },
-    #[error("the broker serves no version of {key} that we know")]
-    NotServed { key: ApiKey },
+    #[error("received correlation ID {got}, expected {want}")]
+    CorrelationMismatch { got: i32, want: i32 },
+    #[error("the broker supports no compatible version of {key}")]
+    UnsupportedApi { key: ApiKey },
     /// The broker responded with an error code.
-    #[error("{key} was refused: {}", code_name(*.code))]
-    Refused { key: ApiKey, code: i16 },
+    #[error("{key} failed: {}", code_name(*.code))]
+    ErrorResponse { key: ApiKey, code: i16 },
     /// A topic did not become available in time.
-    #[error("topic {topic} does not serve: {}", code_name(*.code))]
+    #[error("topic {topic} is not available: {}", code_name(*.code))]
     NotReady {
         topic: String,
         /// The last error code received.
@@ -58,9 +58,9 @@ pub(crate) enum Error {
     },
     /// The topic's partitions have different leaders, but the subcommand uses only one broker.
     #[error(
-        "partition {partition} is led by node {leader}, another one than the first partition's"
+        "partition {partition} is led by node {leader}, but all partitions must have the same leader"
     )]
-    OtherLeader { partition: i32, leader: i32 },
+    MultipleLeaders { partition: i32, leader: i32 },
     /// Fetches succeed but return no records.
     #[error("no record for {seconds} s at offset {offset} of partition {partition}")]
     Stalled {
@@ -70,16 +70,18 @@ pub(crate) enum Error {
         seconds: u64,
     },
     /// Groups did not become stable, or empty, in time.
-    #[error("{groups} groups are not done after {seconds} s")]
-    Unsettled { groups: usize, seconds: u64 },
+    #[error("{groups} groups are still rebalancing after {seconds} s")]
+    RebalanceTimeout { groups: usize, seconds: u64 },
     /// The broker accepts requests but does not respond.
-    #[error("{requests} requests without an answer for {seconds} s")]
-    Unanswered { requests: usize, seconds: u64 },
+    #[error("no response to {requests} requests for {seconds} s")]
+    ResponseTimeout { requests: usize, seconds: u64 },
     /// An option conflicts with another option or with the topic.
     #[error("{0}")]
     Usage(&'static str),
     /// A file in /proc cannot be read or parsed.
-    #[error("cannot read {path}: is the process running, and is it ours to look at?")]
+    #[error(
+        "cannot read {path}: is the process running, and do you have permission to inspect it?"
+    )]
     Process {
         path: String,
         /// `None` if the file was read but has an unexpected format.
@@ -87,69 +89,69 @@ pub(crate) enum Error {
         source: Option<io::Error>,
     },
     /// An operation on a file or an external program failed.
-    #[error("{doing}")]
+    #[error("{action}")]
     System {
-        doing: String,
+        action: String,
         #[source]
         source: io::Error,
     },
     /// A result lacks the field that is being compared.
     #[error("{file} line {line}: no number at {field}")]
-    NoFigure {
+    MissingField {
         file: String,
         /// The line number, starting at 1.
         line: usize,
         /// A JSON pointer.
         field: String,
     },
-    #[error("{file} line {line}: no result of riverrun-bench in JSON")]
-    NoResult {
+    #[error("{file} line {line}: not a JSON result of riverrun-bench")]
+    InvalidResult {
         file: String,
         /// The line number, starting at 1.
         line: usize,
     },
     /// Two result files are empty or have different numbers of runs.
-    #[error("{a} results on one side and {b} on the other make no pairs")]
+    #[error("cannot pair {a} results with {b} results")]
     Unpaired { a: usize, b: usize },
-    #[error("a ratio needs positive figures")]
+    #[error("a ratio needs positive values")]
     NoRatio,
     /// The measured ratio is above `--ratio-max`.
-    #[error("the ratio {ratio:.3} misses the bound {bound}")]
-    Missed { ratio: f64, bound: f64 },
+    #[error("the ratio {ratio:.3} exceeds the limit of {bound}")]
+    RatioExceeded { ratio: f64, bound: f64 },
     /// A result cannot be parsed or serialized.
-    #[error("not a result in JSON")]
+    #[error("not a valid JSON result")]
     Json(#[from] serde_json::Error),
     /// A workload file is invalid.
-    #[error("{file} line {line}: {why}")]
+    #[error("{file} line {line}: {message}")]
     Workload {
         file: String,
         /// The line number, starting at 1.
         line: usize,
-        why: String,
+        message: String,
     },
     #[error("cannot reach the leader of partition {partition} of topic {topic}")]
     NoLeader { partition: i32, topic: String },
     #[error("no record was acknowledged for {seconds} s")]
-    Stopped { seconds: u64 },
-    #[error("no request was answered during the measurement")]
+    NoProgress { seconds: u64 },
+    #[error("no request completed during the measurement")]
     NothingMeasured,
     /// A result of `floor` no longer describes this machine.
-    #[error("{file} is of another machine, of before its last start, or older than a day")]
+    #[error("{file} is from another machine or an earlier boot, or is more than a day old")]
     StaleFloor { file: String },
     /// The generator fell behind its schedule.
     #[error(
-        "the result does not count: {late_percent:.1} % of the requests were sent more than 1 ms late"
+        "the result is invalid: {late_percent:.1} % of the requests were sent more than 1 ms late"
     )]
     Slipped { late_percent: f64 },
     /// A rate search was limited by the generator instead of the broker.
-    #[error("the result does not count: the generator was late before the broker was")]
+    #[error("the result is invalid: the generator, not the broker, limited the rate")]
     GeneratorLimit,
     /// An option or property of Kafka's tool that `producer-perf` does not implement.
     #[error("not supported: {0}")]
     Unsupported(String),
-    #[error("not a setting of the producer, or no value for it: {0}")]
+    #[error("invalid producer property: {0}")]
     InvalidProperty(String),
-    #[error("a thread of the generator panicked")]
+    #[error("a generator thread panicked")]
     ThreadPanicked,
 }
 
@@ -158,7 +160,7 @@ impl Error {
     pub(crate) fn check(key: ApiKey, code: i16) -> Result<(), Self> {
         match code {
             0 => Ok(()),
-            code => Err(Self::Refused { key, code }),
+            code => Err(Self::ErrorResponse { key, code }),
         }
     }
 

@@ -12,11 +12,11 @@ use crate::batches;
 use crate::clock;
 use crate::error::Error;
 use crate::report::{self, Environment};
-use crate::units::{self, real};
+use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 
 /// The pause between opening the last connection and the first sample.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -42,7 +42,7 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
     let before = probe.sample()?;
     let mut connections = batches::connect(&options.target.broker, count)?;
     let opened_at = clock::now();
-    clock::sleep(SETTLE);
+    clock::sleep(SETTLE_TIME);
     let first = probe.sample()?;
     clock::sleep(Duration::from_secs(options.seconds.into()));
     let last = probe.sample()?;
@@ -52,8 +52,8 @@ pub(crate) fn run(options: &args::Idle) -> Result<(), Error> {
     }
     let opening = Usage::between(&before, &last, Work::default());
     let grown = opening.broker.map(|broker| {
-        let after = real(broker.resident_bytes_after);
-        (after - real(broker.resident_bytes_before)) / real(units::count(count))
+        let after = as_f64(broker.resident_bytes_after);
+        (after - as_f64(broker.resident_bytes_before)) / as_f64(units::count(count))
     });
     let report = Report {
         work: "idle",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::units::real;
+use crate::units::as_f64;
 
 /// Longer latencies are clamped to this value.
 const LATENCY_MAX: Duration = Duration::from_mins(10);
@@ -30,7 +30,7 @@ impl Latencies {
     pub(crate) fn new() -> Self {
         let max = nanos(LATENCY_MAX);
         let histogram = Histogram::new_with_bounds(1, max, 3);
-        Self(histogram.expect("one nanosecond to ten minutes with three digits are valid bounds"))
+        Self(histogram.expect("the histogram bounds are valid"))
     }
 
     pub(crate) fn record(&mut self, latency: Duration) {
@@ -49,7 +49,7 @@ impl Latencies {
 
     pub(crate) fn merge(&mut self, other: &Self) {
         let merged = self.0.add(&other.0);
-        merged.expect("all sets have the same bounds");
+        merged.expect("all histograms have the same bounds");
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -58,20 +58,20 @@ impl Latencies {
 
     /// Returns the percentiles, which are all zero if there are no samples.
     pub(crate) fn percentiles(&self) -> Percentiles {
-        let at = |quantile: f64| real(self.0.value_at_quantile(quantile)) / 1000.0;
+        let at = |quantile: f64| as_f64(self.0.value_at_quantile(quantile)) / 1000.0;
         Percentiles {
             count: self.count(),
             p50_us: at(0.5),
             p99_us: at(0.99),
             p999_us: at(0.999),
-            max_us: real(self.0.max()) / 1000.0,
+            max_us: as_f64(self.0.max()) / 1000.0,
         }
     }
 }
 
 /// A full latency distribution, in microseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Spectrum {
+pub(crate) struct Distribution {
     /// The number of samples.
     pub(crate) count: u64,
     pub(crate) mean_us: f64,
@@ -91,13 +91,13 @@ const CURVE_TICKS: u32 = 4;
 
 impl Latencies {
     /// Returns the distribution, or `None` if there are no samples.
-    pub(crate) fn spectrum(&self) -> Option<Spectrum> {
-        let at = |quantile: f64| real(self.0.value_at_quantile(quantile)) / 1000.0;
+    pub(crate) fn distribution(&self) -> Option<Distribution> {
+        let at = |quantile: f64| as_f64(self.0.value_at_quantile(quantile)) / 1000.0;
         let curve = self.0.iter_quantiles(CURVE_TICKS).map(|step| {
-            let share = step.quantile_iterated_to() * 100.0;
-            (share, real(step.value_iterated_to()) / 1000.0)
+            let percentile = step.quantile_iterated_to() * 100.0;
+            (percentile, as_f64(step.value_iterated_to()) / 1000.0)
         });
-        (self.count() > 0).then(|| Spectrum {
+        (self.count() > 0).then(|| Distribution {
             count: self.count(),
             mean_us: self.0.mean() / 1000.0,
             p50_us: at(0.5),
@@ -106,13 +106,13 @@ impl Latencies {
             p99_us: at(0.99),
             p999_us: at(0.999),
             p9999_us: at(0.9999),
-            max_us: real(self.0.max()) / 1000.0,
+            max_us: as_f64(self.0.max()) / 1000.0,
             curve: curve.collect(),
         })
     }
 }
 
-impl fmt::Display for Spectrum {
+impl fmt::Display for Distribution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_told_in_microseconds_within_a_thousandth() {
+    fn percentiles_are_accurate_to_three_digits() {
         let mut latencies = Latencies::new();
         for micros in 1..=1000 {
             latencies.record(Duration::from_micros(micros));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_sets_count_every_latency_once() {
+    fn merging_counts_every_sample_once() {
         let (mut one, mut other) = (Latencies::new(), Latencies::new());
         one.record(Duration::from_micros(1));
         other.record(Duration::from_hours(2));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_shown_in_the_fitting_unit() {
+    fn times_are_displayed_in_a_suitable_unit() {
         assert_eq!(Micros(12.3).to_string(), "12 us");
         assert_eq!(Micros(1234.0).to_string(), "1.23 ms");
         assert_eq!(Micros(2_500_000.0).to_string(), "2.50 s");

@@ -22,7 +22,6 @@ mod floor;
 mod groups;
 mod idle;
 mod lab;
-mod lane;
 mod latency;
 mod load;
 mod open_loop;
@@ -51,7 +50,7 @@ use crate::args::{Arguments, Command, Groups};
 
 fn main() -> ExitCode {
     // If this fails, late wakeups show up in the reported slip.
-    clock::sharpen();
+    clock::minimize_timer_slack();
     let outcome = match &Arguments::parse().command {
         Command::Produce(options) => produce::run(options),
         Command::Fetch(options) => fetch::run(options),
@@ -70,7 +69,7 @@ fn main() -> ExitCode {
         Command::Versus(options) => lab::versus::run(options),
         Command::ProducerPerf(options) => lab::producer_perf::run(options),
         Command::Floor(options) => floor::run(options),
-        Command::Report(options) => lab::report::run(options),
+        Command::Report(options) => lab::run::report(options),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

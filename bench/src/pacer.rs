@@ -14,7 +14,7 @@ use types::Monotonic;
 
 use crate::latency::{Latencies, Micros};
 use crate::statistics::percent;
-use crate::units::real;
+use crate::units::as_f64;
 
 /// A request is late if it is sent more than this long after its due time.
 const SLIP_MAX: Duration = Duration::from_millis(1);
@@ -49,6 +49,43 @@ impl Schedule {
         let rate = u64::from(self.rate_per_second.get());
         let rest_nanos = (index % rate) * 1_000_000_000 / rate;
         Duration::from_secs(index / rate) + Duration::from_nanos(rest_nanos)
+    }
+}
+
+/// The schedule of an open loop, with its warm-up and length.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    pub(crate) schedule: Schedule,
+    /// Requests due before this time belong to the warm-up.
+    pub(crate) measured_from: Monotonic,
+    /// The total number of requests, across all connections.
+    pub(crate) count: u64,
+}
+
+/// One sender's share of a schedule, which is every `step`-th request starting at `first`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stride {
+    pub(crate) first: u64,
+    /// The number of senders.
+    pub(crate) step: u64,
+}
+
+impl Stride {
+    /// Returns the due time and correlation ID of each request in this share.
+    pub(crate) fn due_times(
+        self,
+        timing: &Timing,
+    ) -> impl Iterator<Item = (Monotonic, i32)> + use<> {
+        let schedule = timing.schedule;
+        let mut correlation_id: i32 = 0;
+        let mut index = self.first;
+        let count = timing.count;
+        std::iter::from_fn(move || {
+            let due = (index < count).then(|| schedule.due(index))?;
+            index += self.step;
+            correlation_id = correlation_id.wrapping_add(1);
+            Some((due, correlation_id))
+        })
     }
 }
 
@@ -113,7 +150,7 @@ impl fmt::Display for Slip {
             Micros(self.p99_us),
             Micros(self.max_us),
         );
-        let late_ms = real(u64::try_from(SLIP_MAX.as_millis()).unwrap_or(u64::MAX));
+        let late_ms = as_f64(u64::try_from(SLIP_MAX.as_millis()).unwrap_or(u64::MAX));
         write!(
             f,
             "p50 {p50} p99 {p99} max {max}, {:.2} % later than {late_ms} ms{}",
@@ -152,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_within_a_time_are_those_due_before_its_end() {
+    fn count_within_counts_requests_due_before_the_end() {
         let schedule = schedule(1000);
         assert_eq!(schedule.count_within(Duration::ZERO), 0);
         assert_eq!(schedule.count_within(Duration::from_secs(10)), 10_000);
@@ -163,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn slips_count_from_the_due_time_and_early_ones_are_none() {
+    fn slip_is_measured_from_the_due_time_and_is_zero_when_early() {
         let due = |micros| Monotonic::from_start(Duration::from_micros(micros));
         let mut slips = Slips::new();
         slips.record(due(1000), due(900));
@@ -190,6 +227,33 @@ mod tests {
         let mut more = Slips::new();
         more.record(due, late);
         slips.merge(&more);
-        assert!(!slips.slip().valid, "three in 201 are too many");
+        assert!(!slips.slip().valid, "three in 201 exceeds the limit");
+    }
+
+    #[test]
+    fn the_strides_of_all_senders_cover_the_schedule() {
+        let schedule = Schedule {
+            start: Monotonic::ZERO,
+            rate_per_second: NonZeroU32::new(100).unwrap(),
+        };
+        let timing = Timing {
+            schedule,
+            measured_from: Monotonic::ZERO,
+            count: 10,
+        };
+        let mut due_times = Vec::new();
+        for first in 0..3 {
+            let stride = Stride { first, step: 3 };
+            let assigned: Vec<_> = stride.due_times(&timing).collect();
+            let ids = assigned.iter().map(|due| due.1);
+            assert!(
+                ids.eq((1..).take(assigned.len())),
+                "correlation IDs are consecutive"
+            );
+            due_times.extend(assigned.iter().map(|due| due.0));
+        }
+        due_times.sort_unstable();
+        let want = (0..10).map(|index| Monotonic::from_start(Duration::from_millis(index * 10)));
+        assert_eq!(due_times, want.collect::<Vec<_>>());
     }
 }

@@ -29,7 +29,7 @@ impl Poller {
 
     /// Registers a socket. Its `token` is reported for as long as the socket is readable.
     pub(crate) fn add(&self, socket: &Socket, token: usize) -> Result<(), Error> {
-        let token = u64::try_from(token).expect("memory is addressed with 64 bits");
+        let token = u64::try_from(token).expect("usize fits in u64");
         let data = epoll::EventData::new_u64(token);
         let added = epoll::add(&self.epoll, socket, data, epoll::EventFlags::IN);
         Ok(added.map_err(io::Error::from)?)
@@ -42,7 +42,7 @@ impl Poller {
         token: usize,
         watch: bool,
     ) -> Result<(), Error> {
-        let token = u64::try_from(token).expect("memory is addressed with 64 bits");
+        let token = u64::try_from(token).expect("usize fits in u64");
         let data = epoll::EventData::new_u64(token);
         let flags = if watch {
             epoll::EventFlags::IN | epoll::EventFlags::OUT
@@ -58,15 +58,15 @@ impl Poller {
     pub(crate) fn wait(&self, until: Monotonic, ready: &mut Vec<usize>) -> Result<(), Error> {
         ready.clear();
         let left = until.since(clock::now());
-        let left = Timespec::try_from(left).expect("a run is shorter than a life");
+        let left = Timespec::try_from(left).expect("the timeout fits in a timespec");
         let mut events = [const { MaybeUninit::uninit() }; EVENTS_MAX];
-        let told = match epoll::wait(&self.epoll, &mut events, Some(&left)) {
-            Ok((told, _)) => told,
+        let ready_events = match epoll::wait(&self.epoll, &mut events, Some(&left)) {
+            Ok((ready_events, _)) => ready_events,
             Err(Errno::INTR) => return Ok(()),
             Err(error) => return Err(io::Error::from(error).into()),
         };
-        let tokens = told.iter().map(|event| event.data.u64());
-        ready.extend(tokens.map(|token| usize::try_from(token).expect("it was one when added")));
+        let tokens = ready_events.iter().map(|event| event.data.u64());
+        ready.extend(tokens.map(|token| usize::try_from(token).expect("tokens are usize values")));
         Ok(())
     }
 }
@@ -80,16 +80,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_connections_with_something_to_read_are_told_and_the_time_ends_the_wait() {
+    fn wait_reports_only_readable_sockets_and_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let poller = Poller::new().unwrap();
         let mut pairs = Vec::new();
         for token in 0..3 {
-            let ours = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (theirs, _) = listener.accept().unwrap();
-            let ours = Socket::from(ours);
-            poller.add(&ours, token).unwrap();
-            pairs.push((ours, theirs));
+            let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (server, _) = listener.accept().unwrap();
+            let client = Socket::from(client);
+            poller.add(&client, token).unwrap();
+            pairs.push((client, server));
         }
         let mut ready = vec![7];
         poller.wait(clock::now(), &mut ready).unwrap();

@@ -22,9 +22,9 @@ pub(crate) struct Process {
 /// Parses /proc/PID/stat.
 pub(crate) fn process(stat: &str) -> Option<Process> {
     // The second field is the command name in parentheses, and it can contain any character.
-    let (_, behind_name) = stat.rsplit_once(')')?;
+    let (_, after_name) = stat.rsplit_once(')')?;
     let field = |number: usize| -> Option<u64> {
-        behind_name.split_whitespace().nth(number - 3)?.parse().ok()
+        after_name.split_whitespace().nth(number - 3)?.parse().ok()
     };
     let (user, kernel) = (field(14)?, field(15)?);
     Some(Process {
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn process_times_are_found_behind_any_program_name() {
+    fn process_times_are_parsed_with_any_command_name() {
         let stat = |name: &str| {
             format!(
                 "4242 ({name}) S 1 4242 4242 0 -1 4194560 90210 0 12 0 1234 66 0 0 20 0 37 0 5511 \
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_time_counts_work_and_steal_apart() {
+    fn machine_time_separates_busy_time_from_steal() {
         let stat = "cpu  100 20 300 9000 50 6 7 800 0 0\ncpu0 1 2 3 4 5 6 7 8 0 0\nintr 5\n";
         let machine = machine(stat).unwrap();
         assert_eq!(machine.busy, Duration::from_millis(4330));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_running_kernel_writes_the_forms_read_here() {
+    fn the_files_of_the_running_kernel_can_be_parsed() {
         let text = |path: &str| std::fs::read_to_string(path).unwrap();
         assert!(process(&text("/proc/self/stat")).unwrap().threads > 0);
         assert!(memory(&text("/proc/self/status")).unwrap().resident_bytes > 0);

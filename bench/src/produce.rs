@@ -12,11 +12,11 @@ use wire::messages::metadata;
 
 use crate::args::{self, Target};
 use crate::batches::{self, Acks};
-use crate::connection::{Connection, Outgoing};
+use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
-use crate::report::{self, Environment, Moved, Report, Since};
+use crate::report::{self, Environment, Report, Since, Throughput};
 use crate::run::{sample_at, with_topic};
-use crate::tally::{Load, Tally, Window};
+use crate::tally::{Tally, Volume, Window};
 use crate::threads;
 use crate::topic::Topic;
 use crate::usage::{Usage, Work};
@@ -48,7 +48,7 @@ pub(crate) fn measure(options: &args::Produce, topic: &Topic) -> Result<Report, 
     let (tally, elapsed) = Tally::sum(&window, &tallies);
     let work = Work {
         requests: tally.requests,
-        bytes: tally.moved.bytes,
+        bytes: tally.volume.bytes,
     };
     Ok(Report {
         work: "produce",
@@ -56,7 +56,7 @@ pub(crate) fn measure(options: &args::Produce, topic: &Topic) -> Result<Report, 
         options: serde_json::to_value(options)?,
         environment: Environment::here(),
         seconds: elapsed.as_secs_f64(),
-        moved: Moved::of(&tally, elapsed),
+        throughput: Throughput::of(&tally, elapsed),
         latency_since: Since::Sent,
         latency: (options.acks != Acks::None).then(|| tally.latencies.percentiles()),
         end_to_end: None,
@@ -70,7 +70,7 @@ struct Producer {
     connection: Connection,
     version: i16,
     /// Sent round-robin.
-    requests: Vec<(Outgoing, Load)>,
+    requests: Vec<(EncodedRequest, Volume)>,
     in_flight_max: usize,
     bytes_max: u64,
     acks: Acks,
@@ -80,7 +80,7 @@ struct Producer {
 struct Sent {
     correlation_id: i32,
     at: Monotonic,
-    load: Load,
+    volume: Volume,
 }
 
 impl Producer {
@@ -93,17 +93,17 @@ impl Producer {
         let version = connection.version(ApiKey::Produce)?;
         let batch = options.shape().batch()?;
         let connections = options.connections.get();
-        let partitions = batches::share(topic.partitions, connections, index);
+        let partitions = batches::assigned_partitions(topic.partitions, connections, index);
         let mut requests = Vec::new();
-        for some in partitions.chunks(options.batches_per_request.get()) {
-            let count = units::count(some.len());
-            let load = Load {
+        for chunk in partitions.chunks(options.batches_per_request.get()) {
+            let count = units::count(chunk.len());
+            let volume = Volume {
                 batches: count,
                 records: count * batch.records,
                 bytes: count * units::count(batch.bytes.len()),
             };
-            let request = batches::request(topic, some, &batch.bytes, options.acks, version)?;
-            requests.push((request, load));
+            let request = batches::request(topic, chunk, &batch.bytes, options.acks, version)?;
+            requests.push((request, volume));
         }
         let bytes_max = options.bytes.map_or(u64::MAX, |bytes| bytes.0.0);
         Ok(Self {
@@ -121,21 +121,21 @@ impl Producer {
         let mut in_flight = VecDeque::with_capacity(self.in_flight_max);
         let mut correlation_id = 0;
         let mut bytes_left = self.bytes_max;
-        let mut turns = (0..self.requests.len()).cycle();
+        let mut indexes = (0..self.requests.len()).cycle();
         loop {
             while in_flight.len() < self.in_flight_max && bytes_left > 0 {
                 let at = clock::now();
-                let next = turns.next().filter(|_| at < window.end);
-                let Some((request, load)) = next.and_then(|turn| self.requests.get_mut(turn))
+                let next = indexes.next().filter(|_| at < window.end);
+                let Some((request, volume)) = next.and_then(|index| self.requests.get_mut(index))
                 else {
                     break;
                 };
                 request.send(&mut self.connection.outgoing, correlation_id)?;
-                bytes_left = bytes_left.saturating_sub(load.bytes);
+                bytes_left = bytes_left.saturating_sub(volume.bytes);
                 in_flight.push_back(Sent {
                     correlation_id,
                     at,
-                    load: *load,
+                    volume: *volume,
                 });
                 correlation_id = correlation_id.wrapping_add(1);
             }
@@ -144,9 +144,9 @@ impl Producer {
             };
             if self.acks != Acks::None {
                 let incoming = &mut self.connection.incoming;
-                batches::acknowledged(incoming, self.version, oldest.correlation_id)?;
+                batches::wait_for_ack(incoming, self.version, oldest.correlation_id)?;
             }
-            tally.count(oldest.load, oldest.at, clock::now());
+            tally.count(oldest.volume, oldest.at, clock::now());
         }
         if self.acks == Acks::None {
             // The broker handles requests in order, so this response shows that it has processed

@@ -9,10 +9,10 @@ use wire::messages::fetch;
 
 use crate::args::FetchSizes;
 use crate::clock;
-use crate::connection::{Connection, Outgoing, Socket};
+use crate::connection::{Connection, EncodedRequest, Socket};
 use crate::error::Error;
-use crate::tally::Load;
-use crate::topic::{Extent, Topic};
+use crate::tally::Volume;
+use crate::topic::{OffsetRange, Topic};
 use crate::units;
 
 /// The `max_wait_ms` of each fetch.
@@ -29,9 +29,9 @@ pub(crate) struct Reader {
     topic: Topic,
     sizes: Sizes,
     /// The ranges that are left to read, in the order of the next request.
-    positions: Vec<Extent>,
+    positions: Vec<OffsetRange>,
     /// The original ranges, for [`Self::rewind`].
-    beginning: Vec<Extent>,
+    initial: Vec<OffsetRange>,
     correlation_id: i32,
     progress_at: Monotonic,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Reader {
 #[derive(Clone, Copy, Debug)]
 struct Sizes {
     partition_max: i32,
-    answer_max: i32,
+    response_max: i32,
 }
 
 impl Reader {
@@ -48,7 +48,7 @@ impl Reader {
         connection: Connection,
         topic: &Topic,
         sizes: &FetchSizes,
-        extents: Vec<Extent>,
+        ranges: Vec<OffsetRange>,
     ) -> Result<Self, Error> {
         let size = |size: units::Size| i32::try_from(size.0.0).unwrap_or(i32::MAX);
         let mut reader = Self {
@@ -57,10 +57,10 @@ impl Reader {
             topic: topic.clone(),
             sizes: Sizes {
                 partition_max: size(sizes.partition_max),
-                answer_max: size(sizes.answer_max),
+                response_max: size(sizes.answer_max),
             },
             positions: Vec::new(),
-            beginning: extents,
+            initial: ranges,
             correlation_id: 0,
             progress_at: clock::now(),
         };
@@ -71,7 +71,7 @@ impl Reader {
     /// Restarts at the beginning of each range.
     pub(crate) fn rewind(&mut self) {
         self.progress_at = clock::now();
-        self.positions.clone_from(&self.beginning);
+        self.positions.clone_from(&self.initial);
         self.positions.retain(|it| it.start < it.end);
     }
 
@@ -81,7 +81,7 @@ impl Reader {
     }
 
     /// Returns the ranges that are left to read.
-    pub(crate) fn rest(&self) -> &[Extent] {
+    pub(crate) fn remaining(&self) -> &[OffsetRange] {
         &self.positions
     }
 
@@ -105,52 +105,56 @@ impl Reader {
     /// Fails with [`Error::Stalled`] after a minute without a batch.
     pub(crate) fn fetch(
         &mut self,
-        take: impl FnMut(&Batch<'_>) -> Result<(), Error>,
-    ) -> Result<Load, Error> {
-        self.ask()?;
-        self.take(take)
+        on_batch: impl FnMut(&Batch<'_>) -> Result<(), Error>,
+    ) -> Result<Volume, Error> {
+        self.send()?;
+        self.receive(on_batch)
     }
 
     /// Sends a fetch. Call [`Self::receive`] to read the response.
-    pub(crate) fn ask(&mut self) -> Result<(), Error> {
+    pub(crate) fn send(&mut self) -> Result<(), Error> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let mut request = Outgoing::of(&self.request(), self.version)?;
+        let mut request = EncodedRequest::of(&self.request(), self.version)?;
         request.send(&mut self.connection.outgoing, self.correlation_id)
     }
 
     /// Waits for a fetch response and passes each new, complete batch to `on_batch`.
     ///
     /// Fails with [`Error::Stalled`] after a minute without a batch.
-    pub(crate) fn take(
+    pub(crate) fn receive(
         &mut self,
-        mut take: impl FnMut(&Batch<'_>) -> Result<(), Error>,
-    ) -> Result<Load, Error> {
+        mut on_batch: impl FnMut(&Batch<'_>) -> Result<(), Error>,
+    ) -> Result<Volume, Error> {
         let positions = &mut self.positions;
         let incoming = &mut self.connection.incoming;
-        let answer = |answer: fetch::Response| {
-            Error::check(ApiKey::Fetch, answer.error_code)?;
-            let mut load = Load::default();
-            for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        let handle = |response: fetch::Response| {
+            Error::check(ApiKey::Fetch, response.error_code)?;
+            let mut volume = Volume::default();
+            for partition in response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+            {
                 Error::check(ApiKey::Fetch, partition.error_code)?;
                 let index = partition.partition_index;
-                let asked = positions.iter_mut().find(|it| it.partition == index);
-                if let (Some(position), Some(records)) = (asked, &partition.records) {
-                    load.add(walk(records, position, &mut take)?);
+                let requested = positions.iter_mut().find(|it| it.partition == index);
+                if let (Some(position), Some(records)) = (requested, &partition.records) {
+                    volume.add(read_batches(records, position, &mut on_batch)?);
                 }
             }
-            Ok(load)
+            Ok(volume)
         };
-        let load =
-            incoming.answer::<fetch::Request, _>(self.version, self.correlation_id, answer)?;
-        self.advance(load)?;
-        Ok(load)
+        let volume =
+            incoming.receive::<fetch::Request, _>(self.version, self.correlation_id, handle)?;
+        self.advance(volume)?;
+        Ok(volume)
     }
 
     /// Drops finished partitions and rotates the rest. Without rotation, the first partitions could
     /// fill every response and starve the others.
-    fn advance(&mut self, load: Load) -> Result<(), Error> {
+    fn advance(&mut self, volume: Volume) -> Result<(), Error> {
         let now = clock::now();
-        if load.batches > 0 {
+        if volume.batches > 0 {
             self.progress_at = now;
         } else if now.since(self.progress_at) > STALL_MAX {
             return Err(self.positions.first().map_or(Error::Disconnected, |first| {
@@ -169,7 +173,7 @@ impl Reader {
     }
 
     fn request(&self) -> fetch::Request {
-        let partition = |position: &Extent| fetch::Partition {
+        let partition = |position: &OffsetRange| fetch::Partition {
             partition: position.partition,
             fetch_offset: position.start,
             partition_max_bytes: self.sizes.partition_max,
@@ -178,7 +182,7 @@ impl Reader {
         fetch::Request {
             max_wait_ms: FETCH_WAIT_MS,
             min_bytes: 1,
-            max_bytes: self.sizes.answer_max,
+            max_bytes: self.sizes.response_max,
             topics: vec![fetch::Topic {
                 topic: self.topic.name.clone(),
                 topic_id: self.topic.id,
@@ -190,12 +194,12 @@ impl Reader {
 }
 
 /// Iterates over the batches fetched from one partition and advances `position` past them.
-fn walk(
+fn read_batches(
     records: &[u8],
-    position: &mut Extent,
-    take: &mut impl FnMut(&Batch<'_>) -> Result<(), Error>,
-) -> Result<Load, Error> {
-    let mut load = Load::default();
+    position: &mut OffsetRange,
+    on_batch: &mut impl FnMut(&Batch<'_>) -> Result<(), Error>,
+) -> Result<Volume, Error> {
+    let mut volume = Volume::default();
     // The last batch of a response may be truncated. The iterator stops before it.
     for batch in Batches::new(records) {
         let batch = batch?;
@@ -204,15 +208,15 @@ fn walk(
         if end <= position.start {
             continue;
         }
-        take(&batch)?;
+        on_batch(&batch)?;
         position.start = end;
-        load.add(Load {
+        volume.add(Volume {
             batches: 1,
             records: u64::from(header.record_count().unsigned_abs()),
             bytes: units::count(batch.bytes().len()),
         });
     }
-    Ok(load)
+    Ok(volume)
 }
 
 #[cfg(test)]
@@ -236,27 +240,33 @@ mod tests {
         (bytes, batch.records)
     }
 
-    fn read(bytes: &[u8], position: &mut Extent) -> Load {
-        walk(bytes, position, &mut |_| Ok(())).unwrap()
+    fn read(bytes: &[u8], position: &mut OffsetRange) -> Volume {
+        read_batches(bytes, position, &mut |_| Ok(())).unwrap()
     }
 
     #[test]
-    fn whole_batches_count_and_a_cut_off_one_does_not() {
+    fn a_truncated_batch_is_not_counted() {
         let (bytes, records) = batches(0, 3);
-        let whole = bytes.len() / 3 * 2;
-        for cut in [whole, whole + 1, whole + 30, whole + 61, bytes.len() - 1] {
-            let mut position = Extent {
+        let complete = bytes.len() / 3 * 2;
+        for length in [
+            complete,
+            complete + 1,
+            complete + 30,
+            complete + 61,
+            bytes.len() - 1,
+        ] {
+            let mut position = OffsetRange {
                 partition: 0,
                 start: 0,
                 end: 1000,
             };
-            let load = read(&bytes[..cut], &mut position);
+            let volume = read(&bytes[..length], &mut position);
             assert_eq!(
-                (load.batches, load.records),
+                (volume.batches, volume.records),
                 (2, 2 * records),
-                "cut at {cut}"
+                "truncated at {length}"
             );
-            assert_eq!(load.bytes, units::count(whole));
+            assert_eq!(volume.bytes, units::count(complete));
             assert_eq!(u64::try_from(position.start), Ok(2 * records));
         }
     }
@@ -264,7 +274,7 @@ mod tests {
     #[test]
     fn a_batch_from_before_the_position_is_not_counted_again() {
         let (bytes, records) = batches(0, 2);
-        let mut position = Extent {
+        let mut position = OffsetRange {
             partition: 0,
             start: i64::try_from(records).unwrap(),
             end: 1000,

@@ -11,9 +11,9 @@ use crate::error::Error;
 use crate::latency::Percentiles;
 use crate::pacer::Slip;
 use crate::procfs;
-use crate::tally::{Load, Tally};
+use crate::tally::{Tally, Volume};
 use crate::threads;
-use crate::units::{mib, real};
+use crate::units::{as_f64, mib};
 use crate::usage::Usage;
 
 pub(crate) fn print<R: Serialize + fmt::Display>(result: &R, json: bool) -> Result<(), Error> {
@@ -73,7 +73,7 @@ pub(crate) struct Report {
     /// The time from the end of the warm-up to the last response.
     pub(crate) seconds: f64,
     #[serde(flatten)]
-    pub(crate) moved: Moved,
+    pub(crate) throughput: Throughput,
     pub(crate) latency_since: Since,
     /// Request latency. Absent with acks=0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,7 +90,7 @@ pub(crate) struct Report {
 
 /// The totals and rates of a run.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Moved {
+pub(crate) struct Throughput {
     pub(crate) requests: u64,
     pub(crate) requests_per_second: f64,
     batches: u64,
@@ -102,30 +102,30 @@ pub(crate) struct Moved {
     pub(crate) mib_per_second: f64,
 }
 
-impl Moved {
+impl Throughput {
     pub(crate) fn of(tally: &Tally, elapsed: Duration) -> Self {
-        Self::within(tally.requests, tally.moved, elapsed)
+        Self::within(tally.requests, tally.volume, elapsed)
     }
 
     /// Computes the rates from the totals and the elapsed time.
-    pub(crate) fn within(requests: u64, load: Load, elapsed: Duration) -> Self {
+    pub(crate) fn within(requests: u64, volume: Volume, elapsed: Duration) -> Self {
         let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
         Self {
             requests,
-            requests_per_second: real(requests) / seconds,
-            batches: load.batches,
-            batches_per_second: real(load.batches) / seconds,
-            records: load.records,
-            records_per_second: real(load.records) / seconds,
-            bytes: load.bytes,
-            mib_per_second: mib(load.bytes) / seconds,
+            requests_per_second: as_f64(requests) / seconds,
+            batches: volume.batches,
+            batches_per_second: as_f64(volume.batches) / seconds,
+            records: volume.records,
+            records_per_second: as_f64(volume.records) / seconds,
+            bytes: volume.bytes,
+            mib_per_second: mib(volume.bytes) / seconds,
         }
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let moved = &self.moved;
+        let throughput = &self.throughput;
         write!(f, "{}", self.work)?;
         if let Some(label) = &self.label {
             write!(f, " [{label}]")?;
@@ -133,11 +133,11 @@ impl fmt::Display for Report {
         writeln!(
             f,
             ": {:.1} MiB/s, {:.0} requests/s, {:.0} batches/s, {:.0} records/s; {:.1} MiB in {:.2} s",
-            moved.mib_per_second,
-            moved.requests_per_second,
-            moved.batches_per_second,
-            moved.records_per_second,
-            mib(moved.bytes),
+            throughput.mib_per_second,
+            throughput.requests_per_second,
+            throughput.batches_per_second,
+            throughput.records_per_second,
+            mib(throughput.bytes),
             self.seconds
         )?;
         if let Some(latency) = &self.latency {
@@ -145,7 +145,7 @@ impl fmt::Display for Report {
                 Since::Sent => "since sent",
                 Since::Due => "since due",
             };
-            writeln!(f, "  answers    {latency} ({since})")?;
+            writeln!(f, "  latency    {latency} ({since})")?;
         }
         if let Some(end_to_end) = &self.end_to_end {
             writeln!(f, "  end to end {end_to_end} (since due)")?;

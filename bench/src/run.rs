@@ -6,7 +6,7 @@ use crate::args::{Target, TopicOptions};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::topic::{Topic, Wanted};
+use crate::topic::{Topic, TopicSpec};
 use crate::usage::{Probe, Sample};
 
 impl Target {
@@ -33,13 +33,13 @@ pub(crate) fn with_topic<T>(
     run: impl FnOnce(&Topic) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let fresh = format!("bench-{work}-{}", clock::wall().0);
-    let wanted = Wanted {
+    let spec = TopicSpec {
         name: options.topic.as_ref().unwrap_or(&fresh),
         partitions: i32::try_from(options.partitions.get()).unwrap_or(i32::MAX),
         replicas: 1,
         configs: &options.topic_config,
     };
-    let topic = Topic::ensure(&mut Connection::open(&target.broker)?, &wanted)?;
+    let topic = Topic::ensure(&mut Connection::open(&target.broker)?, &spec)?;
     let result = run(&topic)?;
     if options.topic.is_none() {
         // Reconnect, because an idle connection could have timed out during the run.

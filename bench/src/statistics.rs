@@ -6,7 +6,7 @@
 
 use serde::Serialize;
 
-use crate::units::real;
+use crate::units::as_f64;
 
 /// The number of bootstrap resamples.
 const RESAMPLES: usize = 10_000;
@@ -73,8 +73,8 @@ fn resampled_medians(values: &[f64]) -> Option<Vec<f64>> {
     let mut drawn = values.to_vec();
     let mut medians = Vec::with_capacity(RESAMPLES);
     for _ in 0..RESAMPLES {
-        for place in &mut drawn {
-            *place = *values.get(random.below(values.len()))?;
+        for slot in &mut drawn {
+            *slot = *values.get(random.below(values.len()))?;
         }
         drawn.sort_by(f64::total_cmp);
         medians.push(middle(&drawn)?);
@@ -105,9 +105,9 @@ impl Random {
 
     /// Returns a number below `end`, which must not be zero.
     fn below(&mut self, end: usize) -> usize {
-        let end = u128::try_from(end).expect("memory is addressed with 64 bits");
+        let end = u128::try_from(end).expect("usize fits in u128");
         let wide = u128::from(self.next()) * end;
-        usize::try_from(wide >> 64).expect("the product's upper half is below the factor")
+        usize::try_from(wide >> 64).expect("the result is below `end`")
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         return 0.0;
     }
-    real(part) * 100.0 / real(whole)
+    as_f64(part) * 100.0 / as_f64(whole)
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_in_constant_ratio_have_an_interval_without_width() {
+    fn a_constant_ratio_has_a_zero_width_interval() {
         let pairs = [(1.0, 4.0), (2.0, 8.0), (0.5, 2.0), (100.0, 400.0)];
         let ratio = Ratio::of(&pairs).unwrap();
         assert!(near(ratio.median, 0.25) && near(ratio.low, 0.25) && near(ratio.high, 0.25));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_interval_holds_the_median_and_one_wild_pair_does_not_move_it() {
+    fn the_interval_contains_the_median_and_ignores_an_outlier() {
         let mut pairs = vec![
             (0.30, 1.0),
             (0.31, 1.0),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_of_nothing_are_zero() {
+    fn a_percentage_of_zero_is_zero() {
         assert!(near(percent(1, 4), 25.0));
         assert!(near(percent(0, 0), 0.0));
     }

@@ -8,14 +8,14 @@ use crate::latency::Latencies;
 
 /// An amount of data, in batches, records and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Load {
+pub(crate) struct Volume {
     pub(crate) batches: u64,
     pub(crate) records: u64,
     /// The encoded size of the batches.
     pub(crate) bytes: u64,
 }
 
-impl Load {
+impl Volume {
     pub(crate) fn add(&mut self, other: Self) {
         self.batches += other.batches;
         self.records += other.records;
@@ -48,7 +48,7 @@ impl Window {
 pub(crate) struct Tally {
     /// The number of completed requests.
     pub(crate) requests: u64,
-    pub(crate) moved: Load,
+    pub(crate) volume: Volume,
     pub(crate) latencies: Latencies,
     /// The arrival time of the last response.
     last: Monotonic,
@@ -59,7 +59,7 @@ impl Tally {
     pub(crate) fn new(window: &Window) -> Self {
         Self {
             requests: 0,
-            moved: Load::default(),
+            volume: Volume::default(),
             latencies: Latencies::new(),
             last: window.start,
             start: window.start,
@@ -67,12 +67,12 @@ impl Tally {
     }
 
     /// Counts a response, unless it arrived during the warm-up.
-    pub(crate) fn count(&mut self, load: Load, since: Monotonic, now: Monotonic) {
+    pub(crate) fn count(&mut self, volume: Volume, since: Monotonic, now: Monotonic) {
         if now < self.start {
             return;
         }
         self.requests += 1;
-        self.moved.add(load);
+        self.volume.add(volume);
         self.latencies.record(now.since(since));
         self.last = now;
     }
@@ -83,7 +83,7 @@ impl Tally {
         let mut sum = Self::new(window);
         for tally in tallies {
             sum.requests += tally.requests;
-            sum.moved.add(tally.moved);
+            sum.volume.add(tally.volume);
             sum.latencies.merge(&tally.latencies);
             sum.last = sum.last.max(tally.last);
         }
@@ -97,23 +97,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_count_from_the_end_of_the_warm_up_to_the_last_one() {
+    fn responses_are_counted_from_the_end_of_the_warm_up() {
         let at = |millis| Monotonic::from_start(Duration::from_millis(millis));
         let (warm_up, measured) = (Duration::from_millis(500), Duration::from_secs(1));
         let window = Window::new(at(1000), warm_up, measured);
         assert_eq!((window.start, window.end), (at(1500), at(2500)));
-        let load = Load {
+        let volume = Volume {
             batches: 1,
             records: 10,
             bytes: 100,
         };
         let (mut one, mut other) = (Tally::new(&window), Tally::new(&window));
-        one.count(load, at(1400), at(1499));
-        one.count(load, at(1490), at(1510));
-        other.count(load, at(2400), at(2600));
+        one.count(volume, at(1400), at(1499));
+        one.count(volume, at(1490), at(1510));
+        other.count(volume, at(2400), at(2600));
         let (sum, elapsed) = Tally::sum(&window, &[one, other]);
         assert_eq!(sum.requests, 2);
-        assert_eq!(sum.moved.bytes, 200);
+        assert_eq!(sum.volume.bytes, 200);
         assert_eq!(sum.latencies.count(), 2);
         assert_eq!(elapsed, Duration::from_millis(1100));
     }

@@ -46,13 +46,13 @@ mod tests {
 
     #[test]
     fn results_keep_the_order_of_the_items() {
-        let (doubled, told) = run(0..8, |item| Ok(item * 2), || Ok("told")).unwrap();
+        let (doubled, main) = run(0..8, |item| Ok(item * 2), || Ok("main")).unwrap();
         assert_eq!(doubled, [0, 2, 4, 6, 8, 10, 12, 14]);
-        assert_eq!(told, "told");
+        assert_eq!(main, "main");
     }
 
     #[test]
-    fn one_failure_fails_the_whole() {
+    fn any_failure_fails_the_run() {
         let fails_at_3 = |item| match item {
             3 => Err(Error::Disconnected),
             _ => Ok(()),

@@ -11,14 +11,14 @@ use crate::connection::Connection;
 use crate::error::Error;
 
 /// The time to wait for all partitions of a new topic to become available.
-const READY_WAIT: Duration = Duration::from_mins(2);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The retry interval while a topic is unavailable.
-const READY_POLL: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The settings for creating a topic. They are ignored if the topic already exists.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct TopicSpec<'a> {
     pub(crate) name: &'a str,
     pub(crate) partitions: i32,
     /// The replication factor.
@@ -38,7 +38,7 @@ pub(crate) struct Topic {
 
 /// A half-open range of offsets in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct OffsetRange {
     pub(crate) partition: i32,
     pub(crate) start: i64,
     pub(crate) end: i64,
@@ -48,29 +48,29 @@ impl Topic {
     /// Creates the topic if necessary and waits until every partition is available.
     ///
     /// Fails with [`Error::NotReady`] after two minutes, or with [`Error::MultipleLeaders`].
-    pub(crate) fn ensure(connection: &mut Connection, wanted: &Wanted<'_>) -> Result<Self, Error> {
-        create(connection, wanted)?;
-        let deadline = clock::now().after(READY_WAIT);
-        let topic = Self::described(connection, wanted.name, deadline)?;
+    pub(crate) fn ensure(connection: &mut Connection, spec: &TopicSpec<'_>) -> Result<Self, Error> {
+        create(connection, spec)?;
+        let deadline = clock::now().after(READY_TIMEOUT);
+        let topic = Self::describe(connection, spec.name, deadline)?;
         topic.wait_for_leaders(connection, deadline)?;
         Ok(topic)
     }
 
     /// Looks up an existing topic. Fails like [`Topic::ensure`], but without the long wait.
     pub(crate) fn find(connection: &mut Connection, name: &str) -> Result<Self, Error> {
-        Self::described(connection, name, clock::now().after(READY_POLL))
+        Self::describe(connection, name, clock::now().after(READY_POLL_INTERVAL))
     }
 
     /// Polls Metadata until every partition has a leader.
-    fn described(
+    fn describe(
         connection: &mut Connection,
         name: &str,
         deadline: Monotonic,
     ) -> Result<Self, Error> {
-        let request = question(name);
+        let request = metadata_request(name);
         loop {
-            let answer = connection.call(&request)?;
-            let code = match answer.topics.first() {
+            let response = connection.call(&request)?;
+            let code = match response.topics.first() {
                 None => ErrorCode::UnknownTopicOrPartition.code(),
                 Some(topic) => {
                     let codes = topic.partitions.iter().map(|it| it.error_code);
@@ -79,19 +79,19 @@ impl Topic {
                 }
             };
             if code == 0 {
-                return Self::of(&answer, name);
+                return Self::of(&response, name);
             }
-            wait_again(name, code, deadline)?;
+            back_off(name, code, deadline)?;
         }
     }
 
-    fn of(answer: &metadata::Response, name: &str) -> Result<Self, Error> {
-        let topic = answer.topics.first();
-        let topic = topic.ok_or(Error::Usage("the broker describes no topic"))?;
+    fn of(response: &metadata::Response, name: &str) -> Result<Self, Error> {
+        let topic = response.topics.first();
+        let topic = topic.ok_or(Error::Usage("the Metadata response contains no topic"))?;
         let leader = topic.partitions.first().map(|it| it.leader_id);
         for partition in &topic.partitions {
             if Some(partition.leader_id) != leader {
-                return Err(Error::OtherLeader {
+                return Err(Error::MultipleLeaders {
                     partition: partition.partition_index,
                     leader: partition.leader_id,
                 });
@@ -112,25 +112,28 @@ impl Topic {
         deadline: Monotonic,
     ) -> Result<(), Error> {
         loop {
-            match self.extents(connection) {
+            match self.offset_ranges(connection) {
                 Ok(_) => return Ok(()),
-                Err(Error::Refused { code, .. }) => wait_again(&self.name, code, deadline)?,
+                Err(Error::ErrorResponse { code, .. }) => back_off(&self.name, code, deadline)?,
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// Requests the earliest and latest offset of every partition.
-    pub(crate) fn extents(&self, connection: &mut Connection) -> Result<Vec<Extent>, Error> {
+    pub(crate) fn offset_ranges(
+        &self,
+        connection: &mut Connection,
+    ) -> Result<Vec<OffsetRange>, Error> {
         let all: Vec<i32> = (0..self.partitions).collect();
         let starts = self.offsets(connection, &all, list_offsets::EARLIEST)?;
         let ends = self.offsets(connection, &all, list_offsets::LATEST)?;
-        let extents = starts.iter().zip(&ends).map(|(start, end)| Extent {
+        let ranges = starts.iter().zip(&ends).map(|(start, end)| OffsetRange {
             partition: start.0,
             start: start.1,
             end: end.1,
         });
-        Ok(extents.collect())
+        Ok(ranges.collect())
     }
 
     /// Looks up the offset for `timestamp` in each of `partitions`. The broker must be their
@@ -155,9 +158,9 @@ impl Topic {
             timeout_ms: 30_000,
             ..Default::default()
         };
-        let answer = connection.call(&request)?;
+        let response = connection.call(&request)?;
         let mut offsets = Vec::new();
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             Error::check(ApiKey::ListOffsets, partition.error_code)?;
             offsets.push((partition.partition_index, partition.offset));
         }
@@ -179,14 +182,14 @@ impl Topic {
         } else {
             request.topic_names = vec![self.name.clone()];
         }
-        let answer = connection.call(&request)?;
-        let code = answer.responses.first().map(|it| it.error_code);
+        let response = connection.call(&request)?;
+        let code = response.responses.first().map(|it| it.error_code);
         Error::check(ApiKey::DeleteTopics, code.unwrap_or_default())
     }
 }
 
-pub(crate) fn create(connection: &mut Connection, wanted: &Wanted<'_>) -> Result<(), Error> {
-    let configs = wanted
+pub(crate) fn create(connection: &mut Connection, spec: &TopicSpec<'_>) -> Result<(), Error> {
+    let configs = spec
         .configs
         .iter()
         .map(|(name, value)| create_topics::Config {
@@ -195,36 +198,36 @@ pub(crate) fn create(connection: &mut Connection, wanted: &Wanted<'_>) -> Result
         });
     let request = create_topics::Request {
         topics: vec![create_topics::Topic {
-            name: wanted.name.to_owned(),
-            num_partitions: wanted.partitions,
-            replication_factor: wanted.replicas,
+            name: spec.name.to_owned(),
+            num_partitions: spec.partitions,
+            replication_factor: spec.replicas,
             configs: configs.collect(),
             ..Default::default()
         }],
         timeout_ms: 60_000,
         ..Default::default()
     };
-    let answer = connection.call(&request)?;
-    let code = answer.topics.first().map_or(0, |topic| topic.error_code);
+    let response = connection.call(&request)?;
+    let code = response.topics.first().map_or(0, |topic| topic.error_code);
     if code == ErrorCode::TopicAlreadyExists.code() {
         return Ok(());
     }
     Error::check(ApiKey::CreateTopics, code)
 }
 
-pub(crate) fn wait_again(topic: &str, code: i16, deadline: Monotonic) -> Result<(), Error> {
+pub(crate) fn back_off(topic: &str, code: i16, deadline: Monotonic) -> Result<(), Error> {
     if clock::now() >= deadline {
         return Err(Error::NotReady {
             topic: topic.to_owned(),
             code,
         });
     }
-    clock::sleep(READY_POLL);
+    clock::sleep(READY_POLL_INTERVAL);
     Ok(())
 }
 
 /// Returns a Metadata request for one topic that does not trigger auto-creation.
-pub(crate) fn question(name: &str) -> metadata::Request {
+pub(crate) fn metadata_request(name: &str) -> metadata::Request {
     metadata::Request {
         topics: Some(vec![metadata::RequestTopic {
             name: Some(name.to_owned()),

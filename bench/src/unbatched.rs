@@ -12,11 +12,11 @@ use wire::api::ApiKey;
 use crate::args;
 use crate::batches::{self, Acks, Shape};
 use crate::clock;
-use crate::connection::{Connection, Outgoing};
+use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
-use crate::report::{self, Environment, Moved, Report, Since};
+use crate::report::{self, Environment, Report, Since, Throughput};
 use crate::run::{sample_at, with_topic};
-use crate::tally::{Load, Tally, Window};
+use crate::tally::{Tally, Volume, Window};
 use crate::threads;
 use crate::topic::Topic;
 use crate::units;
@@ -24,9 +24,7 @@ use crate::usage::{Usage, Work};
 
 pub(crate) fn run(options: &args::Unbatched) -> Result<(), Error> {
     if options.acks == Acks::None {
-        return Err(Error::Usage(
-            "a closed loop waits for answers: acks 1 or all",
-        ));
+        return Err(Error::Usage("a closed loop requires acks 1 or all"));
     }
     let args::Run { target, topic, .. } = &options.run;
     let report = with_topic(target, topic, "unbatched", |topic| measure(options, topic))?;
@@ -36,23 +34,23 @@ pub(crate) fn run(options: &args::Unbatched) -> Result<(), Error> {
 fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
     let connection_count = options.connections.get();
     let thread_count = options.threads.map_or_else(threads::cores, usize::from);
-    let mut groups: Vec<Vec<Caller>> = Vec::new();
-    groups.resize_with(thread_count.min(connection_count), Vec::new);
-    let turns = (0..groups.len()).cycle();
+    let mut per_thread: Vec<Vec<Producer>> = Vec::new();
+    per_thread.resize_with(thread_count.min(connection_count), Vec::new);
+    let thread_indexes = (0..per_thread.len()).cycle();
     let connections = batches::connect(&options.run.target.broker, connection_count)?;
-    for ((index, connection), turn) in connections.into_iter().enumerate().zip(turns) {
-        let caller = Caller::new(options, topic, connection, index)?;
-        groups
-            .get_mut(turn)
-            .expect("turns are indexes of groups")
-            .push(caller);
+    for ((index, connection), thread) in connections.into_iter().enumerate().zip(thread_indexes) {
+        let producer = Producer::new(options, topic, connection, index)?;
+        per_thread
+            .get_mut(thread)
+            .expect("the thread index is valid")
+            .push(producer);
     }
     let probe = options.run.target.probe();
     let length = &options.run.length;
     let window = Window::new(clock::now(), length.warm_up(), length.measured());
     let (tallies, first) = threads::run(
-        groups,
-        |group| go_round(group, &window),
+        per_thread,
+        |producers| run_round_robin(producers, &window),
         || sample_at(probe, window.start),
     )?;
     let last = probe.sample()?;
@@ -67,7 +65,7 @@ fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
         options: serde_json::to_value(options)?,
         environment: Environment::here(),
         seconds: elapsed.as_secs_f64(),
-        moved: Moved::of(&tally, elapsed),
+        throughput: Throughput::of(&tally, elapsed),
         latency_since: Since::Sent,
         latency: Some(tally.latencies.percentiles()),
         end_to_end: None,
@@ -77,17 +75,17 @@ fn measure(options: &args::Unbatched, topic: &Topic) -> Result<Report, Error> {
 }
 
 /// One connection and the request that it sends repeatedly.
-struct Caller {
+struct Producer {
     connection: Connection,
     version: i16,
-    request: Outgoing,
-    load: Load,
+    request: EncodedRequest,
+    volume: Volume,
     /// The ID of the request in flight.
     correlation_id: i32,
     sent_at: Option<Monotonic>,
 }
 
-impl Caller {
+impl Producer {
     fn new(
         options: &args::Unbatched,
         topic: &Topic,
@@ -100,11 +98,12 @@ impl Caller {
             record_size: options.record_size.as_usize(),
         };
         let batch = shape.batch()?;
-        let shared = batches::share(topic.partitions, options.connections.get(), index);
+        let shared =
+            batches::assigned_partitions(topic.partitions, options.connections.get(), index);
         let partition = shared.first().map(std::slice::from_ref).unwrap_or_default();
         Ok(Self {
             request: batches::request(topic, partition, &batch.bytes, options.acks, version)?,
-            load: Load {
+            volume: Volume {
                 batches: 1,
                 records: batch.records,
                 bytes: units::count(batch.bytes.len()),
@@ -124,23 +123,23 @@ impl Caller {
     }
 }
 
-fn go_round(mut group: Vec<Caller>, window: &Window) -> Result<Tally, Error> {
+fn run_round_robin(mut producers: Vec<Producer>, window: &Window) -> Result<Tally, Error> {
     let mut tally = Tally::new(window);
-    for caller in &mut group {
-        caller.send(clock::now())?;
+    for producer in &mut producers {
+        producer.send(clock::now())?;
     }
-    let mut waiting = group.len();
+    let mut waiting = producers.len();
     while waiting > 0 {
-        for caller in &mut group {
-            let Some(sent_at) = caller.sent_at.take() else {
+        for producer in &mut producers {
+            let Some(sent_at) = producer.sent_at.take() else {
                 continue;
             };
-            let incoming = &mut caller.connection.incoming;
-            batches::acknowledged(incoming, caller.version, caller.correlation_id)?;
+            let incoming = &mut producer.connection.incoming;
+            batches::wait_for_ack(incoming, producer.version, producer.correlation_id)?;
             let now = clock::now();
-            tally.count(caller.load, sent_at, now);
+            tally.count(producer.volume, sent_at, now);
             if now < window.end {
-                caller.send(now)?;
+                producer.send(now)?;
             } else {
                 waiting -= 1;
             }

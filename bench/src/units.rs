@@ -12,7 +12,7 @@ use types::ByteCount;
 pub(crate) struct Size(pub(crate) ByteCount);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a size is a number with an optional unit: B, KiB, MiB, GiB or TiB")]
+#[error("expected a number with an optional unit: B, KiB, MiB, GiB or TiB")]
 pub(crate) struct InvalidSize;
 
 impl Size {
@@ -58,7 +58,7 @@ impl Serialize for Size {
 pub(crate) struct Time(pub(crate) Duration);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a time is a whole number with a unit: us, ms or s")]
+#[error("expected an integer with a unit: us, ms or s")]
 pub(crate) struct InvalidTime;
 
 impl FromStr for Time {
@@ -78,24 +78,24 @@ impl FromStr for Time {
 }
 
 /// Converts a count to `f64`. Values above 2^53 are rounded to the nearest representable number.
-pub(crate) fn real(count: u64) -> f64 {
-    let half = |half: u64| f64::from(u32::try_from(half).expect("half of 64 bits fits 32"));
+pub(crate) fn as_f64(count: u64) -> f64 {
+    let half = |half: u64| f64::from(u32::try_from(half).expect("each half fits in u32"));
     half(count >> 32) * 4_294_967_296.0 + half(count & 0xffff_ffff)
 }
 
 /// Converts a length to `u64`.
 pub(crate) fn count(length: usize) -> u64 {
-    u64::try_from(length).expect("memory is addressed with 64 bits")
+    u64::try_from(length).expect("usize fits in u64")
 }
 
 /// Converts bytes to GiB.
 pub(crate) fn gib(bytes: u64) -> f64 {
-    real(bytes) / real(1 << 30)
+    as_f64(bytes) / as_f64(1 << 30)
 }
 
 /// Converts bytes to MiB.
 pub(crate) fn mib(bytes: u64) -> f64 {
-    real(bytes) / real(1 << 20)
+    as_f64(bytes) / as_f64(1 << 20)
 }
 
 #[cfg(test)]
@@ -126,10 +126,10 @@ mod tests {
     }
 
     #[test]
-    fn counts_keep_their_value_as_real_numbers() {
-        assert!((real(0) - 0.0).abs() < f64::EPSILON);
-        assert!((real(1 << 40) - 2f64.powi(40)).abs() < f64::EPSILON);
-        assert!((real((1 << 33) + 1) - 8_589_934_593.0).abs() < f64::EPSILON);
+    fn counts_convert_to_f64_exactly() {
+        assert!((as_f64(0) - 0.0).abs() < f64::EPSILON);
+        assert!((as_f64(1 << 40) - 2f64.powi(40)).abs() < f64::EPSILON);
+        assert!((as_f64((1 << 33) + 1) - 8_589_934_593.0).abs() < f64::EPSILON);
         assert!((gib(3 << 29) - 1.5).abs() < f64::EPSILON);
     }
 }

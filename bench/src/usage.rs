@@ -11,7 +11,7 @@ use types::Monotonic;
 use crate::clock;
 use crate::error::Error;
 use crate::procfs::{self, Machine, Memory, Process, Storage};
-use crate::units::{gib, mib, real};
+use crate::units::{as_f64, gib, mib};
 
 /// Samples the resource counters of the machine and of any known broker processes.
 #[derive(Clone, Copy, Debug)]
@@ -177,20 +177,20 @@ impl BrokerUsage {
     fn of(first: &BrokerSample, last: &BrokerSample, elapsed: Duration, work: Work) -> Self {
         let cpu_s = cpu(first, last).as_secs_f64();
         let storage = first.storage.zip(last.storage);
-        let moved = |count: fn(Storage) -> u64| {
+        let delta = |count: fn(Storage) -> u64| {
             storage.map(|(first, last)| count(last).saturating_sub(count(first)))
         };
         Self {
             cpu_s,
             cpu_s_per_gib: (work.bytes > 0).then(|| cpu_s / gib(work.bytes)),
-            cpu_us_per_request: (work.requests > 0).then(|| cpu_s * 1e6 / real(work.requests)),
+            cpu_us_per_request: (work.requests > 0).then(|| cpu_s * 1e6 / as_f64(work.requests)),
             cores_busy: cpu_s / elapsed.as_secs_f64().max(f64::MIN_POSITIVE),
             resident_bytes_before: first.memory.resident_bytes,
             resident_bytes_after: last.memory.resident_bytes,
             resident_bytes_peak: last.memory.resident_bytes_peak,
             threads: last.process.threads,
-            storage_read_bytes: moved(|storage| storage.read_bytes),
-            storage_write_bytes: moved(|storage| storage.write_bytes),
+            storage_read_bytes: delta(|storage| storage.read_bytes),
+            storage_write_bytes: delta(|storage| storage.write_bytes),
         }
     }
 }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_are_those_of_the_time_between_two_looks() {
+    fn usage_is_the_difference_between_two_samples() {
         let first = sample(10, Some(broker(100, 500)), 1000);
         let last = sample(30, Some(broker(108, 700)), 1015);
         let work = Work {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn without_work_there_is_no_cost_by_unit() {
+    fn unit_costs_are_absent_without_work() {
         let first = sample(0, Some(broker(0, 0)), 0);
         let usage = Usage::between(&first, &first, Work::default());
         let broker = usage.broker.unwrap();

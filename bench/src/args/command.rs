@@ -1,8 +1,9 @@
 //! The top-level command and its subcommands.
 
-use clap::{Parser, Subcommand};
+use std::path::PathBuf;
 
-use super::compare::Compare;
+use clap::{Args, Parser, Subcommand};
+
 use super::groups::Groups;
 use super::lab::{Floor, MaxRate, Report, RunWorkload, Sweep, Versus};
 use super::perf::ProducerPerf;
@@ -56,6 +57,24 @@ pub(crate) enum Command {
     Compare(Compare),
 }
 
+/// Options of `compare`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Compare {
+    /// Results to compare, one line of JSON per run
+    pub(crate) a: PathBuf,
+    /// Reference results, in the same order
+    pub(crate) b: PathBuf,
+    /// The field to compare, as a JSON pointer such as /broker/cpu_s_per_gib
+    #[arg(long, value_name = "POINTER")]
+    pub(crate) field: String,
+    /// A title for the comparison
+    #[arg(long)]
+    pub(crate) title: Option<String>,
+    /// Print the comparison as one line of JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
@@ -68,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn every_result_tells_the_options_it_was_made_with() {
+    fn options_serialize_with_their_defaults() {
         let text = "riverrun-bench produce --batch-size 1KiB --acks 1 --topic-config a=b=c";
         let arguments = Arguments::parse_from(text.split(' '));
         let Command::Produce(produce) = arguments.command else {

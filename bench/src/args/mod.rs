@@ -1,15 +1,13 @@
 //! Command-line options. Start at [`Command`], which lists the subcommands.
 
 mod command;
-mod compare;
 mod groups;
 mod lab;
 mod perf;
 mod records;
 mod shared;
 
-pub(crate) use command::{Arguments, Command};
-pub(crate) use compare::Compare;
+pub(crate) use command::{Arguments, Command, Compare};
 pub(crate) use groups::{Commit, Groups, Join, Large};
 pub(crate) use lab::{Floor, LoadOptions, MaxRate, Outputs, Report, RunWorkload, Sweep, Versus};
 pub(crate) use perf::ProducerPerf;

@@ -16,27 +16,26 @@ use wire::messages::offset_commit;
 
 use crate::args;
 use crate::clock;
-use crate::connection::{Connection, Outgoing};
+use crate::connection::{Connection, EncodedRequest};
 use crate::error::Error;
-use crate::lane::{Timing, Turn};
 use crate::latency::Percentiles;
-use crate::pacer::{Schedule, Slip, Slips};
+use crate::pacer::{Schedule, Slip, Slips, Stride, Timing};
 use crate::report::{self, Environment, Since};
 use crate::run::{sample_at, with_topic};
-use crate::tally::{Load, Tally, Window};
+use crate::tally::{Tally, Volume, Window};
 use crate::threads;
 use crate::topic::Topic;
-use crate::units::{self, real};
+use crate::units::{self, as_f64};
 use crate::usage::{Usage, Work};
 
 use super::coordinator;
-use super::crowd::{self, Circle, Crowd};
 use super::group::SESSION_TIMEOUT;
 use super::join;
+use super::worker::{self, ConnectedGroup, Worker};
 use crate::poller::Poller;
 
 /// The time to wait for a response after the last commit has been sent.
-const ANSWER_WAIT: Duration = Duration::from_mins(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -63,19 +62,19 @@ pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
         topic,
         length,
     } = &options.run;
-    if length.warm_up() + length.measured() + ANSWER_WAIT >= SESSION_TIMEOUT {
+    if length.warm_up() + length.measured() + RESPONSE_TIMEOUT >= SESSION_TIMEOUT {
         return Err(Error::Usage(
-            "members send no heartbeats: a run of commits ends within nine minutes",
+            "the run must be shorter than nine minutes, because members send no heartbeats",
         ));
     }
     let report = with_topic(target, topic, "commit", |topic| {
         let broker = &target.broker;
         let names = coordinator::names("commit", options.groups.get());
         coordinator::wait_until_ready(&mut Connection::open(broker)?, &names)?;
-        let crowds = Crowd::gather(broker, &names, 1)?;
-        let (crowds, _) = join::join(crowds, target)?;
-        let (crowds, report) = measure(options, topic, crowds)?;
-        crowd::disperse(crowds)?;
+        let workers = Worker::connect_all(broker, &names, 1)?;
+        let (workers, _) = join::join(workers, target)?;
+        let (workers, report) = measure(options, topic, workers)?;
+        worker::leave_all(workers)?;
         coordinator::delete(&mut Connection::open(broker)?, &names)?;
         Ok(report)
     })?;
@@ -85,10 +84,10 @@ pub(crate) fn run(options: &args::Commit) -> Result<(), Error> {
 fn measure(
     options: &args::Commit,
     topic: &Topic,
-    crowds: Vec<Crowd>,
-) -> Result<(Vec<Crowd>, Report), Error> {
-    let step = units::count(crowds.len());
-    let turns = (0..).map(|first| Turn { first, step });
+    workers: Vec<Worker>,
+) -> Result<(Vec<Worker>, Report), Error> {
+    let step = units::count(workers.len());
+    let strides = (0..).map(|first| Stride { first, step });
     let (start, length) = (clock::now(), &options.run.length);
     let window = Window::new(start, length.warm_up(), length.measured());
     let schedule = Schedule {
@@ -100,21 +99,21 @@ fn measure(
         measured_from: window.start,
         count: schedule.count_within(window.end.since(start)),
     };
-    let commit = |(mut crowd, turn): (Crowd, Turn)| {
+    let commit = |(mut worker, stride): (Worker, Stride)| {
         let mut tally = Tally::new(&window);
-        let slips = Thread::new(&mut crowd, topic)?.run(turn, &timing, &mut tally)?;
-        Ok((crowd, tally, slips))
+        let slips = CommitLoop::new(&mut worker, topic)?.run(stride, &timing, &mut tally)?;
+        Ok((worker, tally, slips))
     };
     let probe = options.run.target.probe();
-    let (outcomes, first) = threads::run(crowds.into_iter().zip(turns), commit, || {
+    let (outcomes, first) = threads::run(workers.into_iter().zip(strides), commit, || {
         sample_at(probe, window.start)
     })?;
     let last = probe.sample()?;
-    let (mut crowds, mut tallies, mut slips) = (Vec::new(), Vec::new(), Slips::new());
-    for (crowd, tally, slipped) in outcomes {
-        crowds.push(crowd);
+    let (mut workers, mut tallies, mut slips) = (Vec::new(), Vec::new(), Slips::new());
+    for (worker, tally, thread_slips) in outcomes {
+        workers.push(worker);
         tallies.push(tally);
-        slips.merge(&slipped);
+        slips.merge(&thread_slips);
     }
     let (tally, elapsed) = Tally::sum(&window, &tallies);
     let work = Work {
@@ -129,17 +128,17 @@ fn measure(
         environment: Environment::here(),
         seconds,
         commits: tally.requests,
-        commits_per_second: real(tally.requests) / seconds.max(f64::MIN_POSITIVE),
+        commits_per_second: as_f64(tally.requests) / seconds.max(f64::MIN_POSITIVE),
         latency_since: Since::Due,
         latency: tally.latencies.percentiles(),
         slip: slips.slip(),
         usage: Usage::between(&first, &last, work),
     };
-    Ok((crowds, report))
+    Ok((workers, report))
 }
 
 /// The state of one committing thread.
-struct Thread<'a> {
+struct CommitLoop<'a> {
     poller: &'a Poller,
     committers: Vec<Committer<'a>>,
 }
@@ -154,33 +153,31 @@ struct Committer<'a> {
 }
 
 /// An encoded commit that is waiting for its due time.
-struct Next {
+struct PendingCommit {
     due: Monotonic,
     correlation_id: i32,
     committer: usize,
-    request: Outgoing,
+    request: EncodedRequest,
 }
 
-impl<'a> Thread<'a> {
+impl<'a> CommitLoop<'a> {
     /// Creates a committer for the single member of each of the worker's groups.
-    fn new(crowd: &'a mut Crowd, topic: &Topic) -> Result<Self, Error> {
-        let Crowd {
-            poller, circles, ..
-        } = crowd;
-        let committers = circles
-            .iter_mut()
-            .map(|circle| Committer::new(circle, topic));
+    fn new(worker: &'a mut Worker, topic: &Topic) -> Result<Self, Error> {
+        let Worker { poller, groups, .. } = worker;
+        let committers = groups.iter_mut().map(|group| Committer::new(group, topic));
         Ok(Self {
             poller,
             committers: committers.collect::<Result<_, _>>()?,
         })
     }
 
-    fn run(mut self, turn: Turn, timing: &Timing, tally: &mut Tally) -> Result<Slips, Error> {
+    fn run(mut self, stride: Stride, timing: &Timing, tally: &mut Tally) -> Result<Slips, Error> {
         let mut slips = Slips::new();
         let mut ready = Vec::new();
-        let mut dues = turn.dues(timing).zip((0..self.committers.len()).cycle());
-        let mut next = self.next(&mut dues)?;
+        let mut due_times = stride
+            .due_times(timing)
+            .zip((0..self.committers.len()).cycle());
+        let mut next = self.next(&mut due_times)?;
         loop {
             let now = clock::now();
             if let Some(commit) = next.take_if(|commit| commit.due <= now) {
@@ -188,7 +185,7 @@ impl<'a> Thread<'a> {
                     slips.record(commit.due, now);
                 }
                 self.committer(commit.committer).send(commit)?;
-                next = self.next(&mut dues)?;
+                next = self.next(&mut due_times)?;
                 continue;
             }
             let in_flight = self.committers.iter().map(|it| it.in_flight.len()).sum();
@@ -197,16 +194,16 @@ impl<'a> Thread<'a> {
             }
             let until = next
                 .as_ref()
-                .map_or_else(|| now.after(ANSWER_WAIT), |it| it.due);
+                .map_or_else(|| now.after(RESPONSE_TIMEOUT), |it| it.due);
             self.poller.wait(until, &mut ready)?;
             if next.is_none() && ready.is_empty() {
-                return Err(Error::Unanswered {
+                return Err(Error::ResponseTimeout {
                     requests: in_flight,
-                    seconds: ANSWER_WAIT.as_secs(),
+                    seconds: RESPONSE_TIMEOUT.as_secs(),
                 });
             }
             for index in ready.drain(..) {
-                self.committer(index).take(timing, tally)?;
+                self.committer(index).receive(timing, tally)?;
             }
         }
     }
@@ -214,12 +211,12 @@ impl<'a> Thread<'a> {
     /// Encodes the next commit ahead of its due time.
     fn next(
         &mut self,
-        dues: &mut impl Iterator<Item = ((Monotonic, i32), usize)>,
-    ) -> Result<Option<Next>, Error> {
-        let Some(((due, correlation_id), committer)) = dues.next() else {
+        due_times: &mut impl Iterator<Item = ((Monotonic, i32), usize)>,
+    ) -> Result<Option<PendingCommit>, Error> {
+        let Some(((due, correlation_id), committer)) = due_times.next() else {
             return Ok(None);
         };
-        Ok(Some(Next {
+        Ok(Some(PendingCommit {
             due,
             correlation_id,
             committer,
@@ -229,22 +226,22 @@ impl<'a> Thread<'a> {
 
     fn committer(&mut self, index: usize) -> &mut Committer<'a> {
         let committer = self.committers.get_mut(index);
-        committer.expect("with one member each, connections count as groups do")
+        committer.expect("each group has exactly one connection")
     }
 }
 
 impl<'a> Committer<'a> {
-    fn new(circle: &'a mut Circle, topic: &Topic) -> Result<Self, Error> {
-        let Circle { group, callers } = circle;
-        let caller = callers.first_mut().zip(group.membership(0));
-        let (caller, (member_id, generation)) = caller.expect("a group has a member");
+    fn new(group: &'a mut ConnectedGroup, topic: &Topic) -> Result<Self, Error> {
+        let ConnectedGroup { group, connections } = group;
+        let member = connections.first_mut().zip(group.membership(0));
+        let (member, (member_id, generation)) = member.expect("a group has a member");
         let partition = |partition_index| offset_commit::Partition {
             partition_index,
             ..Default::default()
         };
         Ok(Self {
-            version: caller.connection.version(ApiKey::OffsetCommit)?,
-            connection: &mut caller.connection,
+            version: member.connection.version(ApiKey::OffsetCommit)?,
+            connection: &mut member.connection,
             request: offset_commit::Request {
                 group_id: group.id().to_owned(),
                 generation_id_or_member_epoch: generation,
@@ -261,15 +258,15 @@ impl<'a> Committer<'a> {
     }
 
     /// Encodes a commit that advances every offset by one.
-    fn request(&mut self) -> Result<Outgoing, Error> {
+    fn request(&mut self) -> Result<EncodedRequest, Error> {
         let topics = &mut self.request.topics;
         for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
             partition.committed_offset += 1;
         }
-        Outgoing::of(&self.request, self.version)
+        EncodedRequest::of(&self.request, self.version)
     }
 
-    fn send(&mut self, mut commit: Next) -> Result<(), Error> {
+    fn send(&mut self, mut commit: PendingCommit) -> Result<(), Error> {
         self.in_flight
             .push_back((commit.due, commit.correlation_id));
         let outgoing = &mut self.connection.outgoing;
@@ -277,16 +274,16 @@ impl<'a> Committer<'a> {
     }
 
     /// Reads all available responses.
-    fn take(&mut self, timing: &Timing, tally: &mut Tally) -> Result<(), Error> {
+    fn receive(&mut self, timing: &Timing, tally: &mut Tally) -> Result<(), Error> {
         let incoming = &mut self.connection.incoming;
         loop {
             let oldest = self.in_flight.pop_front();
             let (due, correlation_id) = oldest.ok_or(Error::Disconnected)?;
-            incoming.answer::<offset_commit::Request, _>(
+            incoming.receive::<offset_commit::Request, _>(
                 self.version,
                 correlation_id,
-                |answer| {
-                    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+                |response| {
+                    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
                     for partition in partitions {
                         Error::check(ApiKey::OffsetCommit, partition.error_code)?;
                     }
@@ -294,9 +291,9 @@ impl<'a> Committer<'a> {
                 },
             )?;
             if due >= timing.measured_from {
-                tally.count(Load::default(), due, clock::now());
+                tally.count(Volume::default(), due, clock::now());
             }
-            if !incoming.holds_more() {
+            if !incoming.has_buffered_data() {
                 return Ok(());
             }
         }
@@ -310,7 +307,7 @@ impl fmt::Display for Report {
             "{}: {} commits in {:.2} s, {:.0}/s",
             self.work, self.commits, self.seconds, self.commits_per_second
         )?;
-        writeln!(f, "  answers    {} (since due)", self.latency)?;
+        writeln!(f, "  latency    {} (since due)", self.latency)?;
         writeln!(f, "  slip       {}", self.slip)?;
         write!(f, "{}", self.usage)
     }

@@ -11,10 +11,10 @@ use crate::connection::Connection;
 use crate::error::Error;
 
 /// The time to wait for the offsets topic to become available.
-const READY_WAIT: Duration = Duration::from_mins(2);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The retry interval while the coordinator is unavailable.
-const READY_POLL: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The first version of FindCoordinator that accepts multiple keys.
 const BATCHED_VERSION: i16 = 4;
@@ -33,18 +33,20 @@ pub(crate) fn wait_until_ready(
     connection: &mut Connection,
     groups: &[String],
 ) -> Result<(), Error> {
-    let deadline = clock::now().after(READY_WAIT);
+    let deadline = clock::now().after(READY_TIMEOUT);
     loop {
-        match ask(connection, groups) {
-            Err(Error::Refused { code, .. }) if is_passing(code) && clock::now() < deadline => {
-                clock::sleep(READY_POLL);
+        match probe(connection, groups) {
+            Err(Error::ErrorResponse { code, .. })
+                if is_retriable(code) && clock::now() < deadline =>
+            {
+                clock::sleep(READY_POLL_INTERVAL);
             }
             outcome => return outcome,
         }
     }
 }
 
-fn ask(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
+fn probe(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     let mut request = find_coordinator::Request {
         key_type: find_coordinator::KEY_GROUP,
         ..Default::default()
@@ -54,16 +56,16 @@ fn ask(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
     } else {
         request.key = groups.first().cloned().unwrap_or_default();
     }
-    let answer = connection.call(&request)?;
-    let codes = answer.coordinators.iter().map(|it| it.error_code);
-    for code in std::iter::once(answer.error_code).chain(codes) {
+    let response = connection.call(&request)?;
+    let codes = response.coordinators.iter().map(|it| it.error_code);
+    for code in std::iter::once(response.error_code).chain(codes) {
         Error::check(ApiKey::FindCoordinator, code)?;
     }
-    let answer = connection.call(&describe_groups::Request {
+    let response = connection.call(&describe_groups::Request {
         groups: groups.to_vec(),
         ..Default::default()
     })?;
-    for group in &answer.groups {
+    for group in &response.groups {
         check(ApiKey::DescribeGroups, group.error_code)?;
     }
     Ok(())
@@ -71,10 +73,10 @@ fn ask(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
 
 /// Deletes groups, which must be empty.
 pub(crate) fn delete(connection: &mut Connection, groups: &[String]) -> Result<(), Error> {
-    let answer = connection.call(&delete_groups::Request {
+    let response = connection.call(&delete_groups::Request {
         groups_names: groups.to_vec(),
     })?;
-    for group in &answer.results {
+    for group in &response.results {
         check(ApiKey::DeleteGroups, group.error_code)?;
     }
     Ok(())
@@ -88,7 +90,7 @@ fn check(key: ApiKey, code: i16) -> Result<(), Error> {
     }
 }
 
-fn is_passing(code: i16) -> bool {
+fn is_retriable(code: i16) -> bool {
     matches!(
         ErrorCode::from_wire(code),
         Some(

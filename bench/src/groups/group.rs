@@ -53,7 +53,7 @@ pub(crate) enum Request {
 
 /// The coordinator's response to a [`Request`].
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Join(join_group::Response),
     Sync(sync_group::Response),
     Heartbeat(heartbeat::Response),
@@ -62,7 +62,7 @@ pub(crate) enum Answer {
 
 /// A request that a member must send next.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Turn {
+pub(crate) struct NextRequest {
     /// The index of the member.
     pub(crate) member: usize,
     pub(crate) request: Request,
@@ -70,7 +70,7 @@ pub(crate) struct Turn {
     pub(crate) pause: Duration,
 }
 
-impl Turn {
+impl NextRequest {
     /// Creates a request to be sent without delay.
     fn now(member: usize, request: Request) -> Self {
         Self {
@@ -87,7 +87,7 @@ pub(crate) struct Group {
     id: String,
     members: Vec<Member>,
     /// The generation that contains all members, known once the leader has its JoinGroup response.
-    whole: Option<i32>,
+    full_generation: Option<i32>,
 }
 
 #[derive(Clone, Debug)]
@@ -100,13 +100,13 @@ struct Member {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Apart,
-    Naming,
+    Unjoined,
+    AwaitingId,
     Joining,
     Syncing,
     Partial,
-    Asking,
-    Settled,
+    Heartbeating,
+    Stable,
     Leaving,
 }
 
@@ -114,7 +114,7 @@ impl Member {
     const NEW: Self = Self {
         id: String::new(),
         generation: -1,
-        state: State::Apart,
+        state: State::Unjoined,
     };
 }
 
@@ -124,7 +124,7 @@ impl Group {
         Self {
             id,
             members: vec![Member::NEW; size],
-            whole: None,
+            full_generation: None,
         }
     }
 
@@ -139,41 +139,43 @@ impl Group {
     }
 
     /// Returns whether a member has its assignment in a generation that contains all members.
-    pub(crate) fn is_settled(&self, index: usize) -> bool {
+    pub(crate) fn is_member_stable(&self, index: usize) -> bool {
         let member = self.members.get(index);
-        member.is_some_and(|member| member.state == State::Settled)
+        member.is_some_and(|member| member.state == State::Stable)
     }
 
     /// Returns whether every member is stable.
     pub(crate) fn is_stable(&self) -> bool {
-        self.members.iter().all(|it| it.state == State::Settled)
+        self.members.iter().all(|it| it.state == State::Stable)
     }
 
     /// Returns whether every member has left.
     pub(crate) fn is_empty(&self) -> bool {
-        self.members.iter().all(|it| it.state == State::Apart)
+        self.members.iter().all(|it| it.state == State::Unjoined)
     }
 
     /// Returns the first JoinGroup request of every member.
-    pub(crate) fn join(&mut self) -> Vec<Turn> {
+    pub(crate) fn join(&mut self) -> Vec<NextRequest> {
         let members = 0..self.members.len();
-        members.map(|index| self.name(index)).collect()
+        members
+            .map(|index| self.first_join_request(index))
+            .collect()
     }
 
     /// Adds a member and returns its first JoinGroup request. The other members send heartbeats
     /// once it has an ID.
-    pub(crate) fn join_one_more(&mut self) -> Vec<Turn> {
-        self.whole = None;
+    pub(crate) fn join_one_more(&mut self) -> Vec<NextRequest> {
+        self.full_generation = None;
         for member in &mut self.members {
             member.state = State::Partial;
         }
         self.members.push(Member::NEW);
-        vec![self.name(self.members.len() - 1)]
+        vec![self.first_join_request(self.members.len() - 1)]
     }
 
     /// Returns a LeaveGroup request for every member.
-    pub(crate) fn leave(&mut self) -> Vec<Turn> {
-        self.whole = None;
+    pub(crate) fn leave(&mut self) -> Vec<NextRequest> {
+        self.full_generation = None;
         let leaving = self.members.iter_mut().enumerate().map(|(index, member)| {
             member.state = State::Leaving;
             let request = leave_group::Request {
@@ -184,7 +186,7 @@ impl Group {
                 }],
                 ..Default::default()
             };
-            Turn::now(index, Request::Leave(request))
+            NextRequest::now(index, Request::Leave(request))
         });
         leaving.collect()
     }
@@ -193,14 +195,22 @@ impl Group {
     /// others.
     ///
     /// Fails on any error code that is not part of a normal rebalance.
-    pub(crate) fn answered(&mut self, index: usize, answer: Answer) -> Result<Vec<Turn>, Error> {
-        match answer {
-            Answer::Join(answer) => self.joined(index, &answer),
-            Answer::Sync(answer) => self.told(index, ApiKey::SyncGroup, answer.error_code),
-            Answer::Heartbeat(answer) => self.told(index, ApiKey::Heartbeat, answer.error_code),
-            Answer::Leave(answer) => {
-                let codes = answer.members.iter().map(|member| member.error_code);
-                for code in std::iter::once(answer.error_code).chain(codes) {
+    pub(crate) fn handle_response(
+        &mut self,
+        index: usize,
+        response: Response,
+    ) -> Result<Vec<NextRequest>, Error> {
+        match response {
+            Response::Join(response) => self.on_join(index, &response),
+            Response::Sync(response) => {
+                self.on_sync_or_heartbeat(index, ApiKey::SyncGroup, response.error_code)
+            }
+            Response::Heartbeat(response) => {
+                self.on_sync_or_heartbeat(index, ApiKey::Heartbeat, response.error_code)
+            }
+            Response::Leave(response) => {
+                let codes = response.members.iter().map(|member| member.error_code);
+                for code in std::iter::once(response.error_code).chain(codes) {
                     Error::check(ApiKey::LeaveGroup, code)?;
                 }
                 *self.member(index) = Member::NEW;
@@ -209,57 +219,70 @@ impl Group {
         }
     }
 
-    fn joined(&mut self, index: usize, answer: &join_group::Response) -> Result<Vec<Turn>, Error> {
+    fn on_join(
+        &mut self,
+        index: usize,
+        response: &join_group::Response,
+    ) -> Result<Vec<NextRequest>, Error> {
         let size = self.members.len();
         let member = self.member(index);
-        match ErrorCode::from_wire(answer.error_code) {
+        match ErrorCode::from_wire(response.error_code) {
             Some(ErrorCode::MemberIdRequired) => {
-                member.id.clone_from(&answer.member_id);
-                let mut turns = vec![self.enter(index)];
+                member.id.clone_from(&response.member_id);
+                let mut requests = vec![self.join_request(index)];
                 let partial = self.in_state(State::Partial);
-                turns.extend(partial.into_iter().map(|index| self.ask(index)));
-                return Ok(turns);
+                requests.extend(
+                    partial
+                        .into_iter()
+                        .map(|index| self.heartbeat_request(index)),
+                );
+                return Ok(requests);
             }
-            Some(ErrorCode::RebalanceInProgress) => return Ok(vec![self.enter(index)]),
-            _ => Error::check(ApiKey::JoinGroup, answer.error_code)?,
+            Some(ErrorCode::RebalanceInProgress) => return Ok(vec![self.join_request(index)]),
+            _ => Error::check(ApiKey::JoinGroup, response.error_code)?,
         }
-        member.id.clone_from(&answer.member_id);
-        member.generation = answer.generation_id;
+        member.id.clone_from(&response.member_id);
+        member.generation = response.generation_id;
         member.state = State::Syncing;
         let mut assignments = Vec::new();
-        if answer.leader == answer.member_id {
-            assignments = assign(&answer.members)?;
+        if response.leader == response.member_id {
+            assignments = assign(&response.members)?;
             if assignments.len() == size {
-                self.whole = Some(answer.generation_id);
+                self.full_generation = Some(response.generation_id);
             }
         }
         let request = sync_group::Request {
             group_id: self.id.clone(),
-            generation_id: answer.generation_id,
-            member_id: answer.member_id.clone(),
+            generation_id: response.generation_id,
+            member_id: response.member_id.clone(),
             group_instance_id: None,
             protocol_type: Some(PROTOCOL_TYPE.to_owned()),
             protocol_name: Some(ASSIGNOR.to_owned()),
             assignments,
         };
-        Ok(vec![Turn::now(index, Request::Sync(request))])
+        Ok(vec![NextRequest::now(index, Request::Sync(request))])
     }
 
     /// Handles a SyncGroup or Heartbeat response. The next step depends on whether the member's
     /// generation is still current and contains all members.
-    fn told(&mut self, index: usize, key: ApiKey, code: i16) -> Result<Vec<Turn>, Error> {
+    fn on_sync_or_heartbeat(
+        &mut self,
+        index: usize,
+        key: ApiKey,
+        code: i16,
+    ) -> Result<Vec<NextRequest>, Error> {
         if ErrorCode::from_wire(code) == Some(ErrorCode::RebalanceInProgress) {
-            return Ok(vec![self.enter(index)]);
+            return Ok(vec![self.join_request(index)]);
         }
         Error::check(key, code)?;
-        let whole = self.whole;
-        let somebody_joins = !self.in_state(State::Joining).is_empty();
+        let full_generation = self.full_generation;
+        let is_any_joining = !self.in_state(State::Joining).is_empty();
         let member = self.member(index);
-        if whole == Some(member.generation) {
-            member.state = State::Settled;
+        if full_generation == Some(member.generation) {
+            member.state = State::Stable;
             return Ok(Vec::new());
         }
-        if !somebody_joins {
+        if !is_any_joining {
             member.state = State::Partial;
             return Ok(Vec::new());
         }
@@ -267,20 +290,20 @@ impl Group {
             ApiKey::Heartbeat => HEARTBEAT_PAUSE,
             _ => Duration::ZERO,
         };
-        Ok(vec![Turn {
+        Ok(vec![NextRequest {
             pause,
-            ..self.ask(index)
+            ..self.heartbeat_request(index)
         }])
     }
 
     /// Returns a member's first JoinGroup request, which has no member ID.
-    fn name(&mut self, index: usize) -> Turn {
-        let turn = self.enter(index);
-        self.member(index).state = State::Naming;
-        turn
+    fn first_join_request(&mut self, index: usize) -> NextRequest {
+        let next = self.join_request(index);
+        self.member(index).state = State::AwaitingId;
+        next
     }
 
-    fn enter(&mut self, index: usize) -> Turn {
+    fn join_request(&mut self, index: usize) -> NextRequest {
         let member = self.member(index);
         member.state = State::Joining;
         let member_id = member.id.clone();
@@ -301,25 +324,25 @@ impl Group {
             }],
             ..Default::default()
         };
-        Turn::now(index, Request::Join(request))
+        NextRequest::now(index, Request::Join(request))
     }
 
-    fn ask(&mut self, index: usize) -> Turn {
+    fn heartbeat_request(&mut self, index: usize) -> NextRequest {
         let group_id = self.id.clone();
         let member = self.member(index);
-        member.state = State::Asking;
+        member.state = State::Heartbeating;
         let request = heartbeat::Request {
             group_id,
             generation_id: member.generation,
             member_id: member.id.clone(),
             group_instance_id: None,
         };
-        Turn::now(index, Request::Heartbeat(request))
+        NextRequest::now(index, Request::Heartbeat(request))
     }
 
     fn member(&mut self, index: usize) -> &mut Member {
         let member = self.members.get_mut(index);
-        member.expect("answers come for members that asked")
+        member.expect("the member index is valid")
     }
 
     fn in_state(&self, state: State) -> Vec<usize> {
@@ -331,7 +354,7 @@ impl Group {
 
 /// Assigns one partition to each member.
 fn assign(members: &[join_group::Member]) -> Result<Vec<sync_group::Assignment>, Error> {
-    let part = |(partition, member): (i32, &join_group::Member)| {
+    let assignment_for = |(partition, member): (i32, &join_group::Member)| {
         let assignment = Assignment {
             assigned_partitions: vec![TopicPartitions {
                 topic: TOPIC.to_owned(),
@@ -345,7 +368,7 @@ fn assign(members: &[join_group::Member]) -> Result<Vec<sync_group::Assignment>,
             assignment,
         })
     };
-    (0..).zip(members).map(part).collect()
+    (0..).zip(members).map(assignment_for).collect()
 }
 
 fn millis(duration: Duration) -> i32 {
@@ -358,12 +381,12 @@ mod tests {
 
     /// Returns a JoinGroup response for member `m{index}`. Only the leader's response lists
     /// `members`.
-    fn joined(code: i16, generation_id: i32, index: usize, members: &[usize]) -> Answer {
+    fn join_response(code: i16, generation_id: i32, index: usize, members: &[usize]) -> Response {
         let names = members.iter().map(|index| join_group::Member {
             member_id: format!("m{index}"),
             ..Default::default()
         });
-        Answer::Join(join_group::Response {
+        Response::Join(join_group::Response {
             error_code: code,
             generation_id,
             leader: if members.is_empty() { "other" } else { "m0" }.to_owned(),
@@ -373,128 +396,136 @@ mod tests {
         })
     }
 
-    fn synced(error_code: i16) -> Answer {
-        Answer::Sync(sync_group::Response {
+    fn sync_response(error_code: i16) -> Response {
+        Response::Sync(sync_group::Response {
             error_code,
             ..Default::default()
         })
     }
 
-    fn beaten(error_code: i16) -> Answer {
-        Answer::Heartbeat(heartbeat::Response {
+    fn heartbeat_response(error_code: i16) -> Response {
+        Response::Heartbeat(heartbeat::Response {
             error_code,
             ..Default::default()
         })
     }
 
     /// Summarizes each request as its member, its kind and whether it is delayed.
-    fn short(turns: &[Turn]) -> Vec<String> {
-        let turns = turns.iter().map(|turn| {
-            let what = match &turn.request {
+    fn summarize(requests: &[NextRequest]) -> Vec<String> {
+        let requests = requests.iter().map(|next| {
+            let kind = match &next.request {
                 Request::Join(join) => format!("join as {:?}", join.member_id),
-                Request::Sync(sync) => format!("sync {} parts", sync.assignments.len()),
-                Request::Heartbeat(beat) => format!("heartbeat in {}", beat.generation_id),
+                Request::Sync(sync) => format!("sync {} assignments", sync.assignments.len()),
+                Request::Heartbeat(request) => format!("heartbeat in {}", request.generation_id),
                 Request::Leave(_) => "leave".to_owned(),
             };
-            let later = if turn.pause.is_zero() { "" } else { " later" };
-            format!("{}: {what}{later}", turn.member)
+            let later = if next.pause.is_zero() { "" } else { " later" };
+            format!("{}: {kind}{later}", next.member)
         });
-        turns.collect()
+        requests.collect()
     }
 
     /// Feeds responses to a group and checks the requests that follow each one.
-    fn play(group: &mut Group, answers: Vec<(usize, Answer, &[&str])>) {
-        for (index, answer, want) in answers {
-            let told = format!("{index}: {answer:?}");
-            let turns = group.answered(index, answer).unwrap();
-            assert_eq!(short(&turns), want, "{told}");
+    fn play(group: &mut Group, responses: Vec<(usize, Response, &[&str])>) {
+        for (index, response, want) in responses {
+            let context = format!("{index}: {response:?}");
+            let requests = group.handle_response(index, response).unwrap();
+            assert_eq!(summarize(&requests), want, "{context}");
         }
     }
 
     #[test]
-    fn members_that_join_at_once_settle_in_one_generation() {
+    fn members_that_join_together_share_one_generation() {
         let mut group = Group::new("g".to_owned(), 2);
         let first = group.join();
-        assert_eq!(short(&first), ["0: join as \"\"", "1: join as \"\""]);
+        assert_eq!(summarize(&first), ["0: join as \"\"", "1: join as \"\""]);
         play(
             &mut group,
             vec![
-                (0, joined(79, -1, 0, &[]), &["0: join as \"m0\""]),
-                (1, joined(79, -1, 1, &[]), &["1: join as \"m1\""]),
-                (0, joined(0, 1, 0, &[0, 1]), &["0: sync 2 parts"]),
-                (1, joined(0, 1, 1, &[]), &["1: sync 0 parts"]),
-                (0, synced(0), &[]),
+                (0, join_response(79, -1, 0, &[]), &["0: join as \"m0\""]),
+                (1, join_response(79, -1, 1, &[]), &["1: join as \"m1\""]),
+                (
+                    0,
+                    join_response(0, 1, 0, &[0, 1]),
+                    &["0: sync 2 assignments"],
+                ),
+                (1, join_response(0, 1, 1, &[]), &["1: sync 0 assignments"]),
+                (0, sync_response(0), &[]),
             ],
         );
-        assert!(group.is_settled(0) && !group.is_settled(1) && !group.is_stable());
-        play(&mut group, vec![(1, synced(0), &[])]);
+        assert!(group.is_member_stable(0) && !group.is_member_stable(1) && !group.is_stable());
+        play(&mut group, vec![(1, sync_response(0), &[])]);
         assert!(group.is_stable());
         assert_eq!(group.membership(1), Some(("m1", 1)));
     }
 
     #[test]
-    fn a_member_that_was_first_alone_asks_for_the_other_and_joins_again() {
+    fn an_early_member_heartbeats_and_rejoins_when_another_joins() {
         let mut group = Group::new("g".to_owned(), 2);
         group.join();
         play(
             &mut group,
             vec![
-                (0, joined(79, -1, 0, &[]), &["0: join as \"m0\""]),
-                (0, joined(0, 1, 0, &[0]), &["0: sync 1 parts"]),
+                (0, join_response(79, -1, 0, &[]), &["0: join as \"m0\""]),
+                (0, join_response(0, 1, 0, &[0]), &["0: sync 1 assignments"]),
                 // No other member has an ID yet, so there is no reason for a heartbeat.
-                (0, synced(0), &[]),
+                (0, sync_response(0), &[]),
                 (
                     1,
-                    joined(79, -1, 1, &[]),
+                    join_response(79, -1, 1, &[]),
                     &["1: join as \"m1\"", "0: heartbeat in 1"],
                 ),
-                (0, beaten(0), &["0: heartbeat in 1 later"]),
-                (0, beaten(27), &["0: join as \"m0\""]),
-                (0, joined(0, 2, 0, &[0, 1]), &["0: sync 2 parts"]),
-                (1, joined(0, 2, 1, &[]), &["1: sync 0 parts"]),
-                (1, synced(0), &[]),
-                (0, synced(0), &[]),
+                (0, heartbeat_response(0), &["0: heartbeat in 1 later"]),
+                (0, heartbeat_response(27), &["0: join as \"m0\""]),
+                (
+                    0,
+                    join_response(0, 2, 0, &[0, 1]),
+                    &["0: sync 2 assignments"],
+                ),
+                (1, join_response(0, 2, 1, &[]), &["1: sync 0 assignments"]),
+                (1, sync_response(0), &[]),
+                (0, sync_response(0), &[]),
             ],
         );
         assert!(group.is_stable());
     }
 
     #[test]
-    fn a_rebalance_during_the_sync_sends_the_member_back() {
+    fn a_rebalance_during_sync_makes_the_member_rejoin() {
         let mut group = Group::new("g".to_owned(), 2);
         group.join();
         play(
             &mut group,
             vec![
-                (0, joined(79, -1, 0, &[]), &["0: join as \"m0\""]),
-                (0, joined(0, 1, 0, &[0]), &["0: sync 1 parts"]),
-                (1, joined(79, -1, 1, &[]), &["1: join as \"m1\""]),
-                (0, synced(27), &["0: join as \"m0\""]),
+                (0, join_response(79, -1, 0, &[]), &["0: join as \"m0\""]),
+                (0, join_response(0, 1, 0, &[0]), &["0: sync 1 assignments"]),
+                (1, join_response(79, -1, 1, &[]), &["1: join as \"m1\""]),
+                (0, sync_response(27), &["0: join as \"m0\""]),
             ],
         );
-        assert!(!group.is_settled(0));
+        assert!(!group.is_member_stable(0));
     }
 
     #[test]
-    fn one_more_member_unsettles_the_others_once_it_has_an_id() {
+    fn existing_members_heartbeat_once_a_new_member_has_an_id() {
         let mut group = Group::new("g".to_owned(), 1);
         group.join();
         play(
             &mut group,
             vec![
-                (0, joined(79, -1, 0, &[]), &["0: join as \"m0\""]),
-                (0, joined(0, 1, 0, &[0]), &["0: sync 1 parts"]),
-                (0, synced(0), &[]),
+                (0, join_response(79, -1, 0, &[]), &["0: join as \"m0\""]),
+                (0, join_response(0, 1, 0, &[0]), &["0: sync 1 assignments"]),
+                (0, sync_response(0), &[]),
             ],
         );
         assert!(group.is_stable());
-        assert_eq!(short(&group.join_one_more()), ["1: join as \"\""]);
-        assert!(!group.is_settled(0));
+        assert_eq!(summarize(&group.join_one_more()), ["1: join as \"\""]);
+        assert!(!group.is_member_stable(0));
         play(
             &mut group,
             vec![(
                 1,
-                joined(79, -1, 1, &[]),
+                join_response(79, -1, 1, &[]),
                 &["1: join as \"m1\"", "0: heartbeat in 1"],
             )],
         );
@@ -503,23 +534,23 @@ mod tests {
     #[test]
     fn a_group_is_empty_when_all_have_left() {
         let mut group = Group::new("g".to_owned(), 2);
-        assert_eq!(short(&group.leave()), ["0: leave", "1: leave"]);
+        assert_eq!(summarize(&group.leave()), ["0: leave", "1: leave"]);
         for index in 0..2 {
             assert!(!group.is_empty());
-            let left = Answer::Leave(leave_group::Response::default());
+            let left = Response::Leave(leave_group::Response::default());
             play(&mut group, vec![(index, left, &[])]);
         }
         assert!(group.is_empty());
     }
 
     #[test]
-    fn a_refusal_ends_the_run() {
+    fn an_unexpected_error_code_fails_the_run() {
         let mut group = Group::new("g".to_owned(), 1);
         group.join();
-        let refused = group.answered(0, joined(81, -1, 0, &[]));
+        let result = group.handle_response(0, join_response(81, -1, 0, &[]));
         assert!(matches!(
-            refused,
-            Err(Error::Refused {
+            result,
+            Err(Error::ErrorResponse {
                 key: ApiKey::JoinGroup,
                 code: 81
             })

@@ -17,8 +17,8 @@ use crate::report::{self, Environment, Since};
 use crate::threads;
 
 use super::coordinator;
-use super::crowd::{self, Crowd};
-use super::phase::{Formed, Phase};
+use super::phase::{Phase, RebalanceStats};
+use super::worker::{self, Worker};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -36,9 +36,9 @@ pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
     let broker = &options.target.broker;
     let names = coordinator::names("join", options.groups.get());
     coordinator::wait_until_ready(&mut Connection::open(broker)?, &names)?;
-    let crowds = Crowd::gather(broker, &names, options.members.get())?;
-    let (crowds, phase) = join(crowds, &options.target)?;
-    crowd::disperse(crowds)?;
+    let workers = Worker::connect_all(broker, &names, options.members.get())?;
+    let (workers, phase) = join(workers, &options.target)?;
+    worker::leave_all(workers)?;
     coordinator::delete(&mut Connection::open(broker)?, &names)?;
     let report = Report {
         work: "groups-join",
@@ -53,24 +53,24 @@ pub(crate) fn run(options: &args::Join) -> Result<(), Error> {
 
 /// Joins all groups at once, with one thread per worker.
 pub(crate) fn join(
-    crowds: Vec<Crowd>,
+    workers: Vec<Worker>,
     target: &args::Target,
-) -> Result<(Vec<Crowd>, Phase), Error> {
+) -> Result<(Vec<Worker>, Phase), Error> {
     let probe = target.probe();
     let first = probe.sample()?;
     let due = clock::now();
-    let join = |mut crowd: Crowd| {
-        let formed = crowd.join(due)?;
-        Ok((crowd, formed))
+    let join = |mut worker: Worker| {
+        let stats = worker.join(due)?;
+        Ok((worker, stats))
     };
-    let (joined, ()) = threads::run(crowds, join, || Ok(()))?;
+    let (joined, ()) = threads::run(workers, join, || Ok(()))?;
     let last = probe.sample()?;
-    let (crowds, formed): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
-    let mut sum = Formed::new(due);
-    for formed in &formed {
-        sum.merge(formed);
+    let (workers, stats): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
+    let mut sum = RebalanceStats::new(due);
+    for stats in &stats {
+        sum.merge(stats);
     }
-    Ok((crowds, sum.phase(&first, &last)))
+    Ok((workers, sum.phase(&first, &last)))
 }
 
 impl fmt::Display for Report {

@@ -17,9 +17,9 @@ use crate::report::{self, Environment, Since};
 use crate::usage::{Usage, Work};
 
 use super::coordinator;
-use super::crowd::{self, Crowd};
 use super::join;
-use super::phase::{Formed, Phase};
+use super::phase::{Phase, RebalanceStats};
+use super::worker::{self, Worker};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -45,20 +45,20 @@ pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
     let names = coordinator::names("large", 1);
     coordinator::wait_until_ready(&mut Connection::open(broker)?, &names)?;
     let probe = options.target.probe();
-    let crowds = Crowd::gather(broker, &names, options.members.get())?;
+    let workers = Worker::connect_all(broker, &names, options.members.get())?;
     let first = probe.sample()?;
-    let (mut crowds, join) = join::join(crowds, &options.target)?;
+    let (mut workers, join) = join::join(workers, &options.target)?;
     let mut more = Vec::new();
     let before = probe.sample()?;
-    for crowd in &mut crowds {
+    for worker in &mut workers {
         for _ in 0..options.more.get() {
-            crowd.admit(0, Connection::open(broker)?)?;
-            more.push(crowd.join_one_more(clock::now())?);
+            worker.add_member(0, Connection::open(broker)?)?;
+            more.push(worker.join_one_more(clock::now())?);
         }
     }
     let last = probe.sample()?;
     let more = sum(&more).phase(&before, &last);
-    crowd::disperse(crowds)?;
+    worker::leave_all(workers)?;
     coordinator::delete(&mut Connection::open(broker)?, &names)?;
     let report = Report {
         work: "groups-large",
@@ -75,11 +75,11 @@ pub(crate) fn run(options: &args::Large) -> Result<(), Error> {
 }
 
 /// Sums the statistics of consecutive rebalances.
-fn sum(rebalances: &[Formed]) -> Formed {
+fn sum(rebalances: &[RebalanceStats]) -> RebalanceStats {
     let mut rebalances = rebalances.iter();
     let first = rebalances.next().expect("at least one member joins later");
     let mut sum = first.clone();
-    rebalances.for_each(|formed| sum.merge(formed));
+    rebalances.for_each(|stats| sum.merge(stats));
     sum
 }
 

@@ -9,8 +9,7 @@ pub(crate) mod commit;
 pub(crate) mod join;
 pub(crate) mod large;
 
-mod caller;
 mod coordinator;
-mod crowd;
 mod group;
 mod phase;
+mod worker;

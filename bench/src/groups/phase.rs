@@ -13,14 +13,14 @@ use super::group::Request;
 
 /// The number of requests that groups sent until they were stable, by API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Asked {
+pub(crate) struct RequestCounts {
     /// Includes the first requests, which have no member ID.
     pub(crate) joins: u64,
     pub(crate) syncs: u64,
     pub(crate) heartbeats: u64,
 }
 
-impl Asked {
+impl RequestCounts {
     pub(crate) fn count(&mut self, request: &Request) {
         match request {
             Request::Join(_) => self.joins += 1,
@@ -43,15 +43,15 @@ impl Asked {
 
 /// Latencies and request counts of one thread's groups until they were stable.
 #[derive(Clone, Debug)]
-pub(crate) struct Formed {
+pub(crate) struct RebalanceStats {
     due: Monotonic,
     last: Monotonic,
     groups: Latencies,
     members: Latencies,
-    pub(crate) asked: Asked,
+    pub(crate) requests: RequestCounts,
 }
 
-impl Formed {
+impl RebalanceStats {
     /// Starts measuring at `due`, the time at which the groups should start to join.
     pub(crate) fn new(due: Monotonic) -> Self {
         Self {
@@ -59,13 +59,13 @@ impl Formed {
             last: due,
             groups: Latencies::new(),
             members: Latencies::new(),
-            asked: Asked::default(),
+            requests: RequestCounts::default(),
         }
     }
 
     /// Records that a member has become stable. `is_last` is set if that makes its whole group
     /// stable.
-    pub(crate) fn settled(&mut self, now: Monotonic, is_last: bool) {
+    pub(crate) fn record_stable(&mut self, now: Monotonic, is_last: bool) {
         let latency = now.since(self.due);
         self.members.record(latency);
         if is_last {
@@ -78,19 +78,19 @@ impl Formed {
     pub(crate) fn merge(&mut self, other: &Self) {
         self.groups.merge(&other.groups);
         self.members.merge(&other.members);
-        self.asked.add(other.asked);
+        self.requests.add(other.requests);
         self.last = self.last.max(other.last);
     }
 
     /// Summarizes the statistics, with the resource usage between the two samples.
     pub(crate) fn phase(&self, first: &Sample, last: &Sample) -> Phase {
         let work = Work {
-            requests: self.asked.total(),
+            requests: self.requests.total(),
             bytes: 0, // Rebalances carry no records.
         };
         Phase {
             seconds: self.elapsed().as_secs_f64(),
-            asked: self.asked,
+            requests: self.requests,
             latency: self.groups.percentiles(),
             member_latency: self.members.percentiles(),
             usage: Usage::between(first, last, work),
@@ -107,7 +107,8 @@ impl Formed {
 pub(crate) struct Phase {
     /// The time from the first group's due time to the last member's assignment.
     pub(crate) seconds: f64,
-    asked: Asked,
+    #[serde(rename = "asked")]
+    requests: RequestCounts,
     /// Per group, from its due time to the assignment of its last member.
     latency: Percentiles,
     /// Per member, from its group's due time to its assignment.
@@ -119,11 +120,11 @@ pub(crate) struct Phase {
 
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Asked {
+        let RequestCounts {
             joins,
             syncs,
             heartbeats,
-        } = self.asked;
+        } = self.requests;
         writeln!(
             f,
             "stable in {:.3} s; {joins} JoinGroup, {syncs} SyncGroup, {heartbeats} Heartbeat",
@@ -140,17 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_as_late_as_its_last_member_and_all_count_from_when_they_were_due() {
+    fn group_latency_runs_from_the_due_time_to_the_last_member() {
         let at = |millis| Monotonic::from_start(Duration::from_millis(millis));
-        let (mut one, mut other) = (Formed::new(at(100)), Formed::new(at(100)));
-        one.settled(at(110), false);
-        one.settled(at(150), true);
-        other.settled(at(120), true);
-        other.asked.joins = 2;
+        let (mut one, mut other) = (RebalanceStats::new(at(100)), RebalanceStats::new(at(100)));
+        one.record_stable(at(110), false);
+        one.record_stable(at(150), true);
+        other.record_stable(at(120), true);
+        other.requests.joins = 2;
         one.merge(&other);
         assert_eq!((one.members.count(), one.groups.count()), (3, 2));
         assert!((one.groups.percentiles().max_us - 50_000.0).abs() <= 50.0);
         assert_eq!(one.elapsed(), Duration::from_millis(50));
-        assert_eq!(one.asked.total(), 2);
+        assert_eq!(one.requests.total(), 2);
     }
 }

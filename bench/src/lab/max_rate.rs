@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::files;
-use super::stage::{self, Stage};
+use super::run::write_result;
+use super::testbed::{self, Testbed};
 use crate::args;
 use crate::capacity;
 use crate::error::Error;
@@ -33,7 +33,7 @@ pub(crate) struct MaxRate {
 /// [`Error::GeneratorLimit`].
 pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     let mut workload = match &options.workload {
-        Some(path) => stage::workload(path, &options.load)?,
+        Some(path) => testbed::workload(path, &options.load)?,
         None => Workload {
             name: "single records".to_owned(),
             warm_up: 1,
@@ -41,12 +41,14 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
             ..Workload::default()
         },
     };
-    stage::adjust(&options.load, &mut workload);
+    testbed::apply_overrides(&options.load, &mut workload);
     let Rate::PerSecond(first) = workload.rate else {
-        return Err(Error::Usage("the search begins at a rate, not at max"));
+        return Err(Error::Usage(
+            "the search needs a numeric starting rate, not max",
+        ));
     };
     let bound = options.p99.0;
-    let stage = Stage::set(&options.load, &workload)?;
+    let testbed = Testbed::create(&options.load, &workload)?;
     let mut points: Vec<RunResult> = Vec::new();
     let highest = capacity::search(first, |rate| {
         // Try each rate twice, because a short stall of the machine would fail any rate.
@@ -55,8 +57,8 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
                 rate: Rate::PerSecond(rate),
                 ..workload.clone()
             };
-            let point = stage.run(&workload, None, &mut |_| Ok(()))?;
-            let held = holds(&point, bound);
+            let point = testbed.run(&workload, None, &mut |_| Ok(()))?;
+            let held = passes(&point, bound);
             points.push(point);
             if held {
                 return Ok(true);
@@ -64,15 +66,15 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
         }
         Ok(false)
     })?;
-    stage.clear()?;
+    testbed.clean_up()?;
     let result = MaxRate {
         heading: Heading::new("max-rate", options.load.label.as_ref(), workload),
         p99_us_max: bound.as_secs_f64() * 1e6,
         rate_per_second: highest.map_or(0, NonZeroU32::get),
-        valid: is_brokers_limit(&points, bound),
+        valid: is_broker_limited(&points, bound),
         points,
     };
-    files::write(&options.outputs, &result, &[])?;
+    write_result(&options.outputs, &result, &[])?;
     if result.valid {
         Ok(())
     } else {
@@ -80,15 +82,15 @@ pub(crate) fn run(options: &args::MaxRate) -> Result<(), Error> {
     }
 }
 
-fn holds(point: &RunResult, bound: Duration) -> bool {
+fn passes(point: &RunResult, bound: Duration) -> bool {
     let p99_us = point.latency.as_ref().map(|latency| latency.p99_us);
     point.unanswered_records == 0 && p99_us.is_some_and(|it| it <= bound.as_secs_f64() * 1e6)
 }
 
 /// Returns whether the lowest failing rate still misses the target after subtracting the
 /// generator's slip.
-fn is_brokers_limit(points: &[RunResult], bound: Duration) -> bool {
-    let failed = points.iter().filter(|point| !holds(point, bound));
+fn is_broker_limited(points: &[RunResult], bound: Duration) -> bool {
+    let failed = points.iter().filter(|point| !passes(point, bound));
     let rate = |point: &RunResult| match point.heading.workload.rate {
         Rate::PerSecond(rate) => rate.get(),
         Rate::Max => u32::MAX,
@@ -109,7 +111,7 @@ impl fmt::Display for MaxRate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = Duration::from_secs_f64(self.p99_us_max / 1e6);
         for it in &self.points {
-            let verdict = if holds(it, bound) { "held" } else { "failed" };
+            let verdict = if passes(it, bound) { "held" } else { "failed" };
             let rate = it.heading.workload.rate.to_string();
             write!(f, "{rate:>9}/s {verdict:6}  ")?;
             if let Some(latency) = &it.latency {

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use types::ByteCount;
 
-use super::stage::{self, Stage};
+use super::testbed::{self, Testbed};
 use crate::args::{self, LoadOptions};
 use crate::error::Error;
 use crate::load::{Counts, Second};
 use crate::output::RunResult;
-use crate::report::Moved;
-use crate::units::{Size, mib, real};
+use crate::report::Throughput;
+use crate::units::{Size, as_f64, mib};
 use crate::workload::{Rate, Workload};
 
 /// The default of Kafka's producer.
@@ -53,21 +53,21 @@ pub(crate) fn run(options: &args::ProducerPerf) -> Result<(), Error> {
     }
     let broker = options.bootstrap_server.clone().or(settings.bootstrap);
     let broker = broker.ok_or(Error::Usage(
-        "no broker is named: --producer-props bootstrap.servers=HOST:PORT",
+        "no broker specified: use --producer-props bootstrap.servers=HOST:PORT",
     ))?;
     let load = LoadOptions::of(broker, options.topic.clone());
-    let stage = Stage::set_with_defaults(&load, &settings.workload)?;
-    let mut window = Window::new(size, options.reporting_interval.div_ceil(1000));
+    let testbed = Testbed::create_with_defaults(&load, &settings.workload)?;
+    let mut progress = Progress::new(size, options.reporting_interval.div_ceil(1000));
     let records = Some(options.num_records);
-    let result = stage.run(&settings.workload, records, &mut |second| {
-        window.add(second);
+    let result = testbed.run(&settings.workload, records, &mut |second| {
+        progress.add(second);
         Ok(())
     })?;
     println!("{}", total(&result, size));
     if options.print_metrics {
         print_metrics(&result);
     }
-    stage::check(&result)
+    testbed::check(&result)
 }
 
 fn rate(throughput: f64) -> Result<Rate, Error> {
@@ -75,14 +75,14 @@ fn rate(throughput: f64) -> Result<Rate, Error> {
         return Ok(Rate::Max);
     }
     let rate = format!("{throughput:.0}").parse();
-    rate.map_err(|_| Error::Usage("--throughput is at least 1 record per second, or -1"))
+    rate.map_err(|_| Error::Usage("--throughput must be at least 1 record per second, or -1"))
 }
 
 impl Settings {
     /// Applies a properties file.
     fn read(&mut self, path: &Path) -> Result<(), Error> {
         let text = fs::read_to_string(path).map_err(|source| Error::System {
-            doing: format!("cannot read {}", path.display()),
+            action: format!("cannot read {}", path.display()),
             source,
         })?;
         let lines = text.lines().map(str::trim);
@@ -118,7 +118,7 @@ impl Settings {
 }
 
 /// Accumulates the seconds since the last progress line.
-struct Window {
+struct Progress {
     record_size: u32,
     /// Seconds per progress line.
     length: u64,
@@ -126,7 +126,7 @@ struct Window {
     seconds: u64,
 }
 
-impl Window {
+impl Progress {
     fn new(record_size: u32, length: u64) -> Self {
         Self {
             record_size,
@@ -137,7 +137,7 @@ impl Window {
     }
 
     fn add(&mut self, second: &Second) {
-        self.counts.add(&second.answers);
+        self.counts.add(&second.acked);
         self.seconds += 1;
         if self.seconds == self.length {
             println!("{}", self.line());
@@ -146,14 +146,14 @@ impl Window {
     }
 
     fn line(&self) -> String {
-        let records = self.counts.moved.records;
-        let per_second = real(records) / real(self.seconds);
-        let latency = self.counts.latencies.spectrum();
+        let records = self.counts.volume.records;
+        let per_second = as_f64(records) / as_f64(self.seconds);
+        let latency = self.counts.latencies.distribution();
         let (mean, max) = latency.map_or((0.0, 0.0), |it| (it.mean_us, it.max_us));
         format!(
             "{records} records sent, {per_second:.1} records/sec ({:.2} MB/sec), {:.1} ms avg latency, {:.1} ms max \
              latency.",
-            mib(records * u64::from(self.record_size)) / real(self.seconds),
+            mib(records * u64::from(self.record_size)) / as_f64(self.seconds),
             mean / 1000.0,
             max / 1000.0
         )
@@ -162,13 +162,13 @@ impl Window {
 
 /// Formats the summary line. Percentiles are truncated to whole milliseconds, as in Kafka's tool.
 fn total(result: &RunResult, record_size: u32) -> String {
-    let Moved {
+    let Throughput {
         records,
         records_per_second,
         ..
-    } = result.moved;
+    } = result.throughput;
     let latency = result.latency.as_ref();
-    let millis = |of: fn(&crate::latency::Spectrum) -> f64| latency.map_or(0.0, of) / 1000.0;
+    let millis = |of: fn(&crate::latency::Distribution) -> f64| latency.map_or(0.0, of) / 1000.0;
     format!(
         "{records} records sent, {records_per_second:.6} records/sec ({:.2} MB/sec), {:.2} ms avg latency, {:.2} ms max \
          latency, {:.0} ms 50th, {:.0} ms 95th, {:.0} ms 99th, {:.0} ms 99.9th.",
@@ -184,14 +184,17 @@ fn total(result: &RunResult, record_size: u32) -> String {
 
 /// Prints the subset of Kafka's producer metrics that is available here, in Kafka's format.
 fn print_metrics(result: &RunResult) {
-    let moved = &result.moved;
-    let requests = real(moved.requests.max(1));
+    let throughput = &result.throughput;
+    let requests = as_f64(throughput.requests.max(1));
     let latency = result.latency.as_ref();
     let metrics = [
-        ("batch-size-avg", real(moved.bytes) / requests),
-        ("record-send-rate", moved.records_per_second),
-        ("record-send-total", real(moved.records)),
-        ("records-per-request-avg", real(moved.records) / requests),
+        ("batch-size-avg", as_f64(throughput.bytes) / requests),
+        ("record-send-rate", throughput.records_per_second),
+        ("record-send-total", as_f64(throughput.records)),
+        (
+            "records-per-request-avg",
+            as_f64(throughput.records) / requests,
+        ),
         (
             "request-latency-avg",
             latency.map_or(0.0, |it| it.mean_us) / 1000.0,
@@ -200,8 +203,8 @@ fn print_metrics(result: &RunResult) {
             "request-latency-max",
             latency.map_or(0.0, |it| it.max_us) / 1000.0,
         ),
-        ("request-rate", moved.requests_per_second),
-        ("request-total", real(moved.requests)),
+        ("request-rate", throughput.requests_per_second),
+        ("request-total", as_f64(throughput.requests)),
     ];
     let name = |name| format!("producer-metrics:{name}:{{client-id=riverrun-bench}}");
     let width = metrics.iter().map(|it| name(it.0).len()).max();
@@ -219,7 +222,7 @@ mod tests {
     use types::Monotonic;
 
     use super::*;
-    use crate::tally::Load;
+    use crate::tally::Volume;
 
     fn settings() -> Settings {
         Settings {
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_kafkas_producer_mean_the_same() {
+    fn producer_properties_map_to_the_workload() {
         let mut settings = settings();
         for property in [
             "bootstrap.servers=a:1,b:2",
@@ -248,10 +251,10 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_another_load_is_refused_by_name() {
+    fn errors_name_the_rejected_property() {
         for property in ["compression.type=zstd", "linger.ms=soon", "acks"] {
-            let refused = settings().set(property).unwrap_err().line();
-            assert!(refused.contains(property), "{refused}");
+            let message = settings().set(property).unwrap_err().line();
+            assert!(message.contains(property), "{message}");
         }
         assert_eq!(rate(-1.0).unwrap(), Rate::Max);
         assert_eq!(rate(1000.0).unwrap().to_string(), "1000");
@@ -259,21 +262,21 @@ mod tests {
     }
 
     #[test]
-    fn a_line_reads_as_kafkas() {
-        let mut window = Window::new(1024, 5);
-        window.seconds = 4;
-        let mut answers = Counts::new();
-        answers.moved = Load {
+    fn progress_lines_match_kafkas_format() {
+        let mut progress = Progress::new(1024, 5);
+        progress.seconds = 4;
+        let mut acked = Counts::new();
+        acked.volume = Volume {
             batches: 1,
             records: 50_000,
             bytes: 1,
         };
-        answers.latencies.record(Duration::from_millis(2));
-        answers.last = Monotonic::ZERO;
-        window.counts.add(&answers);
-        window.seconds = 5;
+        acked.latencies.record(Duration::from_millis(2));
+        acked.last = Monotonic::ZERO;
+        progress.counts.add(&acked);
+        progress.seconds = 5;
         assert_eq!(
-            window.line(),
+            progress.line(),
             "50000 records sent, 10000.0 records/sec (9.77 MB/sec), 2.0 ms avg latency, 2.0 ms max latency."
         );
     }

@@ -5,8 +5,8 @@ use std::num::NonZeroU32;
 
 use serde::Serialize;
 
-use super::files;
-use super::stage::{self, Stage};
+use super::run::write_result;
+use super::testbed::{self, Testbed};
 use crate::args;
 use crate::error::Error;
 use crate::output::{Heading, RunResult};
@@ -16,7 +16,7 @@ use crate::workload::{Rate, Workload};
 const STEPS_MAX: usize = 16;
 
 /// The broker is keeping up if it acknowledges at least this fraction of the requested rate.
-const KEPT_UP: f64 = 0.95;
+const THROUGHPUT_FRACTION_MIN: f64 = 0.95;
 
 /// The result of a sweep, with one run per rate.
 #[derive(Clone, Debug, Serialize)]
@@ -29,46 +29,49 @@ pub(crate) struct Sweep {
 /// Runs `sweep`. If the generator was late at a requested rate, this writes the result and then
 /// fails with [`Error::Slipped`].
 pub(crate) fn run(options: &args::Sweep) -> Result<(), Error> {
-    let workload = stage::workload(&options.workload, &options.load)?;
+    let workload = testbed::workload(&options.workload, &options.load)?;
     let first = match workload.rate {
         Rate::PerSecond(rate) => rate,
-        Rate::Max => return Err(Error::Usage("a sweep begins at a rate, not at max")),
+        Rate::Max => {
+            return Err(Error::Usage(
+                "a sweep needs a numeric starting rate, not max",
+            ));
+        }
     };
-    let stage = Stage::set(&options.load, &workload)?;
+    let testbed = Testbed::create(&options.load, &workload)?;
     let points = if options.rates.is_empty() {
-        search(&stage, &workload, first)?
+        search(&testbed, &workload, first)?
     } else {
         let mut points = Vec::new();
         for &rate in &options.rates {
-            points.push(at(&stage, &workload, rate)?);
+            points.push(run_at_rate(&testbed, &workload, rate)?);
         }
         points
     };
-    stage.clear()?;
+    testbed.clean_up()?;
     let sweep = Sweep {
         heading: Heading::new("sweep", options.load.label.as_ref(), workload),
         points,
     };
-    files::write(&options.outputs, &sweep, &[])?;
-    sweep.points.iter().try_for_each(stage::check)
+    write_result(&options.outputs, &sweep, &[])?;
+    sweep.points.iter().try_for_each(testbed::check)
 }
 
 /// Doubles the rate until the broker falls behind.
 fn search(
-    stage: &Stage<'_>,
+    testbed: &Testbed<'_>,
     workload: &Workload,
     mut rate: NonZeroU32,
 ) -> Result<Vec<RunResult>, Error> {
     let mut points = Vec::new();
     for _ in 0..STEPS_MAX {
-        let point = at(stage, workload, rate)?;
+        let point = run_at_rate(testbed, workload, rate)?;
         if !point.valid && !points.is_empty() {
-            eprintln!(
-                "riverrun-bench: the sweep ends before {rate}/s: the generator was late there"
-            );
+            eprintln!("riverrun-bench: stopping the sweep: the generator was late at {rate}/s");
             break;
         }
-        let keeps_up = point.moved.records_per_second >= KEPT_UP * f64::from(rate.get());
+        let keeps_up =
+            point.throughput.records_per_second >= THROUGHPUT_FRACTION_MIN * f64::from(rate.get());
         points.push(point);
         if !keeps_up {
             break;
@@ -78,12 +81,16 @@ fn search(
     Ok(points)
 }
 
-fn at(stage: &Stage<'_>, workload: &Workload, rate: NonZeroU32) -> Result<RunResult, Error> {
+fn run_at_rate(
+    testbed: &Testbed<'_>,
+    workload: &Workload,
+    rate: NonZeroU32,
+) -> Result<RunResult, Error> {
     let workload = Workload {
         rate: Rate::PerSecond(rate),
         ..workload.clone()
     };
-    stage.run(&workload, None, &mut |_| Ok(()))
+    testbed.run(&workload, None, &mut |_| Ok(()))
 }
 
 impl fmt::Display for Sweep {
@@ -94,7 +101,7 @@ impl fmt::Display for Sweep {
             write!(f, "\n{rate:>9}/s  ")?;
             match &it.latency {
                 Some(latency) => write!(f, "{latency}")?,
-                None => write!(f, "{:.0} records/s", it.moved.records_per_second)?,
+                None => write!(f, "{:.0} records/s", it.throughput.records_per_second)?,
             }
             if it.unanswered_records > 0 {
                 write!(f, "; overload")?;

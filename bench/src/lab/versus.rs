@@ -8,8 +8,8 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::files;
-use super::stage::{self, Stage};
+use super::run::write_result;
+use super::testbed::{self, Testbed};
 use crate::args::{self, LoadOptions};
 use crate::error::Error;
 use crate::output::{Heading, RunResult};
@@ -47,7 +47,9 @@ struct Comparison {
 type Figure = (&'static str, fn(&RunResult) -> Option<f64>);
 
 const FIGURES: [Figure; 7] = [
-    ("records_per_second", |it| Some(it.moved.records_per_second)),
+    ("records_per_second", |it| {
+        Some(it.throughput.records_per_second)
+    }),
     ("latency_p50_us", |it| Some(it.latency.as_ref()?.p50_us)),
     ("latency_p99_us", |it| Some(it.latency.as_ref()?.p99_us)),
     ("end_to_end_p50_us", |it| {
@@ -67,7 +69,7 @@ const FIGURES: [Figure; 7] = [
 /// Runs `versus`. If the generator was late in any run, this writes the result and then fails with
 /// [`Error::Slipped`].
 pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
-    let workload = stage::workload(&options.workload, &options.load)?;
+    let workload = testbed::workload(&options.workload, &options.load)?;
     let peer = LoadOptions {
         broker: options.peer.clone(),
         pid: options.peer_pid.clone(),
@@ -78,12 +80,12 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
     let mut runs = [Vec::new(), Vec::new()];
     // Warm up both sides with a run that is discarded.
     for side in sides {
-        once(side, &workload)?;
+        run_once(side, &workload)?;
     }
     for pair in 0..options.pairs.get() {
         let order = if pair % 2 == 0 { [0, 1] } else { [1, 0] };
         for side in order {
-            runs[side].push(once(sides[side], &workload)?);
+            runs[side].push(run_once(sides[side], &workload)?);
         }
     }
     let [a, b] = runs;
@@ -97,16 +99,16 @@ pub(crate) fn run(options: &args::Versus) -> Result<(), Error> {
         a: side(&options.load, a),
         b: side(&peer, b),
     };
-    files::write(&options.outputs, &versus, &[])?;
+    write_result(&options.outputs, &versus, &[])?;
     let mut all = versus.a.runs.iter().chain(&versus.b.runs);
-    all.try_for_each(stage::check)
+    all.try_for_each(testbed::check)
 }
 
 /// Runs the workload on one side, with new topics.
-fn once(side: &LoadOptions, workload: &Workload) -> Result<RunResult, Error> {
-    let stage = Stage::set(side, workload)?;
-    let result = stage.run(workload, None, &mut |_| Ok(()))?;
-    stage.clear()?;
+fn run_once(side: &LoadOptions, workload: &Workload) -> Result<RunResult, Error> {
+    let testbed = Testbed::create(side, workload)?;
+    let result = testbed.run(workload, None, &mut |_| Ok(()))?;
+    testbed.clean_up()?;
     Ok(result)
 }
 
@@ -142,7 +144,7 @@ impl fmt::Display for Versus {
         if late > 0 {
             write!(
                 f,
-                "; {late} of {runs} runs do not count: the generator was late"
+                "; {late} of {runs} runs are invalid: the generator was late"
             )?;
         }
         for (name, it) in &self.ratios {

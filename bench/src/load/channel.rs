@@ -25,7 +25,7 @@ pub(crate) struct Channel {
 impl Channel {
     /// Takes over a socket that has no request in flight.
     pub(crate) fn new(socket: Socket) -> Result<Self, Error> {
-        socket.never_wait()?;
+        socket.set_nonblocking()?;
         Ok(Self {
             socket,
             unsent: BytesMut::new(),
@@ -40,10 +40,13 @@ impl Channel {
     /// Writes `pieces` as one request and returns whether all of it was written. Call
     /// [`Self::flush`] to write the remainder.
     pub(crate) fn send(&mut self, pieces: [&[u8]; 3]) -> io::Result<bool> {
-        assert!(self.unsent.is_empty(), "a blocked socket gets no request");
+        assert!(
+            self.unsent.is_empty(),
+            "the previous request was fully written"
+        );
         let size: usize = pieces.iter().map(|piece| piece.len()).sum();
         let slices = pieces.map(IoSlice::new);
-        let mut written = written(self.socket.write_vectored(&slices))?;
+        let mut written = zero_if_blocked(self.socket.write_vectored(&slices))?;
         if written == size {
             return Ok(true);
         }
@@ -58,7 +61,7 @@ impl Channel {
     /// Writes buffered bytes and returns whether the buffer is now empty.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
         while !self.unsent.is_empty() {
-            match written(self.socket.write(&self.unsent))? {
+            match zero_if_blocked(self.socket.write(&self.unsent))? {
                 0 => return Ok(false),
                 written => self.unsent.advance(written),
             }
@@ -101,7 +104,7 @@ impl Channel {
 }
 
 /// Maps `WouldBlock` to a write of zero bytes.
-fn written(result: io::Result<usize>) -> io::Result<usize> {
+fn zero_if_blocked(result: io::Result<usize>) -> io::Result<usize> {
     match result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
         result => result,
@@ -115,17 +118,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_socket_keeps_the_rest_and_halves_of_answers_wait_for_each_other() {
+    fn partial_writes_are_buffered_and_partial_frames_are_reassembled() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let ours = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (mut theirs, _) = listener.accept().unwrap();
-        let mut channel = Channel::new(ours.into()).unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        let mut channel = Channel::new(client.into()).unwrap();
         let middle = vec![7; 64 << 20];
         assert!(!channel.send([b"head", &middle, b"tail"]).unwrap());
         let reader = std::thread::scope(|scope| {
             let reader = scope.spawn(|| {
                 let mut all = vec![0; middle.len() + 8];
-                theirs.read_exact(&mut all).unwrap();
+                server.read_exact(&mut all).unwrap();
                 all
             });
             while !channel.flush().unwrap() {
@@ -141,10 +144,10 @@ mod tests {
                 channel.receive().unwrap();
             }
         };
-        theirs.write_all(&[0, 0, 0, 2, 5]).unwrap();
+        server.write_all(&[0, 0, 0, 2, 5]).unwrap();
         receive(&mut channel, 5);
         assert_eq!(channel.frame().unwrap(), None);
-        theirs.write_all(&[6, 0, 0, 0, 1, 9]).unwrap();
+        server.write_all(&[6, 0, 0, 0, 1, 9]).unwrap();
         receive(&mut channel, 11);
         assert_eq!(channel.frame().unwrap().as_deref(), Some(&[5, 6][..]));
         assert_eq!(channel.frame().unwrap().as_deref(), Some(&[9][..]));

@@ -10,16 +10,16 @@ use wire::messages::{list_offsets, metadata};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::topic::{self, Topic, Wanted};
+use crate::topic::{self, Topic, TopicSpec};
 
 /// The time to wait for new topics to become available.
-const READY_WAIT: Duration = Duration::from_mins(2);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The response timeout for a broker that may be down.
-const PROBE_WAIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An index into the run's list of topics, and a partition number.
-pub(crate) type Place = (usize, i32);
+pub(crate) type PartitionKey = (usize, i32);
 
 /// The known broker addresses of a cluster.
 #[derive(Clone, Debug)]
@@ -29,11 +29,11 @@ pub(crate) struct Cluster {
 
 /// A snapshot of the cluster's brokers and partition leaders.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Layout {
+pub(crate) struct Topology {
     /// Broker addresses by node ID.
     pub(crate) nodes: BTreeMap<i32, String>,
     /// The leader's node ID for each partition that has a leader.
-    pub(crate) leaders: BTreeMap<Place, i32>,
+    pub(crate) leaders: BTreeMap<PartitionKey, i32>,
 }
 
 impl Cluster {
@@ -48,9 +48,9 @@ impl Cluster {
     /// Connects to the first reachable broker. If there is none, fails with the last broker's
     /// error.
     pub(crate) fn connect(&self) -> Result<Connection, Error> {
-        let mut result = Err(Error::Usage("no address of a broker is given"));
+        let mut result = Err(Error::Usage("no broker address specified"));
         for address in &self.addresses {
-            result = Connection::open_within(address, READY_WAIT);
+            result = Connection::open_with_timeout(address, READY_TIMEOUT);
             if result.is_ok() {
                 break;
             }
@@ -59,14 +59,14 @@ impl Cluster {
     }
 
     /// Like [`Self::connect`], but with a short response timeout.
-    pub(crate) fn connect_quickly(&self) -> Option<Connection> {
+    pub(crate) fn try_connect(&self) -> Option<Connection> {
         let mut connections = self.addresses.iter();
-        connections.find_map(|address| Connection::open_within(address, PROBE_WAIT).ok())
+        connections.find_map(|address| Connection::open_with_timeout(address, PROBE_TIMEOUT).ok())
     }
 
     /// Adds the brokers in `topology`, in case the bootstrap brokers fail.
-    pub(crate) fn learn(&mut self, layout: &Layout) {
-        for address in layout.nodes.values() {
+    pub(crate) fn add_brokers(&mut self, topology: &Topology) {
+        for address in topology.nodes.values() {
             if !self.addresses.contains(address) {
                 self.addresses.push(address.clone());
             }
@@ -74,59 +74,59 @@ impl Cluster {
     }
 }
 
-impl Layout {
+impl Topology {
     /// Requests the metadata of `topics` from one broker.
-    pub(crate) fn ask(connection: &mut Connection, topics: &[Topic]) -> Result<Self, Error> {
+    pub(crate) fn fetch(connection: &mut Connection, topics: &[Topic]) -> Result<Self, Error> {
         let name = |topic: &Topic| metadata::RequestTopic {
             name: Some(topic.name.clone()),
             ..Default::default()
         };
-        let answer = connection.call(&metadata::Request {
+        let response = connection.call(&metadata::Request {
             topics: Some(topics.iter().map(name).collect()),
             allow_auto_topic_creation: false,
             ..Default::default()
         })?;
-        let mut layout = Self::default();
-        for broker in answer.brokers {
+        let mut topology = Self::default();
+        for broker in response.brokers {
             // IPv6 addresses need brackets.
             let address = if broker.host.contains(':') {
                 format!("[{}]:{}", broker.host, broker.port)
             } else {
                 format!("{}:{}", broker.host, broker.port)
             };
-            layout.nodes.insert(broker.node_id, address);
+            topology.nodes.insert(broker.node_id, address);
         }
-        for told in answer.topics {
+        for described_topic in response.topics {
             let index = topics
                 .iter()
-                .position(|it| Some(&it.name) == told.name.as_ref());
-            for partition in told.partitions {
+                .position(|it| Some(&it.name) == described_topic.name.as_ref());
+            for partition in described_topic.partitions {
                 if let Some(index) = index
                     && partition.error_code == 0
-                    && layout.nodes.contains_key(&partition.leader_id)
+                    && topology.nodes.contains_key(&partition.leader_id)
                 {
-                    let place = (index, partition.partition_index);
-                    layout.leaders.insert(place, partition.leader_id);
+                    let key = (index, partition.partition_index);
+                    topology.leaders.insert(key, partition.leader_id);
                 }
             }
         }
-        Ok(layout)
+        Ok(topology)
     }
 
     /// Returns the partitions of `topic` that `node` leads.
     fn led_by(&self, node: i32, topic: usize) -> Vec<i32> {
         let led = self.leaders.iter();
-        led.filter(|(place, leader)| place.0 == topic && **leader == node)
-            .map(|(place, _)| place.1)
+        led.filter(|(key, leader)| key.0 == topic && **leader == node)
+            .map(|(key, _)| key.1)
             .collect()
     }
 
     /// Requests the latest offset of every partition from its leader.
-    pub(crate) fn ends(&self, topics: &[Topic]) -> Result<BTreeMap<Place, i64>, Error> {
+    pub(crate) fn ends(&self, topics: &[Topic]) -> Result<BTreeMap<PartitionKey, i64>, Error> {
         let mut ends = BTreeMap::new();
         let leading: BTreeSet<i32> = self.leaders.values().copied().collect();
         for node in leading {
-            let mut connection = Connection::open_within(&self.nodes[&node], PROBE_WAIT)?;
+            let mut connection = Connection::open_with_timeout(&self.nodes[&node], PROBE_TIMEOUT)?;
             for (index, topic) in topics.iter().enumerate() {
                 let led = self.led_by(node, index);
                 if led.is_empty() {
@@ -145,46 +145,46 @@ impl Layout {
 /// Fails with [`Error::NotReady`] after two minutes.
 pub(crate) fn ensure(
     connection: &mut Connection,
-    wanted: &[Wanted<'_>],
-) -> Result<(Vec<Topic>, Layout), Error> {
-    for it in wanted {
+    specs: &[TopicSpec<'_>],
+) -> Result<(Vec<Topic>, Topology), Error> {
+    for it in specs {
         topic::create(connection, it)?;
     }
-    let deadline = clock::now().after(READY_WAIT);
+    let deadline = clock::now().after(READY_TIMEOUT);
     let mut topics = Vec::new();
-    for it in wanted {
-        topics.push(described(connection, it.name, deadline)?);
+    for it in specs {
+        topics.push(describe(connection, it.name, deadline)?);
     }
     loop {
-        let layout = Layout::ask(connection, &topics)?;
-        let all: usize = topics
+        let topology = Topology::fetch(connection, &topics)?;
+        let partition_count: usize = topics
             .iter()
             .map(|it| usize::try_from(it.partitions).unwrap_or_default())
             .sum();
         // Metadata can name a leader before that broker serves the partition.
-        let code = if layout.leaders.len() < all {
+        let code = if topology.leaders.len() < partition_count {
             ErrorCode::LeaderNotAvailable.code()
         } else {
-            match layout.ends(&topics) {
-                Ok(_) => return Ok((topics, layout)),
-                Err(Error::Refused { code, .. }) => code,
+            match topology.ends(&topics) {
+                Ok(_) => return Ok((topics, topology)),
+                Err(Error::ErrorResponse { code, .. }) => code,
                 Err(error) => return Err(error),
             }
         };
-        topic::wait_again(&topics[0].name, code, deadline)?;
+        topic::back_off(&topics[0].name, code, deadline)?;
     }
 }
 
 /// Polls Metadata until the broker knows the topic and its partitions.
-fn described(
+fn describe(
     connection: &mut Connection,
     name: &str,
     deadline: types::Monotonic,
 ) -> Result<Topic, Error> {
-    let request = topic::question(name);
+    let request = topic::metadata_request(name);
     loop {
-        let answer = connection.call(&request)?;
-        let topic = answer.topics.into_iter().next();
+        let response = connection.call(&request)?;
+        let topic = response.topics.into_iter().next();
         let code = topic.as_ref().map(|topic| topic.error_code);
         if let Some(topic) = topic.filter(|it| it.error_code == 0 && !it.partitions.is_empty()) {
             return Ok(Topic {
@@ -194,14 +194,14 @@ fn described(
             });
         }
         let unknown = ErrorCode::UnknownTopicOrPartition.code();
-        topic::wait_again(name, code.unwrap_or(unknown), deadline)?;
+        topic::back_off(name, code.unwrap_or(unknown), deadline)?;
     }
 }
 
 /// Returns whether a retry, possibly on another broker, can succeed.
-pub(crate) fn is_passing(error: &Error) -> bool {
+pub(crate) fn is_retriable(error: &Error) -> bool {
     match error {
-        Error::Refused { code, .. } => {
+        Error::ErrorResponse { code, .. } => {
             ErrorCode::from_wire(*code).is_some_and(ErrorCode::is_retriable)
         }
         Error::Connect { .. } | Error::Connection(_) | Error::Disconnected => true,
@@ -213,7 +213,7 @@ pub(crate) fn is_passing(error: &Error) -> bool {
 pub(crate) fn check(code: i16) -> Result<bool, Error> {
     match Error::check(ApiKey::Produce, code) {
         Ok(()) => Ok(true),
-        Err(error) if is_passing(&error) => Ok(false),
+        Err(error) if is_retriable(&error) => Ok(false),
         Err(error) => Err(error),
     }
 }

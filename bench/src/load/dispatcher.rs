@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use types::Monotonic;
 
-use super::rhythm::{Beat, Rhythm};
+use super::batching::{Batching, FlowSchedule};
 use crate::pacer::Slips;
 use crate::units;
 
@@ -32,29 +32,29 @@ const IN_FLIGHT_MAX: usize = 1 << 13;
 
 /// A batch that is due but not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Item {
+pub(crate) struct PendingBatch {
     /// The index of its flow, which is a pair of a producer and a partition.
     pub(crate) flow: usize,
     /// The index of the batch within the flow.
     pub(crate) batch: u64,
     pub(crate) records: u64,
     /// Set if a broker, rather than the generator, delayed the batch.
-    held: bool,
+    is_delayed_by_broker: bool,
 }
 
 /// A batch in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
-    pub(crate) item: Item,
+    pub(crate) item: PendingBatch,
     /// The time at which it was sent.
     pub(crate) at: Monotonic,
 }
 
 /// The rule that decides when a batch is sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Drive {
+pub(crate) enum LoopMode {
     /// Batches follow a fixed schedule.
-    Open(Beat),
+    Open(Batching),
     /// Each acknowledgement allows another batch.
     Closed(Closed),
 }
@@ -72,11 +72,11 @@ pub(crate) struct Closed {
     pub(crate) records_left: u64,
 }
 
-impl Drive {
+impl LoopMode {
     /// Returns the number of records in a full batch.
     pub(crate) fn batch_records(&self) -> u64 {
         match self {
-            Self::Open(beat) => beat.batch_records,
+            Self::Open(batching) => batching.batch_records,
             Self::Closed(closed) => closed.batch_records,
         }
     }
@@ -88,23 +88,23 @@ impl Drive {
         first: u64,
         sent: &Sent,
         now: Monotonic,
-        mut tell: impl FnMut(Duration, u64),
+        mut report: impl FnMut(Duration, u64),
     ) {
         match self {
-            Self::Open(beat) => {
+            Self::Open(batching) => {
                 for record in 0..sent.item.records {
-                    tell(now.since(beat.due(first, record)), 1);
+                    report(now.since(batching.due(first, record)), 1);
                 }
             }
-            Self::Closed(_) => tell(now.since(sent.at), sent.item.records),
+            Self::Closed(_) => report(now.since(sent.at), sent.item.records),
         }
     }
 
     /// Returns the mode for one thread. A closed loop splits its record limit among the threads,
     /// whereas a schedule is already split by flow.
-    pub(crate) fn part(&self, thread: usize, threads: usize) -> Self {
+    pub(crate) fn for_thread(&self, thread: usize, threads: usize) -> Self {
         match *self {
-            Self::Open(beat) => Self::Open(beat),
+            Self::Open(batching) => Self::Open(batching),
             Self::Closed(closed) => {
                 let (thread, threads) = (units::count(thread), units::count(threads));
                 let rest = u64::from(thread < closed.records_left % threads);
@@ -119,11 +119,11 @@ impl Drive {
 
 #[derive(Debug)]
 struct Flow {
-    rhythm: Rhythm,
+    flow_schedule: FlowSchedule,
     next_batch: u64,
     link: Option<usize>,
     /// Batches that are waiting for the flow to get a connection.
-    strays: Vec<Item>,
+    unrouted: Vec<PendingBatch>,
 }
 
 /// Whether a connection can accept requests.
@@ -143,24 +143,24 @@ struct Link {
     /// Set from the time the connection stops accepting requests until its backlog has been sent.
     is_behind: bool,
     is_queued: bool,
-    waiting: VecDeque<Item>,
+    waiting: VecDeque<PendingBatch>,
     in_flight: VecDeque<Sent>,
     /// The flows on this connection, in the round-robin order of a closed loop.
-    turns: VecDeque<usize>,
+    rotation: VecDeque<usize>,
 }
 
 /// The state of one thread's producers.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
-    drive: Drive,
+    mode: LoopMode,
     measured_from: Monotonic,
     flows: Vec<Flow>,
     links: Vec<Link>,
     /// The send time of each flow's next batch, earliest first.
     due: BinaryHeap<Reverse<(Monotonic, usize)>>,
     /// Connections that may have a batch to send.
-    able: VecDeque<usize>,
-    stray_count: usize,
+    sendable: VecDeque<usize>,
+    unrouted_count: usize,
     in_flight_count: usize,
     waiting_count: usize,
     pub(crate) slips: Slips,
@@ -168,25 +168,29 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     /// Creates one flow per schedule. No flow has a connection yet.
-    pub(crate) fn new(drive: Drive, measured_from: Monotonic, rhythms: Vec<Rhythm>) -> Self {
+    pub(crate) fn new(
+        mode: LoopMode,
+        measured_from: Monotonic,
+        flow_schedules: Vec<FlowSchedule>,
+    ) -> Self {
         let mut dispatcher = Self {
-            drive,
+            mode,
             measured_from,
-            flows: Vec::with_capacity(rhythms.len()),
+            flows: Vec::with_capacity(flow_schedules.len()),
             links: Vec::new(),
             due: BinaryHeap::new(),
-            able: VecDeque::new(),
-            stray_count: 0,
+            sendable: VecDeque::new(),
+            unrouted_count: 0,
             in_flight_count: 0,
             waiting_count: 0,
             slips: Slips::new(),
         };
-        for (flow, rhythm) in rhythms.into_iter().enumerate() {
+        for (flow, flow_schedule) in flow_schedules.into_iter().enumerate() {
             dispatcher.flows.push(Flow {
-                rhythm,
+                flow_schedule,
                 next_batch: 0,
                 link: None,
-                strays: Vec::new(),
+                unrouted: Vec::new(),
             });
             dispatcher.schedule(flow);
         }
@@ -206,14 +210,14 @@ impl Dispatcher {
     pub(crate) fn attach(&mut self, flow: usize, link: usize) {
         assert!(
             self.links[link].state != State::Closed,
-            "a flow goes to an open connection"
+            "a flow is attached to an open connection"
         );
         self.flows[flow].link = Some(link);
-        let strays = mem::take(&mut self.flows[flow].strays);
-        self.stray_count -= strays.len();
-        self.waiting_count += strays.len();
-        self.links[link].waiting.extend(strays);
-        self.links[link].turns.push_back(flow);
+        let unrouted = mem::take(&mut self.flows[flow].unrouted);
+        self.unrouted_count -= unrouted.len();
+        self.waiting_count += unrouted.len();
+        self.links[link].waiting.extend(unrouted);
+        self.links[link].rotation.push_back(flow);
         self.queue(link);
     }
 
@@ -223,11 +227,11 @@ impl Dispatcher {
         let Some(link) = self.flows[flow].link.take() else {
             return false;
         };
-        self.links[link].turns.retain(|&it| it != flow);
+        self.links[link].rotation.retain(|&it| it != flow);
         for item in mem::take(&mut self.links[link].waiting) {
             if item.flow == flow {
                 self.waiting_count -= 1;
-                self.stray(item);
+                self.hold_unrouted(item);
             } else {
                 self.links[link].waiting.push_back(item);
             }
@@ -244,7 +248,7 @@ impl Dispatcher {
         self.waiting_count -= closed.waiting.len();
         let sent = closed.in_flight.into_iter().map(|sent| sent.item);
         for item in sent.chain(closed.waiting) {
-            self.stray(item);
+            self.hold_unrouted(item);
         }
         let mut flows = Vec::new();
         for (index, flow) in self.flows.iter_mut().enumerate() {
@@ -264,9 +268,9 @@ impl Dispatcher {
     /// Returns the next batch to send and its connection.
     ///
     /// The batch is removed from its queue, so the caller must call [`Self::sent`].
-    pub(crate) fn next(&mut self, now: Monotonic) -> Option<(usize, Item)> {
-        self.let_due_ones_wait(now);
-        while let Some(link) = self.able.pop_front() {
+    pub(crate) fn next(&mut self, now: Monotonic) -> Option<(usize, PendingBatch)> {
+        self.enqueue_due(now);
+        while let Some(link) = self.sendable.pop_front() {
             self.links[link].is_queued = false;
             if let Some(item) = self.take(link, now) {
                 self.queue(link);
@@ -277,10 +281,16 @@ impl Dispatcher {
     }
 
     /// Records that a batch was sent. `is_blocked` is set if the socket accepted only part of it.
-    pub(crate) fn sent(&mut self, link: usize, item: Item, now: Monotonic, is_blocked: bool) {
-        if !item.held
-            && let Drive::Open(beat) = &self.drive
-            && let Some(due) = beat.send_at(self.flows[item.flow].rhythm, item.batch)
+    pub(crate) fn sent(
+        &mut self,
+        link: usize,
+        item: PendingBatch,
+        now: Monotonic,
+        is_blocked: bool,
+    ) {
+        if !item.is_delayed_by_broker
+            && let LoopMode::Open(batching) = &self.mode
+            && let Some(due) = batching.send_at(self.flows[item.flow].flow_schedule, item.batch)
             && due >= self.measured_from
         {
             self.slips.record(due, now);
@@ -306,7 +316,7 @@ impl Dispatcher {
     }
 
     /// Removes and returns the oldest batch in flight on a connection.
-    pub(crate) fn answered(&mut self, link: usize) -> Option<Sent> {
+    pub(crate) fn pop_in_flight(&mut self, link: usize) -> Option<Sent> {
         let sent = self.links[link].in_flight.pop_front()?;
         self.in_flight_count -= 1;
         self.queue(link);
@@ -314,15 +324,18 @@ impl Dispatcher {
     }
 
     /// Queues a rejected batch to be sent again.
-    pub(crate) fn again(&mut self, item: Item) {
+    pub(crate) fn retry(&mut self, item: PendingBatch) {
         match self.flows[item.flow].link {
             Some(link) => {
                 self.waiting_count += 1;
-                let item = Item { held: true, ..item };
+                let item = PendingBatch {
+                    is_delayed_by_broker: true,
+                    ..item
+                };
                 self.links[link].waiting.push_front(item);
                 self.queue(link);
             }
-            None => self.stray(item),
+            None => self.hold_unrouted(item),
         }
     }
 
@@ -332,108 +345,111 @@ impl Dispatcher {
     }
 
     /// Returns the schedule index of a batch's first record.
-    pub(crate) fn place(&self, item: Item) -> u64 {
-        self.flows[item.flow].rhythm.place(item.batch)
+    pub(crate) fn first_index(&self, item: PendingBatch) -> u64 {
+        self.flows[item.flow].flow_schedule.first_index(item.batch)
     }
 
     /// Returns whether every batch has been sent and acknowledged.
     pub(crate) fn is_done(&self, now: Monotonic) -> bool {
-        let is_over = match &self.drive {
-            Drive::Open(_) => self.due.is_empty(),
-            Drive::Closed(closed) => now >= closed.end || closed.records_left == 0,
+        let is_over = match &self.mode {
+            LoopMode::Open(_) => self.due.is_empty(),
+            LoopMode::Closed(closed) => now >= closed.end || closed.records_left == 0,
         };
-        is_over && self.in_flight_count + self.waiting_count + self.stray_count == 0
+        is_over && self.in_flight_count + self.waiting_count + self.unrouted_count == 0
     }
 
     /// Closes all connections and reports every unacknowledged batch that was due by `now`.
-    pub(crate) fn abandon(&mut self, now: Monotonic, mut hand_over: impl FnMut(&Self, Item)) {
+    pub(crate) fn abandon(&mut self, now: Monotonic, mut report: impl FnMut(&Self, PendingBatch)) {
         for link in 0..self.links.len() {
             drop(self.close_link(link));
         }
         for flow in 0..self.flows.len() {
-            for item in mem::take(&mut self.flows[flow].strays) {
-                self.stray_count -= 1;
-                hand_over(self, item);
+            for item in mem::take(&mut self.flows[flow].unrouted) {
+                self.unrouted_count -= 1;
+                report(self, item);
             }
         }
         while let Some(Reverse((at, flow))) = self.due.pop() {
             if at > now {
                 break;
             }
-            let item = self.begin(flow);
-            hand_over(self, item);
+            let item = self.take_next_batch(flow);
+            report(self, item);
         }
     }
 
-    fn let_due_ones_wait(&mut self, now: Monotonic) {
+    fn enqueue_due(&mut self, now: Monotonic) {
         while let Some(&Reverse((at, flow))) = self.due.peek()
             && at <= now
         {
             let link = self.flows[flow].link;
             if link.is_some_and(|link| self.links[link].waiting.len() >= WAITING_MAX)
-                || self.stray_count >= WAITING_MAX
+                || self.unrouted_count >= WAITING_MAX
             {
                 return;
             }
             self.due.pop();
-            let item = self.begin(flow);
+            let item = self.take_next_batch(flow);
             match link {
                 Some(link) => {
                     self.waiting_count += 1;
                     self.links[link].waiting.push_back(item);
                     self.queue(link);
                 }
-                None => self.stray(item),
+                None => self.hold_unrouted(item),
             }
         }
     }
 
     /// Holds a batch until its flow has a connection.
-    fn stray(&mut self, item: Item) {
-        self.stray_count += 1;
-        let item = Item { held: true, ..item };
-        self.flows[item.flow].strays.push(item);
+    fn hold_unrouted(&mut self, item: PendingBatch) {
+        self.unrouted_count += 1;
+        let item = PendingBatch {
+            is_delayed_by_broker: true,
+            ..item
+        };
+        self.flows[item.flow].unrouted.push(item);
     }
 
     /// Takes a flow's next batch and schedules the one after it.
-    fn begin(&mut self, flow: usize) -> Item {
+    fn take_next_batch(&mut self, flow: usize) -> PendingBatch {
         let Flow {
-            rhythm,
+            flow_schedule,
             next_batch: batch,
             ..
         } = self.flows[flow];
         self.flows[flow].next_batch += 1;
         self.schedule(flow);
-        let records = match &mut self.drive {
-            Drive::Open(beat) => beat.records(rhythm, batch),
-            Drive::Closed(closed) => {
+        let records = match &mut self.mode {
+            LoopMode::Open(batching) => batching.records(flow_schedule, batch),
+            LoopMode::Closed(closed) => {
                 let records = closed.batch_records.min(closed.records_left);
                 closed.records_left -= records;
                 records
             }
         };
-        Item {
+        PendingBatch {
             flow,
             batch,
             records,
-            held: false,
+            is_delayed_by_broker: false,
         }
     }
 
     fn schedule(&mut self, flow: usize) {
-        let Drive::Open(beat) = &self.drive else {
+        let LoopMode::Open(batching) = &self.mode else {
             return;
         };
         let it = &self.flows[flow];
-        if let Some(at) = beat.send_at(it.rhythm, it.next_batch) {
+        if let Some(at) = batching.send_at(it.flow_schedule, it.next_batch) {
             self.due.push(Reverse((at, flow)));
         }
     }
 
-    fn take(&mut self, link: usize, now: Monotonic) -> Option<Item> {
-        let in_flight_max = match &self.drive {
-            Drive::Open(_) => IN_FLIGHT_MAX,
-            Drive::Closed(closed) => closed.in_flight_max,
+    fn take(&mut self, link: usize, now: Monotonic) -> Option<PendingBatch> {
+        let in_flight_max = match &self.mode {
+            LoopMode::Open(_) => IN_FLIGHT_MAX,
+            LoopMode::Closed(closed) => closed.in_flight_max,
         };
         let it = &mut self.links[link];
         if it.state != State::Open {
@@ -445,26 +461,26 @@ impl Dispatcher {
         }
         if let Some(mut item) = it.waiting.pop_front() {
             self.waiting_count -= 1;
-            item.held |= it.is_behind;
+            item.is_delayed_by_broker |= it.is_behind;
             return Some(item);
         }
         it.is_behind = false;
-        let Drive::Closed(closed) = &mut self.drive else {
+        let LoopMode::Closed(closed) = &mut self.mode else {
             return None;
         };
         if now >= closed.end || closed.records_left == 0 {
             return None;
         }
-        let flow = it.turns.pop_front()?;
-        it.turns.push_back(flow);
-        Some(self.begin(flow))
+        let flow = it.rotation.pop_front()?;
+        it.rotation.push_back(flow);
+        Some(self.take_next_batch(flow))
     }
 
     fn queue(&mut self, link: usize) {
         let it = &mut self.links[link];
         if it.state == State::Open && !it.is_queued {
             it.is_queued = true;
-            self.able.push_back(link);
+            self.sendable.push_back(link);
         }
     }
 }

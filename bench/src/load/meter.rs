@@ -11,7 +11,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 use crate::latency::Latencies;
-use crate::tally::{Load, Window};
+use crate::tally::{Volume, Window};
 
 /// The reporting interval.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const GRACE: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The time until the broker's acknowledgement.
-    Answers,
+    Acked,
     /// The time until a consumer receives the record.
     EndToEnd,
 }
@@ -33,7 +33,7 @@ pub(crate) enum Kind {
 pub(crate) struct Counts {
     pub(crate) latencies: Latencies,
     pub(crate) requests: u64,
-    pub(crate) moved: Load,
+    pub(crate) volume: Volume,
     /// The time at which the last request was counted.
     pub(crate) last: Monotonic,
 }
@@ -43,7 +43,7 @@ impl Counts {
         Self {
             latencies: Latencies::new(),
             requests: 0,
-            moved: Load::default(),
+            volume: Volume::default(),
             last: Monotonic::ZERO,
         }
     }
@@ -51,14 +51,14 @@ impl Counts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.latencies.merge(&other.latencies);
         self.requests += other.requests;
-        self.moved.add(other.moved);
+        self.volume.add(other.volume);
         self.last = self.last.max(other.last);
     }
 }
 
 /// One thread's counts for one second.
 #[derive(Debug)]
-pub(crate) struct Portion {
+pub(crate) struct ThreadSample {
     thread: usize,
     kind: Kind,
     second: u64,
@@ -69,8 +69,8 @@ pub(crate) struct Portion {
 #[derive(Debug)]
 pub(crate) struct Meter {
     window: Window,
-    portion: Portion,
-    collector: Sender<Portion>,
+    sample: ThreadSample,
+    collector: Sender<ThreadSample>,
 }
 
 impl Meter {
@@ -78,11 +78,11 @@ impl Meter {
         window: Window,
         thread: usize,
         kind: Kind,
-        collector: Sender<Portion>,
+        collector: Sender<ThreadSample>,
     ) -> Self {
         Self {
             window,
-            portion: Portion {
+            sample: ThreadSample {
                 thread,
                 kind,
                 second: 0,
@@ -93,47 +93,47 @@ impl Meter {
     }
 
     /// Counts one request and its size.
-    pub(crate) fn count(&mut self, moved: Load, now: Monotonic) {
-        self.turn(now);
-        let counts = &mut self.portion.counts;
+    pub(crate) fn count(&mut self, volume: Volume, now: Monotonic) {
+        self.rotate(now);
+        let counts = &mut self.sample.counts;
         counts.requests += 1;
-        counts.moved.add(moved);
+        counts.volume.add(volume);
         counts.last = now;
     }
 
     /// Records the same latency for `records` records.
     pub(crate) fn record(&mut self, latency: Duration, records: u64) {
-        self.portion.counts.latencies.record_many(latency, records);
+        self.sample.counts.latencies.record_many(latency, records);
     }
 
     /// Sends the counts to the collector if their second has ended.
-    pub(crate) fn turn(&mut self, now: Monotonic) {
+    pub(crate) fn rotate(&mut self, now: Monotonic) {
         let second = second(&self.window, now);
-        if second > self.portion.second {
-            self.hand_over(second);
+        if second > self.sample.second {
+            self.flush(second);
         }
     }
 
     /// Returns the end of the current second, when [`Self::rotate`] should be called.
-    pub(crate) fn turn_at(&self) -> Monotonic {
-        let seconds = u32::try_from(self.portion.second + 1).unwrap_or(u32::MAX);
+    pub(crate) fn rotate_at(&self) -> Monotonic {
+        let seconds = u32::try_from(self.sample.second + 1).unwrap_or(u32::MAX);
         self.window.start.after(INTERVAL * seconds)
     }
 
     /// Sends the remaining counts to the collector.
     pub(crate) fn finish(mut self) {
-        self.hand_over(u64::MAX);
+        self.flush(u64::MAX);
     }
 
-    fn hand_over(&mut self, next: u64) {
-        let counts = mem::replace(&mut self.portion.counts, Counts::new());
-        let portion = Portion {
+    fn flush(&mut self, next: u64) {
+        let counts = mem::replace(&mut self.sample.counts, Counts::new());
+        let sample = ThreadSample {
             counts,
-            ..self.portion
+            ..self.sample
         };
-        self.portion.second = next;
+        self.sample.second = next;
         // The collector is only gone if the run has failed, and that error is reported elsewhere.
-        drop(self.collector.send(portion));
+        drop(self.collector.send(sample));
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) struct Second {
     /// Seconds since the end of the warm-up.
     pub(crate) index: u64,
     /// Records that brokers acknowledged.
-    pub(crate) answers: Counts,
+    pub(crate) acked: Counts,
     /// Records that consumers received.
     pub(crate) end_to_end: Counts,
 }
@@ -162,39 +162,39 @@ pub(crate) struct Second {
 #[derive(Debug)]
 pub(crate) struct Collector {
     /// The last second that each thread has reported.
-    handed_over: Vec<Option<u64>>,
+    reported: Vec<Option<u64>>,
     open: BTreeMap<u64, Second>,
 }
 
 impl Collector {
     pub(crate) fn new(threads: usize) -> Self {
         Self {
-            handed_over: vec![None; threads],
+            reported: vec![None; threads],
             open: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn add(&mut self, portion: &Portion) {
-        let index = portion.second;
+    pub(crate) fn add(&mut self, sample: &ThreadSample) {
+        let index = sample.second;
         let second = self.open.entry(index).or_insert_with(|| Second {
             index,
-            answers: Counts::new(),
+            acked: Counts::new(),
             end_to_end: Counts::new(),
         });
-        match portion.kind {
-            Kind::Answers => second.answers.add(&portion.counts),
-            Kind::EndToEnd => second.end_to_end.add(&portion.counts),
+        match sample.kind {
+            Kind::Acked => second.acked.add(&sample.counts),
+            Kind::EndToEnd => second.end_to_end.add(&sample.counts),
         }
-        self.handed_over[portion.thread] = Some(index);
+        self.reported[sample.thread] = Some(index);
     }
 
     /// Returns the next second that every thread has reported or moved past.
     pub(crate) fn take(&mut self) -> Option<Second> {
         let first = self.open.first_entry()?;
-        let is_whole = |it: &Option<u64>| it.is_some_and(|second| second >= *first.key());
-        self.handed_over
+        let has_reported = |it: &Option<u64>| it.is_some_and(|second| second >= *first.key());
+        self.reported
             .iter()
-            .all(is_whole)
+            .all(has_reported)
             .then(|| first.remove())
     }
 
@@ -215,46 +215,50 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_told_when_every_thread_has_left_them() {
+    fn a_second_is_complete_once_every_thread_has_reported_it() {
         let window = Window::new(at(1000), Duration::ZERO, Duration::from_secs(3));
         let (sender, receiver) = mpsc::channel();
         let meter = |thread, kind| Meter::new(window, thread, kind, sender.clone());
-        let mut one = meter(0, Kind::Answers);
+        let mut one = meter(0, Kind::Acked);
         let mut other = meter(1, Kind::EndToEnd);
-        let load = Load {
+        let volume = Volume {
             batches: 1,
             records: 5,
             bytes: 500,
         };
         let mut collector = Collector::new(2);
-        let told = |collector: &mut Collector| -> Vec<(u64, u64, u64)> {
-            for portion in receiver.try_iter() {
-                collector.add(&portion);
+        let take_complete = |collector: &mut Collector| -> Vec<(u64, u64, u64)> {
+            for sample in receiver.try_iter() {
+                collector.add(&sample);
             }
             std::iter::from_fn(|| collector.take())
                 .map(|it| {
                     let latencies = it.end_to_end.latencies.count();
-                    (it.index, it.answers.moved.records, latencies)
+                    (it.index, it.acked.volume.records, latencies)
                 })
                 .collect()
         };
-        one.count(load, at(1100));
-        one.count(load, at(2100));
+        one.count(volume, at(1100));
+        one.count(volume, at(2100));
         other.record(Duration::from_millis(1), 7);
-        assert_eq!(told(&mut collector), [], "the other thread is still in it");
-        other.turn(at(2000));
-        assert_eq!(told(&mut collector), [(0, 5, 7)]);
+        assert_eq!(
+            take_complete(&mut collector),
+            [],
+            "the other thread has not reported yet"
+        );
+        other.rotate(at(2000));
+        assert_eq!(take_complete(&mut collector), [(0, 5, 7)]);
         // A response just after the end counts towards the last second. A much later one gets its
         // own second.
-        one.count(load, at(4400));
-        one.count(load, at(6100));
+        one.count(volume, at(4400));
+        one.count(volume, at(6100));
         one.finish();
         other.finish();
-        let whole = told(&mut collector);
-        assert_eq!(whole, [(1, 5, 0)]);
+        let complete = take_complete(&mut collector);
+        assert_eq!(complete, [(1, 5, 0)]);
         let rest: Vec<_> = collector
             .rest()
-            .map(|it| (it.index, it.answers.requests))
+            .map(|it| (it.index, it.acked.requests))
             .collect();
         assert_eq!(rest, [(2, 1), (5, 1)]);
     }

@@ -4,19 +4,19 @@
 //! decide what to send and when. They use no sockets and no clock, so tests can simulate a stalled
 //! broker.
 
+mod batching;
 mod channel;
 mod cluster;
+mod connector;
 mod dispatcher;
-mod guide;
 mod meter;
-mod parcel;
-mod rhythm;
 mod sender;
 mod session;
 #[cfg(test)]
 mod stall_tests;
 mod tail;
+mod template;
 
-pub(crate) use cluster::{Cluster, Layout, ensure};
+pub(crate) use cluster::{Cluster, Topology, ensure};
 pub(crate) use meter::{Counts, INTERVAL, Second};
 pub(crate) use session::{Job, Outcome};

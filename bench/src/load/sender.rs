@@ -1,7 +1,7 @@
 //! A sender thread. It drives the connections of its producers, and sleeps until a batch is due or
 //! a response arrives.
 
-use std::sync::mpsc::{Receiver, Sender as Channels};
+use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use types::Monotonic;
@@ -11,18 +11,18 @@ use wire::header::ResponseHeader;
 use wire::messages::produce;
 
 use super::channel::Channel;
-use super::cluster::{self, Place};
-use super::dispatcher::{Dispatcher, Drive, Item, Sent};
-use super::guide::{Home, Wish};
+use super::cluster::{self, PartitionKey};
+use super::connector::{Lookup, Route};
+use super::dispatcher::{Dispatcher, LoopMode, PendingBatch, Sent};
 use super::meter::Meter;
-use super::parcel::{Envelope, Key, Parcel};
+use super::template::{BatchTemplate, Envelope, Key};
 use crate::batches::Acks;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::pacer::Slips;
 use crate::poller::Poller;
-use crate::tally::{Load, Window};
+use crate::tally::{Volume, Window};
 use crate::topic::Topic;
 use crate::units;
 
@@ -30,7 +30,7 @@ use crate::units;
 const BURST_MAX: usize = 64;
 
 /// The longest sleep while a flow is waiting for a route.
-const HOMELESS_PAUSE: Duration = Duration::from_millis(2);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A connection is closed if a response takes this long, as in Kafka's clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ const STALL_MAX: Duration = Duration::from_mins(2);
 #[derive(Debug)]
 pub(crate) struct Flow {
     pub(crate) producer: usize,
-    pub(crate) place: Place,
+    pub(crate) partition: PartitionKey,
     /// The keys that map to this partition. Empty if records have no keys.
     pub(crate) keys: Vec<Key>,
     /// Encoded for the leader's Produce version once the flow has a route.
@@ -54,12 +54,12 @@ impl Flow {
     /// Encodes the request envelope for this flow's partition.
     fn envelope(
         &self,
-        common: &Common<'_>,
-        parcel: &Parcel,
+        context: &RunContext<'_>,
+        template: &BatchTemplate,
         version: i16,
     ) -> Result<Envelope, Error> {
-        let topic = &common.topics[self.place.0];
-        Envelope::new(topic, self.place.1, parcel, common.acks, version)
+        let topic = &context.topics[self.partition.0];
+        Envelope::new(topic, self.partition.1, template, context.acks, version)
     }
 }
 
@@ -72,12 +72,12 @@ struct Link {
     version: i16,
     /// The correlation IDs of the next request and of the next expected response.
     sent: i32,
-    answered: i32,
+    received: i32,
 }
 
 /// The settings that all threads of a run share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Common<'a> {
+pub(crate) struct RunContext<'a> {
     pub(crate) topics: &'a [Topic],
     pub(crate) acks: Acks,
     /// The due time of the first record.
@@ -94,30 +94,30 @@ pub(crate) struct Outcome {
     /// The number of batches that were resent.
     pub(crate) resent: u64,
     /// The number of records that were never acknowledged.
-    pub(crate) unanswered: u64,
+    pub(crate) unacked: u64,
 }
 
 /// A sender thread's channels to and from the connector.
 #[derive(Debug)]
-pub(crate) struct Post {
+pub(crate) struct ConnectorHandle {
     pub(crate) thread: usize,
-    pub(crate) wishes: Channels<Wish>,
-    pub(crate) homes: Receiver<Home>,
+    pub(crate) lookups: mpsc::Sender<Lookup>,
+    pub(crate) routes: Receiver<Route>,
 }
 
 /// The state of one sender thread.
 #[derive(Debug)]
 pub(crate) struct Sender<'a> {
-    common: Common<'a>,
-    drive: Drive,
+    context: RunContext<'a>,
+    mode: LoopMode,
     dispatcher: Dispatcher,
     flows: Vec<Flow>,
     links: Vec<Option<Link>>,
-    parcel: Parcel,
+    template: BatchTemplate,
     poller: Poller,
     meter: Meter,
-    post: Post,
-    homeless: usize,
+    connector: ConnectorHandle,
+    unrouted_flows: usize,
     /// The time of the last acknowledgement.
     progress_at: Monotonic,
     outcome: Outcome,
@@ -127,45 +127,45 @@ impl<'a> Sender<'a> {
     /// Creates the thread's state. The caller supplies the initial routes with
     /// [`Self::apply_route`].
     pub(crate) fn new(
-        common: Common<'a>,
-        drive: Drive,
+        context: RunContext<'a>,
+        mode: LoopMode,
         dispatcher: Dispatcher,
-        (flows, parcel): (Vec<Flow>, Parcel),
-        (meter, post): (Meter, Post),
+        (flows, template): (Vec<Flow>, BatchTemplate),
+        (meter, connector): (Meter, ConnectorHandle),
     ) -> Result<Self, Error> {
         Ok(Self {
-            common,
-            drive,
+            context,
+            mode,
             dispatcher,
-            homeless: flows.len(),
+            unrouted_flows: flows.len(),
             flows,
             links: Vec::new(),
-            parcel,
+            template,
             poller: Poller::new()?,
             meter,
-            post,
-            progress_at: common.start,
+            connector,
+            progress_at: context.start,
             outcome: Outcome {
                 slips: Slips::new(),
                 resent: 0,
-                unanswered: 0,
+                unacked: 0,
             },
         })
     }
 
     /// Routes a flow's batches to the leader that the connector found.
-    pub(crate) fn settle(&mut self, home: Home) -> Result<(), Error> {
-        let Home {
+    pub(crate) fn apply_route(&mut self, route: Route) -> Result<(), Error> {
+        let Route {
             flow,
             producer,
             node,
             connection,
-        } = home;
-        let is_it = |it: &Option<Link>| {
+        } = route;
+        let is_match = |it: &Option<Link>| {
             it.as_ref()
                 .is_some_and(|it| (it.producer, it.node) == (producer, node))
         };
-        let mut link = self.links.iter().position(is_it);
+        let mut link = self.links.iter().position(is_match);
         if link.is_none()
             && let Some(connection) = connection
         {
@@ -173,13 +173,13 @@ impl<'a> Sender<'a> {
         }
         let Some(link) = link else {
             // The connection broke while the lookup was pending.
-            drop(self.post.wishes.send(self.wish(flow)));
+            drop(self.connector.lookups.send(self.lookup(flow)));
             return Ok(());
         };
-        self.homeless -= 1;
+        self.unrouted_flows -= 1;
         let version = self.links[link].as_ref().map_or(0, |it| it.version);
         let it = &mut self.flows[flow];
-        it.envelope = Some(it.envelope(&self.common, &self.parcel, version)?);
+        it.envelope = Some(it.envelope(&self.context, &self.template, version)?);
         self.dispatcher.attach(flow, link);
         Ok(())
     }
@@ -195,38 +195,38 @@ impl<'a> Sender<'a> {
             node,
             version,
             sent: 0,
-            answered: 0,
+            received: 0,
         }));
         Ok(link)
     }
 
     /// Runs until every batch has been acknowledged or the deadline passes.
     pub(crate) fn run(mut self) -> Result<Outcome, Error> {
-        clock::sleep_until(self.common.start);
+        clock::sleep_until(self.context.start);
         let mut ready = Vec::new();
         loop {
-            while let Ok(home) = self.post.homes.try_recv() {
-                self.settle(home)?;
+            while let Ok(route) = self.connector.routes.try_recv() {
+                self.apply_route(route)?;
             }
             let is_busy = self.send_due()?;
             let now = clock::now();
-            if now >= self.meter.turn_at() {
-                self.meter.turn(now);
-                self.give_up_silent_links(now);
+            if now >= self.meter.rotate_at() {
+                self.meter.rotate(now);
+                self.expire_links(now);
                 self.check_progress(now)?;
             }
             if self.dispatcher.is_done(now) {
                 break;
             }
-            if now >= self.common.deadline {
+            if now >= self.context.deadline {
                 self.abandon(now);
                 break;
             }
             let until = if is_busy { now } else { self.sleep_until(now) };
             self.poller.wait(until, &mut ready)?;
             for &link in &ready {
-                if let Err(error) = self.serve(link) {
-                    self.lose(link, error)?;
+                if let Err(error) = self.handle_ready(link) {
+                    self.disconnect(link, error)?;
                 }
             }
         }
@@ -236,12 +236,12 @@ impl<'a> Sender<'a> {
     }
 
     fn sleep_until(&self, now: Monotonic) -> Monotonic {
-        let mut until = self.meter.turn_at().min(self.common.deadline);
+        let mut until = self.meter.rotate_at().min(self.context.deadline);
         if let Some(due) = self.dispatcher.wake_at() {
             until = until.min(due);
         }
-        if self.homeless > 0 {
-            until = until.min(now.after(HOMELESS_PAUSE));
+        if self.unrouted_flows > 0 {
+            until = until.min(now.after(ROUTE_POLL_INTERVAL));
         }
         until
     }
@@ -257,47 +257,47 @@ impl<'a> Sender<'a> {
         Ok(true)
     }
 
-    fn send(&mut self, index: usize, item: Item) -> Result<(), Error> {
+    fn send(&mut self, index: usize, item: PendingBatch) -> Result<(), Error> {
         let now = clock::now();
-        let stamp = match self.drive {
-            Drive::Open(_) => self.dispatcher.place(item),
-            Drive::Closed(_) => nanos(now),
+        let stamp = match self.mode {
+            LoopMode::Open(_) => self.dispatcher.first_index(item),
+            LoopMode::Closed(_) => nanos(now),
         };
-        let skipped = item.batch.wrapping_mul(self.parcel.records);
+        let skipped = item.batch.wrapping_mul(self.template.records);
         let flow = &mut self.flows[item.flow];
-        let link = self.links[index].as_mut().expect("an open link");
+        let link = self.links[index].as_mut().expect("the link is open");
         let mut last = None;
-        if item.records != self.parcel.records {
-            let parcel = self.parcel.with_records(item.records)?;
-            let envelope = flow.envelope(&self.common, &parcel, link.version)?;
-            last = Some((parcel, envelope));
+        if item.records != self.template.records {
+            let template = self.template.with_records(item.records)?;
+            let envelope = flow.envelope(&self.context, &template, link.version)?;
+            last = Some((template, envelope));
         }
-        let (parcel, envelope) = if let Some((parcel, envelope)) = &mut last {
-            (parcel, envelope)
+        let (template, envelope) = if let Some((template, envelope)) = &mut last {
+            (template, envelope)
         } else {
             let envelope = flow.envelope.as_mut();
-            let envelope = envelope.expect("a settled flow has one");
-            (&mut self.parcel, envelope)
+            let envelope = envelope.expect("a routed flow has an envelope");
+            (&mut self.template, envelope)
         };
         let skipped = usize::try_from(skipped).unwrap_or_default() % flow.keys.len().max(1);
-        parcel.stamp(stamp, clock::wall(), flow.keys.iter().cycle().skip(skipped));
-        envelope.number(link.sent);
+        template.stamp(stamp, clock::wall(), flow.keys.iter().cycle().skip(skipped));
+        envelope.set_correlation_id(link.sent);
         link.sent = link.sent.wrapping_add(1);
-        let is_whole = link
+        let is_written = link
             .channel
-            .send([&envelope.head, parcel.bytes(), &envelope.tail]);
-        let is_blocked = !matches!(is_whole, Ok(true));
+            .send([&envelope.head, template.bytes(), &envelope.tail]);
+        let is_blocked = !matches!(is_written, Ok(true));
         self.dispatcher.sent(index, item, now, is_blocked);
-        match is_whole {
+        match is_written {
             Ok(true) => {}
             Ok(false) => {
                 let socket = link.channel.socket();
                 self.poller.watch_writes(socket, index, true)?;
             }
-            Err(error) => return self.lose(index, error.into()),
+            Err(error) => return self.disconnect(index, error.into()),
         }
-        if self.common.acks == Acks::None
-            && let Some(sent) = self.dispatcher.answered(index)
+        if self.context.acks == Acks::None
+            && let Some(sent) = self.dispatcher.pop_in_flight(index)
         {
             self.count(sent, now);
         }
@@ -305,7 +305,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Flushes a blocked socket and handles the responses that have arrived.
-    fn serve(&mut self, index: usize) -> Result<(), Error> {
+    fn handle_ready(&mut self, index: usize) -> Result<(), Error> {
         let Some(link) = &mut self.links[index] else {
             return Ok(());
         };
@@ -321,24 +321,24 @@ impl<'a> Sender<'a> {
         {
             let api = ApiKey::Produce.api();
             let (header, body) = ResponseHeader::parse(&frame, api, link.version)?;
-            if header.correlation_id != link.answered {
-                return Err(Error::AnswerOutOfOrder {
+            if header.correlation_id != link.received {
+                return Err(Error::CorrelationMismatch {
                     got: header.correlation_id,
-                    want: link.answered,
+                    want: link.received,
                 });
             }
-            link.answered = link.answered.wrapping_add(1);
-            let answer = produce::Response::decode(&body, link.version)?;
-            let topic = answer.responses.first();
+            link.received = link.received.wrapping_add(1);
+            let response = produce::Response::decode(&body, link.version)?;
+            let topic = response.responses.first();
             let partition = topic.and_then(|topic| topic.partition_responses.first());
-            let sent = self.dispatcher.answered(index);
+            let sent = self.dispatcher.pop_in_flight(index);
             let (Some(partition), Some(sent)) = (partition, sent) else {
-                return Err(Error::Usage("the broker answers what was not asked"));
+                return Err(Error::Usage("the broker sent an unexpected response"));
             };
             if cluster::check(partition.error_code)? {
                 self.count(sent, now);
             } else {
-                self.refused(sent.item);
+                self.retry(sent.item);
             }
         }
         Ok(())
@@ -347,73 +347,73 @@ impl<'a> Sender<'a> {
     /// Counts an acknowledged batch, unless it belongs to the warm-up.
     fn count(&mut self, sent: Sent, now: Monotonic) {
         self.progress_at = now;
-        let window = &self.common.window;
+        let window = &self.context.window;
         let records = sent.item.records;
-        let moved = Load {
+        let volume = Volume {
             batches: 1,
             records,
             // The last batch of a flow may be smaller than the others.
-            bytes: units::count(self.parcel.bytes().len()) * records / self.parcel.records,
+            bytes: units::count(self.template.bytes().len()) * records / self.template.records,
         };
-        let first = self.dispatcher.place(sent.item);
-        let from = match &self.drive {
-            Drive::Open(beat) => beat.due(first, 0),
-            Drive::Closed(_) => now,
+        let first = self.dispatcher.first_index(sent.item);
+        let from = match &self.mode {
+            LoopMode::Open(batching) => batching.due(first, 0),
+            LoopMode::Closed(_) => now,
         };
         if from < window.start {
             return;
         }
-        self.meter.count(moved, now);
-        if self.common.acks != Acks::None {
+        self.meter.count(volume, now);
+        if self.context.acks != Acks::None {
             let meter = &mut self.meter;
-            self.drive.latencies(first, &sent, now, |latency, records| {
+            self.mode.latencies(first, &sent, now, |latency, records| {
                 meter.record(latency, records);
             });
         }
     }
 
     /// Requeues a rejected batch and looks up its partition's leader again.
-    fn refused(&mut self, item: Item) {
+    fn retry(&mut self, item: PendingBatch) {
         self.outcome.resent += 1;
         if self.dispatcher.detach(item.flow) {
-            self.homeless += 1;
-            drop(self.post.wishes.send(self.wish(item.flow)));
+            self.unrouted_flows += 1;
+            drop(self.connector.lookups.send(self.lookup(item.flow)));
         }
-        self.dispatcher.again(item);
+        self.dispatcher.retry(item);
     }
 
     /// Closes a broken connection and looks up the leaders of its partitions. Fails if `error` is
     /// not retriable.
-    fn lose(&mut self, link: usize, error: Error) -> Result<(), Error> {
-        if !cluster::is_passing(&error) {
+    fn disconnect(&mut self, link: usize, error: Error) -> Result<(), Error> {
+        if !cluster::is_retriable(&error) {
             return Err(error);
         }
         self.links[link] = None;
         let (flows, resent) = self.dispatcher.close_link(link);
         self.outcome.resent += resent;
-        self.homeless += flows.len();
+        self.unrouted_flows += flows.len();
         for flow in flows {
-            drop(self.post.wishes.send(self.wish(flow)));
+            drop(self.connector.lookups.send(self.lookup(flow)));
         }
         Ok(())
     }
 
     fn check_progress(&self, now: Monotonic) -> Result<(), Error> {
         let is_stalled = now.since(self.progress_at) > STALL_MAX;
-        match self.drive {
-            Drive::Closed(_) if is_stalled => Err(Error::Stopped {
+        match self.mode {
+            LoopMode::Closed(_) if is_stalled => Err(Error::NoProgress {
                 seconds: STALL_MAX.as_secs(),
             }),
             _ => Ok(()),
         }
     }
 
-    fn give_up_silent_links(&mut self, now: Monotonic) {
+    fn expire_links(&mut self, now: Monotonic) {
         for link in 0..self.links.len() {
             let oldest = self.dispatcher.oldest(link);
             if oldest.is_some_and(|at| now.since(at) > REQUEST_TIMEOUT) {
-                let lost = self.lose(link, Error::Disconnected);
-                lost.expect("a lost connection is passing");
+                let result = self.disconnect(link, Error::Disconnected);
+                result.expect("a disconnect is retriable");
             }
         }
     }
@@ -423,37 +423,37 @@ impl<'a> Sender<'a> {
     fn abandon(&mut self, now: Monotonic) {
         let Self {
             dispatcher,
-            drive,
+            mode,
             meter,
             outcome,
-            common,
+            context,
             ..
         } = self;
         dispatcher.abandon(now, |dispatcher, item| {
-            let Drive::Open(beat) = drive else {
-                outcome.unanswered += item.records;
+            let LoopMode::Open(batching) = mode else {
+                outcome.unacked += item.records;
                 return;
             };
-            let first = dispatcher.place(item);
-            if beat.due(first, 0) >= common.window.start {
-                outcome.unanswered += item.records;
+            let first = dispatcher.first_index(item);
+            if batching.due(first, 0) >= context.window.start {
+                outcome.unacked += item.records;
                 for record in 0..item.records {
-                    meter.record(now.since(beat.due(first, record)), 1);
+                    meter.record(now.since(batching.due(first, record)), 1);
                 }
             }
         });
     }
 
-    fn wish(&self, flow: usize) -> Wish {
+    fn lookup(&self, flow: usize) -> Lookup {
         let it = &self.flows[flow];
         let links = self.links.iter().flatten();
-        let mine = links.filter(|link| link.producer == it.producer);
-        Wish {
-            thread: self.post.thread,
+        let own_links = links.filter(|link| link.producer == it.producer);
+        Lookup {
+            thread: self.connector.thread,
             flow,
             producer: it.producer,
-            place: it.place,
-            connected: mine.map(|link| link.node).collect(),
+            partition: it.partition,
+            connected: own_links.map(|link| link.node).collect(),
         }
     }
 }

@@ -2,39 +2,39 @@
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender as Channel};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use types::Monotonic;
 
-use super::cluster::{Cluster, Layout};
-use super::dispatcher::{Closed, Dispatcher, Drive};
-use super::guide::{Guide, Home, Wish};
-use super::meter::{Collector, Counts, Kind, Meter, Portion, Second};
-use super::parcel::{self, Key, Parcel, RecordShape};
-use super::rhythm::{Beat, Dealing};
-use super::sender::{self, Common, Flow, Post, Sender};
-use super::tail::{Share, Tail};
+use super::batching::{Batching, Partitioning};
+use super::cluster::{Cluster, Topology};
+use super::connector::{Connector, Lookup, Route};
+use super::dispatcher::{Closed, Dispatcher, LoopMode};
+use super::meter::{Collector, Counts, Kind, Meter, Second, ThreadSample};
+use super::sender::{self, ConnectorHandle, Flow, RunContext, Sender};
+use super::tail::{Assignment, Tail};
+use super::template::{self, BatchTemplate, Key, RecordShape};
 use crate::batches;
 use crate::clock;
 use crate::error::Error;
 use crate::pacer::{Schedule, Slips};
 use crate::tally::Window;
 use crate::threads;
-use crate::topic::{Extent, Topic};
+use crate::topic::{OffsetRange, Topic};
 use crate::units;
 use crate::usage::{Probe, Sample};
 use crate::workload::{Rate, Workload};
 
 /// The time to wait for outstanding responses after the end of a run.
-const DRAIN: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay before the first record is due, which leaves time to encode every flow's envelope.
-const LEAD: Duration = Duration::from_millis(100);
-const LEAD_OF_FLOW: Duration = Duration::from_micros(50);
+const START_DELAY: Duration = Duration::from_millis(100);
+const START_DELAY_PER_FLOW: Duration = Duration::from_micros(50);
 
 /// A conservative encoding speed, used to extend the start delay for large batches.
-const LEAD_BYTES: usize = 1000;
+const ENCODED_BYTES_PER_US: usize = 1000;
 
 /// The duration of a run that has no time limit.
 const FOREVER: Duration = Duration::from_hours(24 * 365);
@@ -47,7 +47,7 @@ pub(crate) struct Job<'a> {
     pub(crate) records: Option<u64>,
     pub(crate) cluster: &'a Cluster,
     pub(crate) topics: &'a [Topic],
-    pub(crate) layout: &'a Layout,
+    pub(crate) topology: &'a Topology,
     pub(crate) probe: Probe<'a>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Outcome {
     /// The time from the end of the warm-up to the last acknowledgement.
     pub(crate) elapsed: Duration,
     /// Records that brokers acknowledged.
-    pub(crate) answers: Counts,
+    pub(crate) acked: Counts,
     /// Records that consumers received.
     pub(crate) end_to_end: Counts,
     pub(crate) slips: Slips,
@@ -65,7 +65,7 @@ pub(crate) struct Outcome {
     pub(crate) resent: u64,
     /// The number of records that were due but never acknowledged. Their latency is the time that
     /// they had waited.
-    pub(crate) unanswered: u64,
+    pub(crate) unacked: u64,
     /// The number of records that consumers did not receive in time.
     pub(crate) unread: u64,
     pub(crate) first: Sample,
@@ -73,21 +73,21 @@ pub(crate) struct Outcome {
 }
 
 /// The role of one thread.
-enum Part<'a> {
+enum Worker<'a> {
     Sender(Box<Sender<'a>>),
-    Guide(Guide, Receiver<Wish>, Vec<Channel<Home>>),
+    Connector(Connector, Receiver<Lookup>, Vec<mpsc::Sender<Route>>),
     Tail(Box<Tail<'a>>),
 }
 
 /// The result of one thread. For consumers it is the number of unread records.
-enum Done {
+enum WorkerResult {
     Sent(sender::Outcome),
-    Guided,
+    Connector,
     Read(u64),
 }
 
 /// The flows of one sender thread, and their dispatcher.
-struct Team {
+struct SenderPlan {
     flows: Vec<Flow>,
     dispatcher: Dispatcher,
 }
@@ -95,7 +95,7 @@ struct Team {
 /// The start time, loop mode and measurement window of a run.
 struct Timing {
     start: Monotonic,
-    drive: Drive,
+    mode: LoopMode,
     window: Window,
 }
 
@@ -103,74 +103,74 @@ impl Job<'_> {
     /// Runs the workload and calls `on_second` after each second.
     pub(crate) fn run(
         &self,
-        mut tell: impl FnMut(&Second) -> Result<(), Error>,
+        mut on_second: impl FnMut(&Second) -> Result<(), Error>,
     ) -> Result<Outcome, Error> {
         let workload = self.workload;
         let shape = RecordShape {
             value_size: workload.record_size.as_usize(),
             keyed: workload.keys > 0,
         };
-        let full = Parcel::records_within(shape, workload.batch_size.as_usize())?;
+        let full = BatchTemplate::records_within(shape, workload.batch_size.as_usize())?;
         let thread_count = threads::cores().min(self.producers());
-        let (flow_count, homes) = self.first_homes(thread_count)?;
+        let (flow_count, routes) = self.initial_routes(thread_count)?;
         let timing = self.timing(full, flow_count);
         let Timing {
             start,
-            drive,
+            mode,
             window,
         } = timing;
-        let common = Common {
+        let context = RunContext {
             topics: self.topics,
             acks: workload.acks,
             start,
             window,
-            deadline: window.end.after(DRAIN),
+            deadline: window.end.after(DRAIN_TIMEOUT),
         };
         let producing = AtomicUsize::new(thread_count);
-        let (collect, portions) = mpsc::channel();
-        let (wish, wished) = mpsc::channel();
-        let parcel = Parcel::new(shape, drive.batch_records())?;
-        let mut parts = Vec::new();
-        let mut doors = Vec::new();
-        for team in self.teams(thread_count, &timing) {
-            let thread = doors.len();
-            let (door, arrivals) = mpsc::channel();
-            doors.push(door);
-            let meter = Meter::new(window, thread, Kind::Answers, collect.clone());
-            let post = Post {
+        let (sample_sender, samples) = mpsc::channel();
+        let (lookup_sender, lookup_receiver) = mpsc::channel();
+        let template = BatchTemplate::new(shape, mode.batch_records())?;
+        let mut workers = Vec::new();
+        let mut route_senders = Vec::new();
+        for plan in self.sender_plans(thread_count, &timing) {
+            let thread = route_senders.len();
+            let (route_sender, route_receiver) = mpsc::channel();
+            route_senders.push(route_sender);
+            let meter = Meter::new(window, thread, Kind::Acked, sample_sender.clone());
+            let handle = ConnectorHandle {
                 thread,
-                wishes: wish.clone(),
-                homes: arrivals,
+                lookups: lookup_sender.clone(),
+                routes: route_receiver,
             };
-            let load = (team.flows, parcel.clone());
-            let sender = Sender::new(common, drive, team.dispatcher, load, (meter, post))?;
-            parts.push(Part::Sender(Box::new(sender)));
+            let load = (plan.flows, template.clone());
+            let sender = Sender::new(context, mode, plan.dispatcher, load, (meter, handle))?;
+            workers.push(Worker::Sender(Box::new(sender)));
         }
-        for (thread, home) in homes {
-            if let Some(Part::Sender(sender)) = parts.get_mut(thread) {
-                sender.settle(home)?;
+        for (thread, route) in routes {
+            if let Some(Worker::Sender(sender)) = workers.get_mut(thread) {
+                sender.apply_route(route)?;
             }
         }
         let mut meters = thread_count;
-        for shares in self.consumers()? {
-            let meter = Meter::new(window, meters, Kind::EndToEnd, collect.clone());
+        for assignments in self.consumers()? {
+            let meter = Meter::new(window, meters, Kind::EndToEnd, sample_sender.clone());
             meters += 1;
-            let load = (shares, meter);
-            let tail = Tail::new(common, drive, self.cluster, &producing, load)?;
-            parts.push(Part::Tail(Box::new(tail)));
+            let load = (assignments, meter);
+            let tail = Tail::new(context, mode, self.cluster, &producing, load)?;
+            workers.push(Worker::Tail(Box::new(tail)));
         }
-        let guide = Guide {
+        let connector = Connector {
             cluster: self.cluster.clone(),
             topics: self.topics.to_vec(),
         };
-        parts.push(Part::Guide(guide, wished, doors));
-        drop((collect, wish));
-        let (done, watched) = threads::run(
-            parts,
-            |part| part.run(&producing),
-            || watch(&portions, meters, self.probe, window.start, &mut tell),
+        workers.push(Worker::Connector(connector, lookup_receiver, route_senders));
+        drop((sample_sender, lookup_sender));
+        let (results, totals) = threads::run(
+            workers,
+            |worker| worker.run(&producing),
+            || collect_samples(&samples, meters, self.probe, window.start, &mut on_second),
         )?;
-        self.sum_up(done, watched, window)
+        self.summarize(results, totals, window)
     }
 
     /// Returns the total number of producers, across all topics.
@@ -183,8 +183,8 @@ impl Job<'_> {
         topic.map_or(1, |topic| usize::try_from(topic.partitions).unwrap_or(1))
     }
 
-    fn dealing(&self) -> Dealing {
-        Dealing {
+    fn partitioning(&self) -> Partitioning {
+        Partitioning {
             producers: self.producers(),
             partitions: self.partitions(),
             keyed: self.workload.keys > 0,
@@ -194,12 +194,12 @@ impl Job<'_> {
     /// Computes the schedule. `full` is the number of records in a full batch.
     fn timing(&self, full: u64, flows: usize) -> Timing {
         let workload = self.workload;
-        let written = flows * workload.batch_size.as_usize() / LEAD_BYTES;
+        let written = flows * workload.batch_size.as_usize() / ENCODED_BYTES_PER_US;
         let written = Duration::from_micros(units::count(written));
         let flows = u32::try_from(flows).unwrap_or(u32::MAX);
-        let start = clock::now().after(LEAD + LEAD_OF_FLOW * flows + written);
+        let start = clock::now().after(START_DELAY + START_DELAY_PER_FLOW * flows + written);
         let mut window = Window::new(start, workload.warm_up(), workload.duration());
-        let drive = match workload.rate {
+        let mode = match workload.rate {
             Rate::PerSecond(rate_per_second) => {
                 let schedule = Schedule {
                     start,
@@ -209,13 +209,19 @@ impl Job<'_> {
                 let count = self.records.unwrap_or(all);
                 window.end = schedule.due(count);
                 let linger = workload.linger();
-                Drive::Open(Beat::new(schedule, count, self.dealing(), full, linger))
+                LoopMode::Open(Batching::new(
+                    schedule,
+                    count,
+                    self.partitioning(),
+                    full,
+                    linger,
+                ))
             }
             Rate::Max => {
                 if self.records.is_some() {
                     window.end = start.after(FOREVER);
                 }
-                Drive::Closed(Closed {
+                LoopMode::Closed(Closed {
                     in_flight_max: workload.in_flight.get(),
                     end: window.end,
                     batch_records: full,
@@ -225,192 +231,193 @@ impl Job<'_> {
         };
         Timing {
             start,
-            drive,
+            mode,
             window,
         }
     }
 
     /// Lists the producer and partition of every flow. Partitions that no key maps to are skipped.
-    fn routes(&self) -> Vec<(usize, (usize, i32))> {
+    fn flow_keys(&self) -> Vec<(usize, (usize, i32))> {
         let keys = self.keys();
-        let mut routes = Vec::new();
+        let mut flows = Vec::new();
         for producer in 0..self.producers() {
             let topic = producer % self.topics.len();
             for partition in 0..self.partitions() {
                 if keys.as_ref().is_none_or(|keys| !keys[partition].is_empty()) {
                     let partition = i32::try_from(partition).unwrap_or(i32::MAX);
-                    routes.push((producer, (topic, partition)));
+                    flows.push((producer, (topic, partition)));
                 }
             }
         }
-        routes
+        flows
     }
 
     fn keys(&self) -> Option<Vec<Vec<Key>>> {
         let count = NonZeroU32::new(self.workload.keys)?;
-        Some(parcel::keys_by_partition(count.get(), self.partitions()))
+        Some(template::keys_by_partition(count.get(), self.partitions()))
     }
 
     /// Connects every producer to the leaders of its partitions.
-    fn first_homes(&self, threads: usize) -> Result<(usize, Vec<(usize, Home)>), Error> {
+    fn initial_routes(&self, threads: usize) -> Result<(usize, Vec<(usize, Route)>), Error> {
         let mut flows = vec![0; threads];
-        let wish = |(producer, place)| {
+        let lookup = |(producer, partition)| {
             let thread = producer % threads;
             flows[thread] += 1;
-            Wish {
+            Lookup {
                 thread,
                 flow: flows[thread] - 1,
                 producer,
-                place,
+                partition,
                 connected: Vec::new(),
             }
         };
-        let wishes: Vec<Wish> = self.routes().into_iter().map(wish).collect();
-        let mut homes = Vec::new();
-        let count = wishes.len();
-        let left = Guide::lead_home(wishes, self.layout, |thread, home| {
-            homes.push((thread, home));
+        let lookups: Vec<Lookup> = self.flow_keys().into_iter().map(lookup).collect();
+        let mut routes = Vec::new();
+        let count = lookups.len();
+        let left = Connector::resolve(lookups, self.topology, |thread, route| {
+            routes.push((thread, route));
         });
         match left.first() {
-            None => Ok((count, homes)),
-            Some(wish) => Err(Error::NoLeader {
-                partition: wish.place.1,
-                topic: self.topics[wish.place.0].name.clone(),
+            None => Ok((count, routes)),
+            Some(lookup) => Err(Error::NoLeader {
+                partition: lookup.partition.1,
+                topic: self.topics[lookup.partition.0].name.clone(),
             }),
         }
     }
 
-    fn teams(&self, threads: usize, timing: &Timing) -> Vec<Team> {
-        let dealing = self.dealing();
+    fn sender_plans(&self, threads: usize, timing: &Timing) -> Vec<SenderPlan> {
+        let partitioning = self.partitioning();
         let keys = self.keys();
         let mut flows: Vec<Vec<Flow>> = Vec::new();
         flows.resize_with(threads, Vec::new);
-        let mut rhythms = vec![Vec::new(); threads];
-        for (producer, place) in self.routes() {
-            let partition = usize::try_from(place.1).unwrap_or_default();
+        let mut flow_schedules = vec![Vec::new(); threads];
+        for (producer, key) in self.flow_keys() {
+            let partition = usize::try_from(key.1).unwrap_or_default();
             let thread = producer % threads;
-            let records = timing.drive.batch_records();
-            rhythms[thread].push(dealing.rhythm(producer, partition, records));
+            let records = timing.mode.batch_records();
+            flow_schedules[thread].push(partitioning.flow_schedule(producer, partition, records));
             flows[thread].push(Flow {
                 producer,
-                place,
+                partition: key,
                 keys: keys
                     .as_ref()
                     .map_or_else(Vec::new, |it| it[partition].clone()),
                 envelope: None,
             });
         }
-        let teams = flows.into_iter().zip(rhythms).enumerate();
-        let team = |(thread, (flows, rhythms))| {
-            let drive = timing.drive.part(thread, threads);
-            Team {
+        let sender_plans = flows.into_iter().zip(flow_schedules).enumerate();
+        let plan = |(thread, (flows, flow_schedules))| {
+            let mode = timing.mode.for_thread(thread, threads);
+            SenderPlan {
                 flows,
-                dispatcher: Dispatcher::new(drive, timing.window.start, rhythms),
+                dispatcher: Dispatcher::new(mode, timing.window.start, flow_schedules),
             }
         };
-        teams.map(team).collect()
+        sender_plans.map(plan).collect()
     }
 
     /// Distributes the consumers of all subscriptions over threads.
-    fn consumers(&self) -> Result<Vec<Vec<Share>>, Error> {
+    fn consumers(&self) -> Result<Vec<Vec<Assignment>>, Error> {
         let workload = self.workload;
         if workload.subscriptions == 0 {
             return Ok(Vec::new());
         }
-        let ends = self.layout.ends(self.topics)?;
+        let ends = self.topology.ends(self.topics)?;
         let consumers = usize::from(workload.consumers.get());
-        let mut shares = Vec::new();
+        let mut assignments = Vec::new();
         for (topic, it) in self.topics.iter().enumerate() {
             for consumer in 0..usize::from(workload.subscriptions) * consumers {
-                let partitions = batches::share(it.partitions, consumers, consumer % consumers);
-                let extent = |partition: i32| Extent {
+                let partitions =
+                    batches::assigned_partitions(it.partitions, consumers, consumer % consumers);
+                let range = |partition: i32| OffsetRange {
                     partition,
                     start: ends.get(&(topic, partition)).copied().unwrap_or_default(),
                     end: i64::MAX,
                 };
                 // As in a consumer group, consumers beyond the partition count stay idle.
                 if consumer % consumers < usize::try_from(it.partitions).unwrap_or_default() {
-                    let extents = partitions.into_iter().map(extent).collect();
-                    shares.push(Share { topic, extents });
+                    let ranges = partitions.into_iter().map(range).collect();
+                    assignments.push(Assignment { topic, ranges });
                 }
             }
         }
-        let threads = threads::cores().min(shares.len());
-        let mut dealt = vec![Vec::new(); threads];
-        for (index, share) in shares.into_iter().enumerate() {
-            dealt[index % threads].push(share);
+        let threads = threads::cores().min(assignments.len());
+        let mut per_thread = vec![Vec::new(); threads];
+        for (index, assignment) in assignments.into_iter().enumerate() {
+            per_thread[index % threads].push(assignment);
         }
-        Ok(dealt)
+        Ok(per_thread)
     }
 
-    fn sum_up(
+    fn summarize(
         &self,
-        done: Vec<Done>,
-        (answers, end_to_end, first): (Counts, Counts, Sample),
+        results: Vec<WorkerResult>,
+        (acked, end_to_end, first): (Counts, Counts, Sample),
         window: Window,
     ) -> Result<Outcome, Error> {
         let mut outcome = Outcome {
-            elapsed: answers.last.since(window.start),
-            answers,
+            elapsed: acked.last.since(window.start),
+            acked,
             end_to_end,
             slips: Slips::new(),
             resent: 0,
-            unanswered: 0,
+            unacked: 0,
             unread: 0,
             first,
             last: self.probe.sample()?,
         };
-        for done in done {
-            match done {
-                Done::Sent(sent) => {
+        for result in results {
+            match result {
+                WorkerResult::Sent(sent) => {
                     outcome.slips.merge(&sent.slips);
                     outcome.resent += sent.resent;
-                    outcome.unanswered += sent.unanswered;
+                    outcome.unacked += sent.unacked;
                 }
-                Done::Guided => {}
-                Done::Read(unread) => outcome.unread += unread,
+                WorkerResult::Connector => {}
+                WorkerResult::Read(unread) => outcome.unread += unread,
             }
         }
-        if outcome.answers.requests == 0 {
+        if outcome.acked.requests == 0 {
             return Err(Error::NothingMeasured);
         }
         Ok(outcome)
     }
 }
 
-impl Part<'_> {
-    fn run(self, producing: &AtomicUsize) -> Result<Done, Error> {
+impl Worker<'_> {
+    fn run(self, producing: &AtomicUsize) -> Result<WorkerResult, Error> {
         match self {
             Self::Sender(sender) => {
                 let outcome = sender.run();
                 producing.fetch_sub(1, Ordering::Release);
-                outcome.map(Done::Sent)
+                outcome.map(WorkerResult::Sent)
             }
-            Self::Guide(guide, wishes, homes) => {
-                guide.run(&wishes, &homes);
-                Ok(Done::Guided)
+            Self::Connector(connector, lookups, routes) => {
+                connector.run(&lookups, &routes);
+                Ok(WorkerResult::Connector)
             }
-            Self::Tail(tail) => tail.run().map(Done::Read),
+            Self::Tail(tail) => tail.run().map(WorkerResult::Read),
         }
     }
 }
 
 /// Merges the threads' samples until the last thread exits. Also samples resource usage when the
 /// warm-up ends.
-fn watch(
-    portions: &Receiver<Portion>,
+fn collect_samples(
+    samples: &Receiver<ThreadSample>,
     threads: usize,
     probe: Probe<'_>,
     start: Monotonic,
-    tell: &mut impl FnMut(&Second) -> Result<(), Error>,
+    on_second: &mut impl FnMut(&Second) -> Result<(), Error>,
 ) -> Result<(Counts, Counts, Sample), Error> {
     let mut first = None;
     let mut collector = Collector::new(threads);
-    let (mut answers, mut end_to_end) = (Counts::new(), Counts::new());
+    let (mut acked, mut end_to_end) = (Counts::new(), Counts::new());
     let mut take = |second: Second| {
-        answers.add(&second.answers);
+        acked.add(&second.acked);
         end_to_end.add(&second.end_to_end);
-        tell(&second)
+        on_second(&second)
     };
     loop {
         if first.is_none() && clock::now() >= start {
@@ -421,8 +428,8 @@ fn watch(
         } else {
             FOREVER
         };
-        match portions.recv_timeout(wait) {
-            Ok(portion) => collector.add(&portion),
+        match samples.recv_timeout(wait) {
+            Ok(sample) => collector.add(&sample),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => break,
         }
@@ -434,5 +441,5 @@ fn watch(
         take(second)?;
     }
     let first = first.map_or_else(|| probe.sample(), Ok)?;
-    Ok((answers, end_to_end, first))
+    Ok((acked, end_to_end, first))
 }

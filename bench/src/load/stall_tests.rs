@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use types::Monotonic;
 
-use super::dispatcher::{Closed, Dispatcher, Drive};
-use super::rhythm::{Beat, Dealing};
+use super::batching::{Batching, Partitioning};
+use super::dispatcher::{Closed, Dispatcher, LoopMode};
 use crate::latency::Latencies;
 use crate::pacer::Schedule;
 
@@ -20,7 +20,7 @@ const LENGTH: Duration = Duration::from_mins(1);
 /// The service time of one request.
 const SERVICE: Duration = Duration::from_micros(100);
 
-const ONE: Dealing = Dealing {
+const ONE: Partitioning = Partitioning {
     producers: 1,
     partitions: 1,
     keyed: false,
@@ -28,7 +28,7 @@ const ONE: Dealing = Dealing {
 
 /// Returns the completion time of a request that starts at `begun`, allowing for the stall at the
 /// end of each second.
-fn served(begun: Monotonic) -> Monotonic {
+fn completion_time(begun: Monotonic) -> Monotonic {
     let into = Duration::from_nanos(
         u64::try_from(begun.since_start().as_nanos() % PERIOD.as_nanos()).unwrap(),
     );
@@ -41,49 +41,52 @@ fn served(begun: Monotonic) -> Monotonic {
 }
 
 /// Simulates one producer with one connection to the stalling broker.
-fn play(drive: Drive) -> Latencies {
-    let rhythm = ONE.rhythm(0, 0, drive.batch_records());
-    let mut dispatcher = Dispatcher::new(drive, Monotonic::ZERO, vec![rhythm]);
+fn simulate(mode: LoopMode) -> Latencies {
+    let flow_schedule = ONE.flow_schedule(0, 0, mode.batch_records());
+    let mut dispatcher = Dispatcher::new(mode, Monotonic::ZERO, vec![flow_schedule]);
     let link = dispatcher.add_link();
     dispatcher.attach(0, link);
-    let mut answers = VecDeque::new();
+    let mut completions = VecDeque::new();
     let mut latencies = Latencies::new();
     let (mut now, mut free) = (Monotonic::ZERO, Monotonic::ZERO);
     while !dispatcher.is_done(now) {
         while let Some((link, item)) = dispatcher.next(now) {
             dispatcher.sent(link, item, now, false);
-            free = served(free.max(now));
-            answers.push_back(free);
+            free = completion_time(free.max(now));
+            completions.push_back(free);
         }
-        let next = answers.front().copied();
+        let next = completions.front().copied();
         now = next.into_iter().chain(dispatcher.wake_at()).min().unwrap();
         if next == Some(now) {
-            answers.pop_front();
-            let sent = dispatcher.answered(link).unwrap();
-            let first = dispatcher.place(sent.item);
-            drive.latencies(first, &sent, now, |latency, records| {
+            completions.pop_front();
+            let sent = dispatcher.pop_in_flight(link).unwrap();
+            let first = dispatcher.first_index(sent.item);
+            mode.latencies(first, &sent, now, |latency, records| {
                 latencies.record_many(latency, records);
             });
         }
     }
-    assert!(dispatcher.slips.slip().valid, "the player is never late");
+    assert!(
+        dispatcher.slips.slip().valid,
+        "the simulated generator is never late"
+    );
     latencies
 }
 
-fn open(rate: u32) -> Drive {
+fn open(rate: u32) -> LoopMode {
     let schedule = Schedule {
         start: Monotonic::ZERO,
         rate_per_second: NonZeroU32::new(rate).unwrap(),
     };
     let count = schedule.count_within(LENGTH);
-    Drive::Open(Beat::new(schedule, count, ONE, 1, Duration::ZERO))
+    LoopMode::Open(Batching::new(schedule, count, ONE, 1, Duration::ZERO))
 }
 
 /// The records that are due during a stall wait between 0 and 200 ms, evenly distributed. They are
 /// 20% of all records, so 1% wait longer than 190 ms.
 #[test]
-fn an_open_loop_tells_the_p99_that_can_be_computed() {
-    let latency = play(open(1000)).percentiles();
+fn an_open_loop_reports_the_expected_p99() {
+    let latency = simulate(open(1000)).percentiles();
     assert_eq!(latency.count, 60_000);
     let computed_us = 190_000.0;
     let off = (latency.p99_us - computed_us).abs() / computed_us;
@@ -94,7 +97,7 @@ fn an_open_loop_tells_the_p99_that_can_be_computed() {
 /// Only one request in thousands sees the stall, because no others are sent during it.
 #[test]
 fn a_closed_loop_hides_the_same_stall() {
-    let latency = play(Drive::Closed(Closed {
+    let latency = simulate(LoopMode::Closed(Closed {
         in_flight_max: 1,
         end: Monotonic::ZERO.after(LENGTH),
         batch_records: 1,
@@ -106,10 +109,10 @@ fn a_closed_loop_hides_the_same_stall() {
 }
 
 #[test]
-fn what_waits_for_a_blocked_socket_is_not_the_generators_lateness() {
-    let drive = open(1000);
-    let rhythm = ONE.rhythm(0, 0, 1);
-    let mut dispatcher = Dispatcher::new(drive, Monotonic::ZERO, vec![rhythm]);
+fn waiting_for_a_blocked_socket_is_not_slip() {
+    let mode = open(1000);
+    let flow_schedule = ONE.flow_schedule(0, 0, 1);
+    let mut dispatcher = Dispatcher::new(mode, Monotonic::ZERO, vec![flow_schedule]);
     let link = dispatcher.add_link();
     dispatcher.attach(0, link);
     let at = |millis| Monotonic::ZERO.after(Duration::from_millis(millis));
@@ -131,10 +134,10 @@ fn what_waits_for_a_blocked_socket_is_not_the_generators_lateness() {
 }
 
 #[test]
-fn batches_of_a_broken_connection_are_sent_again_over_another_one() {
-    let drive = open(1000);
-    let rhythm = ONE.rhythm(0, 0, 1);
-    let mut dispatcher = Dispatcher::new(drive, Monotonic::ZERO, vec![rhythm]);
+fn batches_are_resent_after_a_connection_breaks() {
+    let mode = open(1000);
+    let flow_schedule = ONE.flow_schedule(0, 0, 1);
+    let mut dispatcher = Dispatcher::new(mode, Monotonic::ZERO, vec![flow_schedule]);
     let link = dispatcher.add_link();
     dispatcher.attach(0, link);
     let at = |millis| Monotonic::ZERO.after(Duration::from_millis(millis));
@@ -146,7 +149,7 @@ fn batches_of_a_broken_connection_are_sent_again_over_another_one() {
         }
     };
     send(&mut dispatcher, at(2));
-    assert_eq!(dispatcher.answered(link).unwrap().item.batch, 0);
+    assert_eq!(dispatcher.pop_in_flight(link).unwrap().item.batch, 0);
     let (flows, resent) = dispatcher.close_link(link);
     assert_eq!((flows.as_slice(), resent), (&[0][..], 2));
     // Another batch becomes due while there is no connection.

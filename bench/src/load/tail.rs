@@ -9,40 +9,40 @@ use std::time::Duration;
 use record::{Batch, Records};
 use types::Monotonic;
 
-use super::cluster::{self, Cluster, Layout, Place};
-use super::dispatcher::Drive;
+use super::cluster::{self, Cluster, PartitionKey, Topology};
+use super::dispatcher::LoopMode;
 use super::meter::Meter;
-use super::parcel::Parcel;
-use super::sender::Common;
+use super::sender::RunContext;
+use super::template::BatchTemplate;
 use crate::args::FetchSizes;
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::poller::Poller;
 use crate::reader::Reader;
-use crate::tally::Load;
-use crate::topic::Extent;
+use crate::tally::Volume;
+use crate::topic::OffsetRange;
 use crate::units;
 
 /// The longest time that the thread sleeps.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The time to wait for a leader's ApiVersions response.
-const GREETING_WAIT: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The extra time that consumers get after the producers' deadline.
-const EXTRA: Duration = Duration::from_secs(1);
+const GRACE: Duration = Duration::from_secs(1);
 
 /// The partitions of one topic that a consumer reads.
 #[derive(Clone, Debug)]
-pub(crate) struct Share {
+pub(crate) struct Assignment {
     pub(crate) topic: usize,
-    pub(crate) extents: Vec<Extent>,
+    pub(crate) ranges: Vec<OffsetRange>,
 }
 
 /// A consumer's connection to one leader.
 #[derive(Debug)]
-struct Reading {
+struct Fetcher {
     topic: usize,
     reader: Reader,
 }
@@ -50,16 +50,16 @@ struct Reading {
 /// The state of one consumer thread.
 #[derive(Debug)]
 pub(crate) struct Tail<'a> {
-    common: Common<'a>,
-    drive: Drive,
+    context: RunContext<'a>,
+    mode: LoopMode,
     cluster: Cluster,
     /// The number of sender threads that are still running.
     producing: &'a AtomicUsize,
-    readings: Vec<Option<Reading>>,
+    fetchers: Vec<Option<Fetcher>>,
     /// Assignments that need a connection.
-    lost: Vec<Share>,
+    pending: Vec<Assignment>,
     /// The final end offsets, fetched after all senders have finished.
-    ends: Option<BTreeMap<Place, i64>>,
+    ends: Option<BTreeMap<PartitionKey, i64>>,
     poller: Poller,
     meter: Meter,
 }
@@ -67,19 +67,19 @@ pub(crate) struct Tail<'a> {
 impl<'a> Tail<'a> {
     /// Creates the thread's state. Consumers connect in [`Self::run`].
     pub(crate) fn new(
-        common: Common<'a>,
-        drive: Drive,
+        context: RunContext<'a>,
+        mode: LoopMode,
         cluster: &Cluster,
         producing: &'a AtomicUsize,
-        (shares, meter): (Vec<Share>, Meter),
+        (assignments, meter): (Vec<Assignment>, Meter),
     ) -> Result<Self, Error> {
         Ok(Self {
-            common,
-            drive,
+            context,
+            mode,
             cluster: cluster.clone(),
             producing,
-            readings: Vec::new(),
-            lost: shares,
+            fetchers: Vec::new(),
+            pending: assignments,
             ends: None,
             poller: Poller::new()?,
             meter,
@@ -89,113 +89,117 @@ impl<'a> Tail<'a> {
     /// Consumes until the final end offsets or the deadline. Returns the number of unread records.
     pub(crate) fn run(mut self) -> Result<u64, Error> {
         let mut ready = Vec::new();
-        let deadline = self.common.deadline.after(EXTRA);
+        let deadline = self.context.deadline.after(GRACE);
         loop {
             let now = clock::now();
-            self.meter.turn(now);
-            self.connect_lost()?;
+            self.meter.rotate(now);
+            self.connect_pending()?;
             if self.ends.is_none() && self.producing.load(Ordering::Acquire) == 0 {
                 self.find_ends()?;
             }
-            let is_done = self.lost.is_empty() && self.readings.iter().all(Option::is_none);
+            let is_done = self.pending.is_empty() && self.fetchers.iter().all(Option::is_none);
             if is_done || now >= deadline {
                 break;
             }
-            let until = self.meter.turn_at().min(now.after(PAUSE_MAX));
+            let until = self.meter.rotate_at().min(now.after(PAUSE_MAX));
             self.poller.wait(until, &mut ready)?;
             for &index in &ready {
-                let Some(mut reading) = self.readings[index].take() else {
+                let Some(mut fetcher) = self.fetchers[index].take() else {
                     continue;
                 };
-                match self.read(&mut reading) {
-                    Ok(()) if reading.reader.is_drained() => {}
-                    Ok(()) => self.readings[index] = Some(reading),
-                    Err(error) => self.lose(&reading, error)?,
+                match self.read(&mut fetcher) {
+                    Ok(()) if fetcher.reader.is_drained() => {}
+                    Ok(()) => self.fetchers[index] = Some(fetcher),
+                    Err(error) => self.disconnect(&fetcher, error)?,
                 }
             }
         }
         self.meter.finish();
-        let extents = self.readings.iter().flatten();
-        let extents = extents.flat_map(|it| it.reader.rest());
-        let extents = extents.chain(self.lost.iter().flat_map(|share| &share.extents));
-        let unread = extents.filter(|it| it.end < i64::MAX);
+        let ranges = self.fetchers.iter().flatten();
+        let ranges = ranges.flat_map(|it| it.reader.remaining());
+        let ranges = ranges.chain(
+            self.pending
+                .iter()
+                .flat_map(|assignment| &assignment.ranges),
+        );
+        let unread = ranges.filter(|it| it.end < i64::MAX);
         Ok(unread.map(|it| (it.end - it.start).unsigned_abs()).sum())
     }
 
     /// Handles a response and sends the next fetch.
-    fn read(&mut self, reading: &mut Reading) -> Result<(), Error> {
+    fn read(&mut self, fetcher: &mut Fetcher) -> Result<(), Error> {
         let Self {
             meter,
-            common,
-            drive,
+            context,
+            mode,
             ..
         } = self;
-        reading
+        fetcher
             .reader
-            .take(|batch| record_batch(batch, drive, common.window.start, meter))?;
-        if reading.reader.is_drained() {
+            .receive(|batch| record_batch(batch, mode, context.window.start, meter))?;
+        if fetcher.reader.is_drained() {
             return Ok(());
         }
-        reading.reader.ask()
+        fetcher.reader.send()
     }
 
-    fn lose(&mut self, reading: &Reading, error: Error) -> Result<(), Error> {
-        if !cluster::is_passing(&error) {
+    fn disconnect(&mut self, fetcher: &Fetcher, error: Error) -> Result<(), Error> {
+        if !cluster::is_retriable(&error) {
             return Err(error);
         }
-        self.lost.push(Share {
-            topic: reading.topic,
-            extents: reading.reader.rest().to_vec(),
+        self.pending.push(Assignment {
+            topic: fetcher.topic,
+            ranges: fetcher.reader.remaining().to_vec(),
         });
         Ok(())
     }
 
     /// Connects pending assignments to their leaders. Those that fail are retried on the next call.
-    fn connect_lost(&mut self) -> Result<(), Error> {
-        if self.lost.is_empty() {
+    fn connect_pending(&mut self) -> Result<(), Error> {
+        if self.pending.is_empty() {
             return Ok(());
         }
-        let topics = self.common.topics;
-        let layout = self.cluster.connect_quickly();
-        let layout = layout.and_then(|mut it| Layout::ask(&mut it, topics).ok());
-        let Some(layout) = layout else {
+        let topics = self.context.topics;
+        let topology = self.cluster.try_connect();
+        let topology = topology.and_then(|mut it| Topology::fetch(&mut it, topics).ok());
+        let Some(topology) = topology else {
             return Ok(());
         };
-        self.cluster.learn(&layout);
-        for share in std::mem::take(&mut self.lost) {
-            let mut by_leader: BTreeMap<Option<i32>, Vec<Extent>> = BTreeMap::new();
-            for extent in share.extents {
-                let leader = layout.leaders.get(&(share.topic, extent.partition));
-                by_leader.entry(leader.copied()).or_default().push(extent);
+        self.cluster.add_brokers(&topology);
+        for assignment in std::mem::take(&mut self.pending) {
+            let mut by_leader: BTreeMap<Option<i32>, Vec<OffsetRange>> = BTreeMap::new();
+            for range in assignment.ranges {
+                let leader = topology.leaders.get(&(assignment.topic, range.partition));
+                by_leader.entry(leader.copied()).or_default().push(range);
             }
-            for (leader, extents) in by_leader {
-                let share = Share {
-                    topic: share.topic,
-                    extents,
+            for (leader, ranges) in by_leader {
+                let assignment = Assignment {
+                    topic: assignment.topic,
+                    ranges,
                 };
-                let address = leader.map(|leader| &layout.nodes[&leader]);
-                match address.map(|address| self.connect(address, &share)) {
+                let address = leader.map(|leader| &topology.nodes[&leader]);
+                match address.map(|address| self.connect(address, &assignment)) {
                     Some(Ok(())) => {}
-                    Some(Err(error)) if !cluster::is_passing(&error) => return Err(error),
-                    _ => self.lost.push(share),
+                    Some(Err(error)) if !cluster::is_retriable(&error) => return Err(error),
+                    _ => self.pending.push(assignment),
                 }
             }
         }
         Ok(())
     }
 
-    fn connect(&mut self, address: &str, share: &Share) -> Result<(), Error> {
-        let connection = Connection::open_within(address, GREETING_WAIT)?;
-        let topic = &self.common.topics[share.topic];
-        let extents = share.extents.clone();
-        let mut reader = Reader::new(connection, topic, &FetchSizes::TAIL, extents)?;
+    fn connect(&mut self, address: &str, assignment: &Assignment) -> Result<(), Error> {
+        let connection = Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)?;
+        let topic = &self.context.topics[assignment.topic];
+        let ranges = assignment.ranges.clone();
+        let mut reader = Reader::new(connection, topic, &FetchSizes::TAIL, ranges)?;
         if reader.is_drained() {
             return Ok(());
         }
-        self.poller.add(reader.socket(), self.readings.len())?;
-        reader.ask()?;
-        self.readings.push(Some(Reading {
-            topic: share.topic,
+        self.poller.add(reader.socket(), self.fetchers.len())?;
+        reader.send()?;
+        self.fetchers.push(Some(Fetcher {
+            topic: assignment.topic,
             reader,
         }));
         Ok(())
@@ -203,29 +207,29 @@ impl<'a> Tail<'a> {
 
     /// Fetches the final end offsets and drops the fetchers that have already reached them.
     fn find_ends(&mut self) -> Result<(), Error> {
-        let topics = self.common.topics;
-        let layout = self.cluster.connect_quickly();
-        let layout = layout.and_then(|mut it| Layout::ask(&mut it, topics).ok());
-        let ends = match layout.map(|layout| layout.ends(topics)) {
+        let topics = self.context.topics;
+        let topology = self.cluster.try_connect();
+        let topology = topology.and_then(|mut it| Topology::fetch(&mut it, topics).ok());
+        let ends = match topology.map(|topology| topology.ends(topics)) {
             Some(Ok(ends)) => ends,
-            Some(Err(error)) if !cluster::is_passing(&error) => return Err(error),
+            Some(Err(error)) if !cluster::is_retriable(&error) => return Err(error),
             _ => return Ok(()),
         };
-        for place in &mut self.readings {
-            let Some(reading) = place else { continue };
+        for slot in &mut self.fetchers {
+            let Some(fetcher) = slot else { continue };
             for (&(topic, partition), &end) in &ends {
-                if topic == reading.topic {
-                    reading.reader.end_at(partition, end);
+                if topic == fetcher.topic {
+                    fetcher.reader.end_at(partition, end);
                 }
             }
-            if reading.reader.is_drained() {
-                *place = None;
+            if fetcher.reader.is_drained() {
+                *slot = None;
             }
         }
-        for share in &mut self.lost {
-            for extent in &mut share.extents {
-                let end = ends.get(&(share.topic, extent.partition));
-                extent.end = end.copied().unwrap_or(extent.end);
+        for assignment in &mut self.pending {
+            for range in &mut assignment.ranges {
+                let end = ends.get(&(assignment.topic, range.partition));
+                range.end = end.copied().unwrap_or(range.end);
             }
         }
         self.ends = Some(ends);
@@ -239,7 +243,7 @@ impl<'a> Tail<'a> {
 /// other records follow.
 fn record_batch(
     batch: &Batch<'_>,
-    drive: &Drive,
+    mode: &LoopMode,
     measured_from: Monotonic,
     meter: &mut Meter,
 ) -> Result<(), Error> {
@@ -247,33 +251,33 @@ fn record_batch(
     let first = Records::new(batch.header(), batch.body()).next();
     let first = first.ok_or(Error::ForeignRecord)?;
     let value = first.map_err(|_| Error::ForeignRecord)?.value;
-    let stamp = value.and_then(Parcel::read_stamp);
+    let stamp = value.and_then(BatchTemplate::read_stamp);
     let stamp = stamp.ok_or(Error::ForeignRecord)?;
     let records = u64::from(batch.header().record_count().unsigned_abs());
-    let moved = Load {
+    let volume = Volume {
         batches: 1,
         records,
         bytes: units::count(batch.bytes().len()),
     };
-    match drive {
-        Drive::Open(beat) => {
-            if stamp >= beat.count {
+    match mode {
+        LoopMode::Open(batching) => {
+            if stamp >= batching.count {
                 return Err(Error::ForeignRecord);
             }
-            if beat.due(stamp, 0) >= measured_from {
-                meter.count(moved, now);
+            if batching.due(stamp, 0) >= measured_from {
+                meter.count(volume, now);
                 for record in 0..records {
-                    meter.record(now.since(beat.due(stamp, record)), 1);
+                    meter.record(now.since(batching.due(stamp, record)), 1);
                 }
             }
         }
-        Drive::Closed(_) => {
+        LoopMode::Closed(_) => {
             let sent = Monotonic::from_start(Duration::from_nanos(stamp));
             if sent > now {
                 return Err(Error::ForeignRecord);
             }
             if now >= measured_from {
-                meter.count(moved, now);
+                meter.count(volume, now);
                 meter.record(now.since(sent), records);
             }
         }

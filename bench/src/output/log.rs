@@ -24,12 +24,12 @@ const MAX_DIVISOR: f64 = 1e6;
 
 /// An open log file.
 #[derive(Debug)]
-pub(crate) struct Log {
+pub(crate) struct HistogramLog {
     path: PathBuf,
     file: BufWriter<File>,
 }
 
-impl Log {
+impl HistogramLog {
     /// Creates the file and writes its header.
     pub(crate) fn create(path: &Path) -> Result<Self, Error> {
         let file = File::create(path).map_err(|source| failed(path, source))?;
@@ -52,8 +52,8 @@ impl Log {
 
     /// Appends the histograms of one second.
     pub(crate) fn add(&mut self, second: &Second) -> Result<(), Error> {
-        let answers = second.answers.latencies.histogram();
-        self.add_histogram(second.index, answers, None)?;
+        let acked = second.acked.latencies.histogram();
+        self.add_histogram(second.index, acked, None)?;
         let end_to_end = second.end_to_end.latencies.histogram();
         if !end_to_end.is_empty() {
             self.add_histogram(second.index, end_to_end, Tag::new("end-to-end"))?;
@@ -107,7 +107,7 @@ impl Log {
 
 fn failed(path: &Path, source: std::io::Error) -> Error {
     Error::System {
-        doing: format!("cannot write {}", path.display()),
+        action: format!("cannot write {}", path.display()),
         source,
     }
 }

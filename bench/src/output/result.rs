@@ -2,16 +2,19 @@
 //!
 //! docs/benchmarking.md documents the JSON fields, and a test checks that they match.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
+use std::io::{self, IsTerminal, Write as _};
 
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::clock;
+use crate::error::Error;
 use crate::floor::Distance;
-use crate::latency::{Percentiles, Spectrum};
+use crate::latency::{Distribution, Micros, Percentiles};
 use crate::load::{INTERVAL, Outcome, Second};
 use crate::pacer::Slip;
-use crate::report::{Environment, Moved, Since};
+use crate::report::{Environment, Since, Throughput};
 use crate::units::mib;
 use crate::usage::{Usage, Work};
 use crate::workload::{Rate, Workload};
@@ -53,14 +56,14 @@ pub(crate) struct RunResult {
     /// The time from the end of the warm-up to the last acknowledgement.
     pub(crate) seconds: f64,
     #[serde(flatten)]
-    pub(crate) moved: Moved,
+    pub(crate) throughput: Throughput,
     pub(crate) latency_since: Since,
     /// Acknowledgement latency. Absent with acks=0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) latency: Option<Spectrum>,
+    pub(crate) latency: Option<Distribution>,
     /// Latency until a consumer received the record.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) end_to_end: Option<Spectrum>,
+    pub(crate) end_to_end: Option<Distribution>,
     /// The generator's delay behind its schedule. Absent in a closed loop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slip: Option<Slip>,
@@ -95,14 +98,15 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn of(second: &Second) -> Self {
-        let moved = Moved::within(0, second.answers.moved, INTERVAL);
-        let told = |it: &crate::latency::Latencies| (it.count() > 0).then(|| it.percentiles());
+        let throughput = Throughput::within(0, second.acked.volume, INTERVAL);
+        let percentiles =
+            |it: &crate::latency::Latencies| (it.count() > 0).then(|| it.percentiles());
         Self {
             second: second.index,
-            records_per_second: moved.records_per_second,
-            mib_per_second: moved.mib_per_second,
-            latency: told(&second.answers.latencies),
-            end_to_end: told(&second.end_to_end.latencies),
+            records_per_second: throughput.records_per_second,
+            mib_per_second: throughput.mib_per_second,
+            latency: percentiles(&second.acked.latencies),
+            end_to_end: percentiles(&second.end_to_end.latencies),
         }
     }
 }
@@ -114,14 +118,14 @@ impl RunResult {
         outcome: &Outcome,
         series: Vec<Row>,
     ) -> Self {
-        let answers = &outcome.answers;
-        let moved = Moved::within(answers.requests, answers.moved, outcome.elapsed);
+        let acked = &outcome.acked;
+        let throughput = Throughput::within(acked.requests, acked.volume, outcome.elapsed);
         let slip = matches!(workload.rate, Rate::PerSecond(_)).then(|| outcome.slips.slip());
         let work = Work {
-            requests: moved.requests,
+            requests: throughput.requests,
             // A cost per GiB is meaningless for single records.
-            bytes: if answers.moved.batches < moved.records {
-                moved.bytes
+            bytes: if acked.volume.batches < throughput.records {
+                throughput.bytes
             } else {
                 0
             },
@@ -129,17 +133,17 @@ impl RunResult {
         Self {
             heading: Heading::new("run", label, workload.clone()),
             seconds: outcome.elapsed.as_secs_f64(),
-            moved,
+            throughput,
             latency_since: match workload.rate {
                 Rate::PerSecond(_) => Since::Due,
                 Rate::Max => Since::Sent,
             },
-            latency: answers.latencies.spectrum(),
-            end_to_end: outcome.end_to_end.latencies.spectrum(),
+            latency: acked.latencies.distribution(),
+            end_to_end: outcome.end_to_end.latencies.distribution(),
             slip,
             valid: slip.is_none_or(|slip| slip.valid),
             resent_batches: outcome.resent,
-            unanswered_records: outcome.unanswered,
+            unanswered_records: outcome.unacked,
             unread_records: outcome.unread,
             usage: Usage::between(&outcome.first, &outcome.last, work),
             floor: None,
@@ -155,14 +159,14 @@ impl fmt::Display for RunResult {
         } = &self.heading;
         let name = label.as_ref().unwrap_or(&workload.name);
         writeln!(f, "{name}: {workload}")?;
-        let moved = &self.moved;
+        let throughput = &self.throughput;
         writeln!(
             f,
             "  produced   {:.0} records/s, {:.1} MiB/s; {} records, {:.1} MiB in {:.2} s",
-            moved.records_per_second,
-            moved.mib_per_second,
-            moved.records,
-            mib(moved.bytes),
+            throughput.records_per_second,
+            throughput.mib_per_second,
+            throughput.records,
+            mib(throughput.bytes),
             self.seconds
         )?;
         let since = match self.latency_since {
@@ -170,7 +174,7 @@ impl fmt::Display for RunResult {
             Since::Due => "since due",
         };
         if let Some(latency) = &self.latency {
-            writeln!(f, "  answers    {latency} ({since})")?;
+            writeln!(f, "  latency    {latency} ({since})")?;
         }
         if let Some(end_to_end) = &self.end_to_end {
             writeln!(f, "  end to end {end_to_end} ({since})")?;
@@ -193,5 +197,145 @@ impl fmt::Display for RunResult {
             writeln!(f, "  floor      {floor}")?;
         }
         write!(f, "{}", self.usage)
+    }
+}
+
+/// A progress line on standard error. It is only shown on a terminal.
+#[derive(Debug)]
+pub(crate) struct ProgressLine {
+    is_terminal: bool,
+    seconds: u64,
+}
+
+impl ProgressLine {
+    /// Shows the warm-up message for a run that then measures for `seconds`.
+    pub(crate) fn new(warm_up: u64, seconds: u64) -> Self {
+        let live = Self {
+            is_terminal: io::stderr().is_terminal(),
+            seconds,
+        };
+        live.write(&format!("{warm_up} s of warm-up"));
+        live
+    }
+
+    /// Replaces the line with the figures of one second.
+    pub(crate) fn show(&self, row: &Row) {
+        let second = row.second + 1;
+        let mut line = match second.checked_sub(self.seconds) {
+            None | Some(0) => format!("{second:>4} of {} s", self.seconds),
+            Some(late) => format!("{late} s after the end"),
+        };
+        let (records, mib) = (row.records_per_second, row.mib_per_second);
+        write!(line, "  {records:.0} records/s  {mib:.1} MiB/s")
+            .expect("writing to a String cannot fail");
+        for (name, latency) in [("latency", row.latency), ("end to end", row.end_to_end)] {
+            if let Some(latency) = latency {
+                let (p50, p99) = (Micros(latency.p50_us), Micros(latency.p99_us));
+                write!(line, "  {name} p50 {p50} p99 {p99}")
+                    .expect("writing to a String cannot fail");
+            }
+        }
+        self.write(&line);
+    }
+
+    fn write(&self, line: &str) {
+        if self.is_terminal {
+            // A closed terminal must not abort the measurement.
+            drop(write!(io::stderr(), "\r\x1b[K{line}"));
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        self.write("");
+    }
+}
+
+const CSV_HEADER: &str = "second,records_per_second,mib_per_second,\
+    p50_us,p99_us,p999_us,max_us,\
+    end_to_end_p50_us,end_to_end_p99_us,end_to_end_p999_us,end_to_end_max_us\n";
+
+/// Formats a run as CSV with one row per second. Cells without a measurement are empty.
+pub(crate) fn csv(series: &[Row]) -> String {
+    let mut csv = CSV_HEADER.to_owned();
+    for row in series {
+        write!(
+            csv,
+            "{},{:.1},{:.3}",
+            row.second, row.records_per_second, row.mib_per_second
+        )
+        .expect("writing to a String cannot fail");
+        for latency in [row.latency, row.end_to_end] {
+            let of = |it: Percentiles| [it.p50_us, it.p99_us, it.p999_us, it.max_us];
+            match latency.map(of) {
+                Some(values) => {
+                    for value in values {
+                        write!(csv, ",{value:.1}").expect("writing to a String cannot fail");
+                    }
+                }
+                None => csv.push_str(",,,,"),
+            }
+        }
+        csv.push('\n');
+    }
+    csv
+}
+
+const PAGE: &str = include_str!("page.html");
+
+/// The marker in the page that is replaced by the results.
+const DATA_MARKER: &str = "__DATA__";
+
+/// Renders results as a self-contained HTML page with charts.
+pub(crate) fn page(results: &[Value]) -> Result<String, Error> {
+    // Escape `<`, so that a name or label cannot close the script element that holds the data.
+    let data = serde_json::to_string(results)?.replace('<', "\\u003c");
+    Ok(PAGE.replacen(DATA_MARKER, &data, 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_csv_row_has_all_columns() {
+        let latency = Percentiles {
+            count: 1,
+            p50_us: 1.0,
+            p99_us: 2.0,
+            p999_us: 3.0,
+            max_us: 4.0,
+        };
+        let row = |second, end_to_end| Row {
+            second,
+            records_per_second: 1000.0,
+            mib_per_second: 0.5,
+            latency: Some(latency),
+            end_to_end,
+        };
+        let csv = csv(&[row(0, None), row(1, Some(latency))]);
+        let columns: Vec<_> = csv.lines().map(|it| it.split(',').count()).collect();
+        assert_eq!(columns, [11, 11, 11], "{csv}");
+        assert!(csv.ends_with("1,1000.0,0.500,1.0,2.0,3.0,4.0,1.0,2.0,3.0,4.0\n"));
+    }
+
+    #[test]
+    fn labels_are_escaped_and_the_data_round_trips() {
+        let results = [json!({"label": "</script><script>alert(1)</script>__DATA__"})];
+        let page = page(&results).unwrap();
+        let (_, rest) = page.split_once("id=\"data\">").unwrap();
+        let (data, _) = rest.split_once("</script>").unwrap();
+        assert_eq!(serde_json::from_str::<Vec<Value>>(data).unwrap(), results);
+    }
+
+    #[test]
+    fn the_page_loads_no_external_resources() {
+        let names = PAGE.replace("http://www.w3.org/2000/svg", "");
+        for word in ["http:", "https:", "@import", "url(", "src=", "innerHTML"] {
+            assert!(!names.contains(word), "{word}");
+        }
     }
 }

@@ -17,7 +17,7 @@ use wire::messages::{
 use wire::{Message, frame};
 
 /// The supported APIs, with their minimum and maximum versions.
-const SERVED: [(ApiKey, i16, i16); 6] = [
+const SUPPORTED: [(ApiKey, i16, i16); 6] = [
     (ApiKey::Produce, 3, 9),
     (ApiKey::Fetch, 4, 11),
     (ApiKey::ListOffsets, 1, 5),
@@ -48,16 +48,10 @@ struct Log {
     batches: Vec<(i64, Bytes)>,
 }
 
-/// What a test wants to know of a topic that is gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
-    pub(crate) topics: usize,
-}
-
 impl Cluster {
     /// Binds one port per node.
     pub(crate) fn new(nodes: usize) -> Self {
-        let listen = |_| TcpListener::bind("127.0.0.1:0").expect("loopback");
+        let listen = |_| TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
         Self {
             listeners: (0..nodes).map(listen).collect(),
             state: Mutex::new(State::default()),
@@ -89,10 +83,8 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn seen(&self) -> Seen {
-        Seen {
-            topics: self.state.lock().unwrap().topics.len(),
-        }
+    pub(crate) fn topic_count(&self) -> usize {
+        self.state.lock().unwrap().topics.len()
     }
 
     fn accept<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, node: usize) {
@@ -101,11 +93,11 @@ impl Cluster {
             if self.state.lock().unwrap().is_closed {
                 return;
             }
-            scope.spawn(move || self.talk(stream, node));
+            scope.spawn(move || self.serve_connection(stream, node));
         }
     }
 
-    fn talk(&self, mut stream: TcpStream, node: usize) {
+    fn serve_connection(&self, mut stream: TcpStream, node: usize) {
         stream.set_nodelay(true).unwrap();
         let mut length = [0; 4];
         while stream.read_exact(&mut length).is_ok() {
@@ -115,7 +107,7 @@ impl Cluster {
                 return;
             }
             let (header, body) = RequestHeader::parse(&request.into()).unwrap();
-            for part in self.answer(&header, &body, node) {
+            for part in self.handle(&header, &body, node) {
                 if stream.write_all(&part).is_err() {
                     return;
                 }
@@ -123,26 +115,26 @@ impl Cluster {
         }
     }
 
-    fn answer(&self, header: &RequestHeader, body: &Bytes, node: usize) -> Vec<Bytes> {
+    fn handle(&self, header: &RequestHeader, body: &Bytes, node: usize) -> Vec<Bytes> {
         let version = header.version;
         let head = ResponseHeader {
             correlation_id: header.correlation_id,
         };
-        macro_rules! answer {
-            ($api:ident, $answer:expr) => {{
+        macro_rules! respond {
+            ($api:ident, $handler:expr) => {{
                 let request = $api::Request::decode(body, version).unwrap();
-                frame::response(head, &$answer(request), version).unwrap()
+                frame::response(head, &$handler(request), version).unwrap()
             }};
         }
         match header.key {
-            ApiKey::ApiVersions => answer!(api_versions, |_| served()),
-            ApiKey::Metadata => answer!(metadata, |it| self.metadata(it)),
-            ApiKey::CreateTopics => answer!(create_topics, |it| self.create(it)),
-            ApiKey::DeleteTopics => answer!(delete_topics, |it| self.delete(it)),
-            ApiKey::ListOffsets => answer!(list_offsets, |it| self.offsets(it)),
-            ApiKey::Produce => answer!(produce, |it| self.append(it, node)),
-            ApiKey::Fetch => answer!(fetch, |it| self.fetch(&it)),
-            other => panic!("{other} was not announced"),
+            ApiKey::ApiVersions => respond!(api_versions, |_| supported_versions()),
+            ApiKey::Metadata => respond!(metadata, |it| self.metadata(it)),
+            ApiKey::CreateTopics => respond!(create_topics, |it| self.create(it)),
+            ApiKey::DeleteTopics => respond!(delete_topics, |it| self.delete(it)),
+            ApiKey::ListOffsets => respond!(list_offsets, |it| self.offsets(it)),
+            ApiKey::Produce => respond!(produce, |it| self.append(it, node)),
+            ApiKey::Fetch => respond!(fetch, |it| self.fetch(&it)),
+            other => panic!("{other} was not advertised"),
         }
     }
 
@@ -214,7 +206,7 @@ impl Cluster {
         let mut response = delete_topics::Response::default();
         for name in request.topic_names {
             let known = state.topics.remove(&name).is_some();
-            assert!(known, "{name} was made here");
+            assert!(known, "topic {name} does not exist");
             response.responses.push(delete_topics::TopicResult {
                 name: Some(name),
                 ..Default::default()
@@ -289,8 +281,8 @@ impl Cluster {
     fn fetch(&self, request: &fetch::Request) -> fetch::Response {
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         let state = self.state.lock().unwrap();
-        let nothing = |state: &mut State| !state.is_closed && !state.has_news(request);
-        let waited = self.changed.wait_timeout_while(state, wait, nothing);
+        let is_idle = |state: &mut State| !state.is_closed && !state.has_new_records(request);
+        let waited = self.changed.wait_timeout_while(state, wait, is_idle);
         let (state, _) = waited.unwrap();
         let topic = |topic: &fetch::Topic| {
             let logs = state.topics.get(&topic.topic);
@@ -316,7 +308,7 @@ impl Cluster {
 }
 
 impl State {
-    fn has_news(&self, request: &fetch::Request) -> bool {
+    fn has_new_records(&self, request: &fetch::Request) -> bool {
         request.topics.iter().any(|topic| {
             let logs = self.topics.get(&topic.topic);
             let mut partitions = topic.partitions.iter();
@@ -345,14 +337,14 @@ impl Log {
     }
 }
 
-fn served() -> api_versions::Response {
+fn supported_versions() -> api_versions::Response {
     let api = |&(key, min_version, max_version): &(ApiKey, i16, i16)| api_versions::ApiVersion {
         api_key: key.wire(),
         min_version,
         max_version,
     };
     api_versions::Response {
-        api_keys: SERVED.iter().map(api).collect(),
+        api_keys: SUPPORTED.iter().map(api).collect(),
         ..Default::default()
     }
 }

@@ -6,7 +6,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test fails by panicking, also in a function that it calls"
+    reason = "test helpers fail by panicking"
 )]
 
 mod broker;
@@ -23,9 +23,9 @@ use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::{Value, json};
 
 /// A temporary directory that is deleted on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("bench-{name}-{}", std::process::id()));
         fs::create_dir_all(&path).unwrap();
@@ -51,24 +51,24 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(&self.0));
     }
 }
 
 /// Runs the binary with its own home directory, so that it finds no cached `floor` result.
-fn bench(folder: &Folder, arguments: &[&str]) -> Output {
+fn bench(dir: &TempDir, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_riverrun-bench"))
         .args(arguments)
-        .env("HOME", &folder.0)
+        .env("HOME", &dir.0)
         .env_remove("XDG_CACHE_HOME")
         .output()
         .unwrap()
 }
 
 /// Asserts that the run produced a result, even if the machine was too slow for it to be valid.
-fn has_result(output: &Output) {
+fn assert_has_result(output: &Output) {
     let code = output.status.code();
     assert!(matches!(code, Some(0 | 3)), "{output:?}");
 }
@@ -82,7 +82,7 @@ const WORKLOAD: &str = "rate = 2000\nrecord-size = 200\npartitions = 4\nproducer
     subscriptions = 1\nlinger-ms = 5\nwarm-up = 0\nduration = 2\n";
 
 /// Writes a fake `floor` result that is valid for this machine.
-fn floor(folder: &Folder) -> String {
+fn floor(dir: &TempDir) -> String {
     let text = |path| fs::read_to_string(path).unwrap().trim().to_owned();
     let cpuinfo = text("/proc/cpuinfo");
     let processor = cpuinfo.lines().find(|it| it.starts_with("model name"));
@@ -107,31 +107,31 @@ fn floor(folder: &Folder) -> String {
         "direct_write_mib_per_second": 1.0,
         "synced_write": latency,
     });
-    folder.write("floor.json", &floor.to_string())
+    dir.write("floor.json", &floor.to_string())
 }
 
 #[test]
-fn a_run_writes_the_documented_fields_and_files_that_others_read() {
-    let folder = Folder::new("fields");
-    let workload = folder.write("steady.toml", WORKLOAD);
+fn a_run_writes_the_documented_fields_and_all_file_formats() {
+    let dir = TempDir::new("fields");
+    let workload = dir.write("steady.toml", WORKLOAD);
     let cluster = Cluster::new(2);
     let pid = std::process::id().to_string();
     let output = cluster.serve(|| {
         let address = cluster.address(1);
         let options = ["--broker", &address, "--pid", &pid, "--label", "<b>"];
-        let floor = floor(&folder);
-        let (json, csv) = (folder.path("run.json"), folder.path("run.csv"));
-        let (hlog, html) = (folder.path("run.hlog"), folder.path("run.html"));
+        let floor = floor(&dir);
+        let (json, csv) = (dir.path("run.json"), dir.path("run.csv"));
+        let (hlog, html) = (dir.path("run.hlog"), dir.path("run.html"));
         let outputs = ["--json", &json, "--csv", &csv, "--hlog", &hlog];
         let more = ["--html", &html, "--floor", &floor];
         bench(
-            &folder,
+            &dir,
             &[&["run", &workload][..], &options, &outputs, &more].concat(),
         )
     });
-    has_result(&output);
-    assert_eq!(cluster.seen().topics, 0, "the run's topic is deleted");
-    let result = folder.result("run.json");
+    assert_has_result(&output);
+    assert_eq!(cluster.topic_count(), 0, "the run's topic is deleted");
+    let result = dir.result("run.json");
     assert_eq!(number(&result, "/records"), 4000);
     assert_eq!(number(&result, "/end_to_end/count"), 4000);
     assert_eq!(number(&result, "/unread_records"), 0);
@@ -141,9 +141,9 @@ fn a_run_writes_the_documented_fields_and_files_that_others_read() {
     fields(&result, "", &mut found);
     assert_eq!(found, documented(&page, "fields"), "fields of a result");
 
-    assert_eq!(folder.read("run.csv").lines().count(), 1 + 2);
-    assert_eq!(logged(folder.read("run.hlog").as_bytes()), [4000, 4000]);
-    assert!(!folder.read("run.html").contains("<b>"), "labels stay text");
+    assert_eq!(dir.read("run.csv").lines().count(), 1 + 2);
+    assert_eq!(logged(dir.read("run.hlog").as_bytes()), [4000, 4000]);
+    assert!(!dir.read("run.html").contains("<b>"), "labels are escaped");
 }
 
 fn docs() -> PathBuf {
@@ -211,12 +211,12 @@ fn base64(text: &str) -> Vec<u8> {
 
 #[test]
 fn every_key_of_a_workload_is_documented() {
-    let folder = Folder::new("keys");
-    let workload = folder.write("short.toml", "rate = \"max\"\nwarm-up = 0\nduration = 1\n");
+    let dir = TempDir::new("keys");
+    let workload = dir.write("short.toml", "rate = \"max\"\nwarm-up = 0\nduration = 1\n");
     let cluster = Cluster::new(1);
     let output = cluster.serve(|| {
         let address = cluster.address(0);
-        bench(&folder, &["run", &workload, "-b", &address, "--json", "-"])
+        bench(&dir, &["run", &workload, "-b", &address, "--json", "-"])
     });
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let result: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -227,20 +227,17 @@ fn every_key_of_a_workload_is_documented() {
 }
 
 #[test]
-fn a_leader_that_moves_is_followed_and_no_record_is_left_out() {
-    let folder = Folder::new("moves");
-    let workload = folder.write("moves.toml", WORKLOAD);
+fn a_leader_change_loses_no_records() {
+    let dir = TempDir::new("moves");
+    let workload = dir.write("moves.toml", WORKLOAD);
     let cluster = Cluster::new(3);
     cluster.move_leaders_after(50);
     let output = cluster.serve(|| {
-        let (address, json) = (cluster.address(0), folder.path("run.json"));
-        bench(
-            &folder,
-            &["run", &workload, "-b", &address, "--json", &json],
-        )
+        let (address, json) = (cluster.address(0), dir.path("run.json"));
+        bench(&dir, &["run", &workload, "-b", &address, "--json", &json])
     });
-    has_result(&output);
-    let result = folder.result("run.json");
+    assert_has_result(&output);
+    let result = dir.result("run.json");
     assert_eq!(number(&result, "/records"), 4000);
     assert_eq!(number(&result, "/latency/count"), 4000);
     assert_eq!(number(&result, "/end_to_end/count"), 4000);
@@ -248,8 +245,8 @@ fn a_leader_that_moves_is_followed_and_no_record_is_left_out() {
 }
 
 #[test]
-fn producer_perf_sends_the_number_asked_for_and_prints_kafkas_line() {
-    let folder = Folder::new("perf");
+fn producer_perf_sends_num_records_and_prints_kafkas_summary() {
+    let dir = TempDir::new("perf");
     let cluster = Cluster::new(1);
     let outputs = cluster.serve(|| {
         let servers = format!("bootstrap.servers={}", cluster.address(0));
@@ -258,13 +255,13 @@ fn producer_perf_sends_the_number_asked_for_and_prints_kafkas_line() {
             let load = ["--record-size", "100", "--throughput", throughput];
             let more = ["--producer-props", &servers, "acks=1", "--print-metrics"];
             bench(
-                &folder,
+                &dir,
                 &[&["producer-perf"][..], &count, &load, &more].concat(),
             )
         })
     });
     for output in outputs {
-        has_result(&output);
+        assert_has_result(&output);
         let text = String::from_utf8(output.stdout).unwrap();
         let total = text.lines().find(|line| line.ends_with("99.9th."));
         let total = total.unwrap_or_else(|| panic!("{text}"));
@@ -277,43 +274,40 @@ fn producer_perf_sends_the_number_asked_for_and_prints_kafkas_line() {
 }
 
 #[test]
-fn results_of_several_subcommands_come_together_on_one_page() {
-    let folder = Folder::new("page");
-    let workload = folder.write("short.toml", "rate = 500\nwarm-up = 0\nduration = 1\n");
+fn report_combines_results_of_several_subcommands() {
+    let dir = TempDir::new("page");
+    let workload = dir.write("short.toml", "rate = 500\nwarm-up = 0\nduration = 1\n");
     let cluster = Cluster::new(1);
     let (sweep, versus) = cluster.serve(|| {
         let address = cluster.address(0);
-        let sweep = folder.path("sweep.json");
+        let sweep = dir.path("sweep.json");
         let options = ["-b", &address, "--rates", "200,400", "--json", &sweep];
-        let swept = bench(&folder, &[&["sweep", &workload][..], &options].concat());
-        let versus = folder.path("versus.json");
+        let swept = bench(&dir, &[&["sweep", &workload][..], &options].concat());
+        let versus = dir.path("versus.json");
         let options = ["-b", &address, "--peer", &address, "--json", &versus];
         let more = ["--pairs", "1"];
         let arguments = [&["versus", &workload][..], &options, &more].concat();
-        (swept, bench(&folder, &arguments))
+        (swept, bench(&dir, &arguments))
     });
-    has_result(&sweep);
-    has_result(&versus);
-    let sweep = folder.result("sweep.json");
+    assert_has_result(&sweep);
+    assert_has_result(&versus);
+    let sweep = dir.result("sweep.json");
     assert_eq!(sweep["points"].as_array().unwrap().len(), 2);
     assert_eq!(number(&sweep, "/points/1/records"), 400);
-    let results = [folder.path("sweep.json"), folder.path("versus.json")];
-    let html = folder.path("page.html");
-    let report = bench(
-        &folder,
-        &["report", &results[0], &results[1], "--html", &html],
-    );
+    let results = [dir.path("sweep.json"), dir.path("versus.json")];
+    let html = dir.path("page.html");
+    let report = bench(&dir, &["report", &results[0], &results[1], "--html", &html]);
     assert!(report.status.success(), "{report:?}");
-    assert!(folder.read("page.html").contains("\"work\":\"versus\""));
+    assert!(dir.read("page.html").contains("\"work\":\"versus\""));
 }
 
 #[test]
-fn wrong_input_gets_one_clear_line() {
-    let folder = Folder::new("wrong");
-    let bad = folder.write("bad.toml", "rate = 0\n");
-    let good = folder.write("good.toml", "rate = 1\n");
-    let text = folder.write("text.json", "no result\n");
-    let html = folder.path("x.html");
+fn invalid_input_produces_a_one_line_error() {
+    let dir = TempDir::new("wrong");
+    let bad = dir.write("bad.toml", "rate = 0\n");
+    let good = dir.write("good.toml", "rate = 1\n");
+    let text = dir.write("text.json", "no result\n");
+    let html = dir.path("x.html");
     for (arguments, word) in [
         (vec!["run", &bad], "line 1"),
         (vec!["run", "/nowhere.toml"], "/nowhere.toml"),
@@ -331,7 +325,7 @@ fn wrong_input_gets_one_clear_line() {
             "--payload-file",
         ),
     ] {
-        let output = bench(&folder, &arguments);
+        let output = bench(&dir, &arguments);
         let line = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{arguments:?}: {line}");
         assert_eq!(line.lines().count(), 1, "{line}");

@@ -6,7 +6,7 @@ use std::fmt::{self, Write};
 
 use wire::api::ApiKey;
 
-use self::Said::{Elements, NoElements, Number};
+use self::Value::{Elements, NoElements, Number};
 use crate::tree::Tree;
 
 /// A relaxation of the comparison for one field.
@@ -15,7 +15,7 @@ pub(crate) enum Rule {
     /// The field is not compared.
     Ignored,
     /// Only the presence of a string or a positive number is compared, not its value.
-    There,
+    Presence,
     /// All timestamps that come from a broker's clock are considered equal.
     Clock,
     /// The value is replaced by a symbol, like a broker-generated ID.
@@ -30,7 +30,7 @@ pub(crate) enum Rule {
     Without(&'static [&'static str]),
     /// Kafka may return the first value where riverrun returns the second. Any other mismatch is a
     /// difference.
-    Instead(Said, Said),
+    Instead(Value, Value),
     /// Record batches are compared after decompression.
     Decompressed,
     /// Kafka may return a lower number. Any other mismatch is a difference.
@@ -39,7 +39,7 @@ pub(crate) enum Rule {
 
 /// A pattern for a field's value in [`Rule::Instead`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum Value {
     Number(i64),
     NoElements,
     Elements,
@@ -76,7 +76,7 @@ allowed! {
     any "producer_id" Named "assigned by the cluster";
     any "port" Ignored "depends on the test";
     any "log_dir" Named "depends on the test";
-    any "documentation" There "riverrun has its own texts; only their presence is compared";
+    any "documentation" Presence "riverrun has its own texts; only their presence is compared";
     any "total_bytes" Ignored "depends on the disk";
     any "usable_bytes" Ignored "depends on the disk";
     any "partition_size" Ignored "the brokers store different files besides the records";
@@ -91,14 +91,14 @@ allowed! {
     DescribeQuorum "topics.partitions.current_voters.last_fetch_timestamp" Clock "from the broker's clock";
     DescribeQuorum "topics.partitions.current_voters.last_caught_up_timestamp" Clock "from the broker's clock";
     DescribeQuorum "nodes.listeners" Ignored "Kafka's controller has a separate listener";
-    any "controller_id" There "in a cluster, Kafka names any broker";
+    any "controller_id" Presence "in a cluster, Kafka names any broker";
     any "isr_nodes" AnyOrder "Kafka's order is that in which replicas joined";
-    DescribeQuorum "topics.partitions.leader_id" There "any voter can lead";
+    DescribeQuorum "topics.partitions.leader_id" Presence "any voter can lead";
     DescribeQuorum "topics.partitions.current_voters.replica_directory_id" Ignored "Kafka has none if its voters are fixed";
     DescribeQuorum "topics.partitions.current_voters" AnyOrder "Kafka's order is that of a hash map";
     DescribeQuorum "nodes" AnyOrder "Kafka's order is that of a hash map";
     ElectLeaders "replica_election_results.partition_result" AnyOrder "Kafka's order is that of a hash map";
-    Fetch "session_id" There "chosen by the broker";
+    Fetch "session_id" Presence "chosen by the broker";
     Fetch "responses" AnyOrder "Kafka returns refused items last";
     Fetch "responses.partitions.high_watermark" Lower "Kafka determines it before it reads, and a write can come in between";
     Fetch "responses.partitions.last_stable_offset" Lower "Kafka determines it before it reads, and a write can come in between";
@@ -155,7 +155,7 @@ allowed! {
 }
 
 /// Returns whether a rule allows Kafka to return `left` where riverrun returns `right`.
-pub(crate) fn may_stand(key: ApiKey, path: &str, left: &Tree, right: &Tree) -> bool {
+pub(crate) fn is_allowed(key: ApiKey, path: &str, left: &Tree, right: &Tree) -> bool {
     rules(key, path).any(|rule| match rule {
         Rule::Instead(one, other) => one.is(left) && other.is(right),
         Rule::Lower => matches!((left, right), (Tree::Int(one), Tree::Int(other)) if one < other),
@@ -169,27 +169,28 @@ pub(crate) fn rule(key: ApiKey, path: &str) -> Option<Rule> {
 }
 
 fn rules(key: ApiKey, path: &str) -> impl Iterator<Item = Rule> {
-    let holds = move |allowed: &&Allowed| match allowed.key {
+    let applies = move |allowed: &&Allowed| match allowed.key {
         Some(of) => of == key && allowed.path == path,
         None => path.rsplit('.').next() == Some(allowed.path),
     };
-    ALLOWED.iter().filter(holds).map(|allowed| allowed.rule)
+    ALLOWED.iter().filter(applies).map(|allowed| allowed.rule)
 }
 
 /// Formats the table for `docs/compatibility.md`, with one row per rule and reason.
 pub(crate) fn table() -> String {
     let mut table = String::from("| fields | comparison | reason |\n|---|---|---|\n");
     let alike = |a: &Allowed, b: &Allowed| (a.rule, a.reason) == (b.rule, b.reason);
-    let mut told: Vec<&Allowed> = Vec::new();
+    let mut printed: Vec<&Allowed> = Vec::new();
     for row in ALLOWED {
-        if told.iter().any(|other| alike(other, row)) {
+        if printed.iter().any(|other| alike(other, row)) {
             continue;
         }
-        told.push(row);
+        printed.push(row);
         let fields = ALLOWED.iter().filter(|other| alike(other, row));
         let fields: Vec<String> = fields.map(Allowed::field).collect();
-        let (fields, rule) = (fields.join(", "), row.rule.words());
-        writeln!(table, "| {fields} | {rule} | {} |", row.reason).expect("a string takes all");
+        let (fields, rule) = (fields.join(", "), row.rule.description());
+        writeln!(table, "| {fields} | {rule} | {} |", row.reason)
+            .expect("writing to a String cannot fail");
     }
     table
 }
@@ -205,10 +206,10 @@ impl Allowed {
 }
 
 impl Rule {
-    fn words(self) -> String {
-        let words = match self {
+    fn description(self) -> String {
+        let description = match self {
             Self::Ignored => "ignored",
-            Self::There => "present or absent",
+            Self::Presence => "present or absent",
             Self::Clock => "set or not set",
             Self::Named => "same or different IDs",
             Self::AnyOrder => "as a set",
@@ -221,11 +222,11 @@ impl Rule {
                 return format!("equal, or {kafka} in Kafka and {riverrun} in riverrun");
             }
         };
-        words.to_owned()
+        description.to_owned()
     }
 }
 
-impl Said {
+impl Value {
     fn is(self, value: &Tree) -> bool {
         match (self, value) {
             (Self::Number(number), Tree::Int(value)) => *value == number,
@@ -236,7 +237,7 @@ impl Said {
     }
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => number.fmt(f),
@@ -256,7 +257,7 @@ mod tests {
     const MARK: &str = "<!-- allowed differences -->\n";
 
     #[test]
-    fn the_document_shows_the_table() {
+    fn the_documented_table_is_up_to_date() {
         let text = fs::read_to_string(DOCUMENT).unwrap();
         let parts: Vec<&str> = text.split(MARK).collect();
         let [before, shown, after] = parts[..] else {

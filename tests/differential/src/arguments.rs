@@ -1,277 +1,172 @@
-//! What the command line asks for.
+//! The command line of `differential`.
 
 use std::net::SocketAddr;
 use std::ops::Range;
 
+use clap::Parser;
 use wire::api::{self, ApiKey};
 
 use crate::generator::Theme;
 use crate::script::{Nodes, Step};
 
-/// How to call it.
-pub(crate) const USAGE: &str = "\
-differential --left HOST:PORT --right HOST:PORT    compares two brokers, by seeds 0..10
-
-  --nodes 3            both are node 1 of a cluster of three
-  --seed S             one seed alone
-  --seeds A..B         these seeds
-  --seconds N          seeds from A on, until so many seconds have passed
-  --steps N            how many steps a script has at least (default 400)
-  --only THEME,...     of groups, offsets, topics, records, cluster
-  --without API,...    leaves out these APIs
-  --upto K             only the steps up to number K
-  --keep K,K,...       only these steps
-  --every-version      fails if a served version of an API was never compared
-  --skip-unserved      leaves out what one of the brokers does not say it serves; otherwise that is a difference
-  --shrink             looks for fewer steps with the first difference
-  --show               prints every step and what became of it
-  --allowed            prints the allowed differences, and does nothing else
-  --differences N      prints so many differences of a seed (default 5); all are counted
-
-Both brokers: group.initial.rebalance.delay.ms=0, auto.create.topics.enable=false.";
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// To tell how to call it.
-    Help,
-    /// To tell what may differ.
-    Allowed,
-    /// To compare two brokers.
-    Compare(Task),
-}
-
-/// How to compare two brokers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Task {
-    /// The two brokers.
-    pub(crate) brokers: [SocketAddr; 2],
+/// Sends the same seeded requests to two brokers and compares their responses.
+///
+/// Both brokers need group.initial.rebalance.delay.ms=0 and auto.create.topics.enable=false.
+#[derive(Debug, Parser)]
+#[command(name = "differential", args_override_self = true)]
+#[expect(clippy::struct_excessive_bools, reason = "each one is a flag")]
+pub(crate) struct Arguments {
+    /// The reference broker, normally Kafka
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "allowed")]
+    left: Option<SocketAddr>,
+    /// The broker under test
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "allowed")]
+    right: Option<SocketAddr>,
+    /// The number of nodes on each side, 1 or 3; the addresses are those of node 1
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub(crate) nodes: Nodes,
-    pub(crate) seeds: Range<u64>,
-    /// For how long, if not for all seeds.
+    /// Run only this seed
+    #[arg(long, value_name = "S", overrides_with = "seeds")]
+    seed: Option<u64>,
+    /// Run the seeds from A up to, but not including, B
+    #[arg(long, value_name = "A..B", default_value = "0..10", value_parser = parse_range)]
+    seeds: Range<u64>,
+    /// Keep running seeds, starting at the first, for this long
+    #[arg(long, value_name = "N")]
     pub(crate) seconds: Option<u64>,
-    /// How long a script is.
+    /// The minimum number of steps in a script
+    #[arg(long, value_name = "N", default_value_t = 400)]
     pub(crate) steps: usize,
-    /// What it is about.
+    /// Generate only these kinds of requests
+    #[arg(
+        long = "only",
+        value_name = "THEME,...",
+        value_delimiter = ',',
+        default_value = "groups,offsets,topics,records,cluster",
+        value_parser = parse_theme
+    )]
     pub(crate) themes: Vec<Theme>,
-    /// What is left out.
+    /// Skip the requests of these APIs
+    #[arg(long, value_name = "API,...", value_delimiter = ',', value_parser = parse_api)]
     pub(crate) without: Vec<ApiKey>,
-    /// Which steps are sent.
-    pub(crate) keep: Keep,
-    /// How many differences of a seed are printed.
-    pub(crate) differences: usize,
-    /// What must be among what is compared.
-    pub(crate) wanted: Wanted,
-    /// Whether what one broker does not serve is left out.
+    /// Run only the steps up to number K
+    #[arg(long, value_name = "K", overrides_with = "keep")]
+    upto: Option<usize>,
+    /// Run only these steps
+    #[arg(long, value_name = "K,...", value_delimiter = ',')]
+    keep: Vec<usize>,
+    /// Fail if an API version that riverrun supports was never compared
+    #[arg(long)]
+    pub(crate) every_version: bool,
+    /// Skip API versions that a broker does not advertise, instead of reporting a difference
+    #[arg(long)]
     pub(crate) skip_unserved: bool,
-    /// Whether a script with a difference is made shorter.
+    /// Search for a shorter script that reproduces the first difference
+    #[arg(long)]
     pub(crate) shrink: bool,
-    /// Whether everything is printed.
+    /// Print every step and its outcomes
+    #[arg(long)]
     pub(crate) show: bool,
+    /// Print the table of allowed differences and exit
+    #[arg(long)]
+    pub(crate) allowed: bool,
+    /// The number of differences to print per seed; all are counted
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub(crate) differences: usize,
 }
 
-/// Which steps are sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
-    All,
-    /// Those up to a number.
-    UpTo(usize),
-    /// Those with these numbers.
-    These(Vec<usize>),
-}
-
-/// What must be among what is compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// Whatever the scripts ask.
-    Anything,
-    /// Every version of every API that riverrun serves.
-    EveryVersion,
-}
-
-impl Task {
-    /// Returns whether a step is sent.
-    pub(crate) fn keeps(&self, step: &Step) -> bool {
-        self.keep.keeps(step.id) && !self.without.contains(&step.form.key)
+impl Arguments {
+    /// Returns the left and the right broker. Panics if `--allowed` was given without them.
+    pub(crate) fn brokers(&self) -> [SocketAddr; 2] {
+        [self.left, self.right].map(|address| address.expect("clap requires both brokers"))
     }
-}
 
-impl Keep {
-    fn keeps(&self, step: usize) -> bool {
-        match self {
-            Self::All => true,
-            Self::UpTo(last) => step <= *last,
-            Self::These(steps) => steps.contains(&step),
-        }
-    }
-}
-
-/// The command line makes no sense.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Misuse {
-    #[error("{0} is not an argument")]
-    Unknown(String),
-    #[error("{0} needs a value")]
-    ValueMissing(String),
-    #[error("{1:?} is not a value of {0}")]
-    BadValue(String, String),
-    #[error("--left and --right say which brokers")]
-    NoBrokers,
-}
-
-/// Reads the arguments behind the program's name.
-pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Asked, Misuse> {
-    let mut brokers = [None, None];
-    let mut task = Task {
-        brokers: [SocketAddr::from(([127, 0, 0, 1], 0)); 2],
-        nodes: Nodes::One,
-        seeds: 0..10,
-        seconds: None,
-        steps: 400,
-        themes: Theme::ALL.iter().map(|(_, theme)| *theme).collect(),
-        without: Vec::new(),
-        keep: Keep::All,
-        differences: 5,
-        wanted: Wanted::Anything,
-        skip_unserved: false,
-        shrink: false,
-        show: false,
-    };
-    let mut arguments = arguments;
-    while let Some(argument) = arguments.next() {
-        let mut value = || {
-            arguments
-                .next()
-                .ok_or_else(|| Misuse::ValueMissing(argument.clone()))
+    /// Returns the seeds to run. With `--seconds`, only the time limits them.
+    pub(crate) fn seeds(&self) -> Range<u64> {
+        let mut seeds = match self.seed {
+            Some(seed) => seed..seed.saturating_add(1),
+            None => self.seeds.clone(),
         };
-        match argument.as_str() {
-            "--help" | "-h" => return Ok(Asked::Help),
-            "--allowed" => return Ok(Asked::Allowed),
-            "--left" => brokers[0] = Some(read(&argument, &value()?, number)?),
-            "--right" => brokers[1] = Some(read(&argument, &value()?, number)?),
-            "--nodes" => task.nodes = read(&argument, &value()?, nodes)?,
-            "--seed" => task.seeds = read(&argument, &value()?, |text| one(number(text)?))?,
-            "--seeds" => task.seeds = read(&argument, &value()?, range)?,
-            "--seconds" => task.seconds = Some(read(&argument, &value()?, number)?),
-            "--steps" => task.steps = read(&argument, &value()?, number)?,
-            "--only" => task.themes = read(&argument, &value()?, themes)?,
-            "--without" => task.without = read(&argument, &value()?, apis)?,
-            "--upto" => task.keep = Keep::UpTo(read(&argument, &value()?, number)?),
-            "--keep" => task.keep = Keep::These(read(&argument, &value()?, numbers)?),
-            "--differences" => task.differences = read(&argument, &value()?, number)?,
-            "--every-version" => task.wanted = Wanted::EveryVersion,
-            "--skip-unserved" => task.skip_unserved = true,
-            "--shrink" => task.shrink = true,
-            "--show" => task.show = true,
-            _ => return Err(Misuse::Unknown(argument)),
+        if self.seconds.is_some() {
+            seeds.end = u64::MAX;
         }
+        seeds
     }
-    let [Some(left), Some(right)] = brokers else {
-        return Err(Misuse::NoBrokers);
-    };
-    task.brokers = [left, right];
-    if task.seconds.is_some() {
-        task.seeds.end = u64::MAX;
+
+    /// Returns whether a step should be sent.
+    pub(crate) fn keeps(&self, step: &Step) -> bool {
+        self.keeps_id(step.id) && !self.without.contains(&step.api.key)
     }
-    Ok(Asked::Compare(task))
+
+    fn keeps_id(&self, id: usize) -> bool {
+        self.upto.is_none_or(|last| id <= last) && (self.keep.is_empty() || self.keep.contains(&id))
+    }
 }
 
-fn read<T>(argument: &str, value: &str, read: impl Fn(&str) -> Option<T>) -> Result<T, Misuse> {
-    read(value).ok_or_else(|| Misuse::BadValue(argument.to_owned(), value.to_owned()))
-}
-
-fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
-    text.parse().ok()
-}
-
-fn numbers(text: &str) -> Option<Vec<usize>> {
-    text.split(',').map(number).collect()
-}
-
-fn nodes(text: &str) -> Option<Nodes> {
+fn parse_nodes(text: &str) -> Result<Nodes, &'static str> {
     match text {
-        "1" => Some(Nodes::One),
-        "3" => Some(Nodes::Three),
-        _ => None,
+        "1" => Ok(Nodes::One),
+        "3" => Ok(Nodes::Three),
+        _ => Err("expected 1 or 3"),
     }
 }
 
-fn one(seed: u64) -> Option<Range<u64>> {
-    Some(seed..seed.checked_add(1)?)
+fn parse_range(text: &str) -> Result<Range<u64>, &'static str> {
+    let bounds = text.split_once("..");
+    let range = bounds.and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+    range.ok_or("expected a range such as 0..10")
 }
 
-fn range(text: &str) -> Option<Range<u64>> {
-    let (start, end) = text.split_once("..")?;
-    Some(number(start)?..number(end)?)
+fn parse_theme(text: &str) -> Result<Theme, &'static str> {
+    let found = Theme::ALL.iter().find(|(name, _)| *name == text);
+    found.map(|(_, theme)| *theme).ok_or("unknown theme")
 }
 
-fn apis(text: &str) -> Option<Vec<ApiKey>> {
-    let api = |word: &str| api::table().iter().find(|api| api.name == word);
-    let apis = text.split(',').map(|word| api(word).map(|api| api.key));
-    apis.collect()
-}
-
-fn themes(text: &str) -> Option<Vec<Theme>> {
-    let theme = |word: &str| {
-        Theme::ALL
-            .iter()
-            .find(|(name, _)| *name == word)
-            .map(|(_, theme)| *theme)
-    };
-    text.split(',').map(theme).collect()
+fn parse_api(text: &str) -> Result<ApiKey, &'static str> {
+    let found = api::table().iter().find(|api| api.name == text);
+    found.map(|api| api.key).ok_or("unknown API")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parsed(text: &str) -> Result<Asked, Misuse> {
-        parse(text.split_whitespace().map(str::to_owned))
-    }
+    const BROKERS: &str = "--left 127.0.0.1:1 --right 127.0.0.1:2";
 
-    fn compared(text: &str) -> Task {
-        match parsed(text) {
-            Ok(Asked::Compare(task)) => task,
-            other => panic!("{other:?}"),
-        }
+    fn parse(text: &str) -> Result<Arguments, clap::Error> {
+        Arguments::try_parse_from(["differential"].into_iter().chain(text.split_whitespace()))
     }
 
     #[test]
-    fn two_brokers_are_enough_and_needed() {
-        let task = compared("--left 127.0.0.1:1 --right 127.0.0.1:2");
-        assert_eq!((task.seeds, task.keep), (0..10, Keep::All));
-        assert_eq!(parsed("--left 127.0.0.1:1"), Err(Misuse::NoBrokers));
-        assert_eq!(parsed("--help"), Ok(Asked::Help));
+    fn only_the_two_brokers_are_required() {
+        let arguments = parse(BROKERS).unwrap();
+        assert_eq!(arguments.seeds(), 0..10);
+        assert!(arguments.keeps_id(usize::MAX) && !arguments.every_version);
+        let all_themes = Theme::ALL.iter().map(|(_, theme)| theme);
+        assert!(arguments.themes.iter().eq(all_themes));
+        assert!(parse("--left 127.0.0.1:1").is_err());
+        assert!(parse("--allowed").unwrap().allowed);
     }
 
     #[test]
-    fn a_run_is_named_by_its_seed_and_its_steps() {
-        let line =
-            "--left 127.0.0.1:1 --right 127.0.0.1:2 --seed 7 --keep 1,5 --only groups,offsets";
-        let task = compared(line);
-        assert_eq!(
-            (task.seeds, task.themes),
-            (7..8, vec![Theme::Groups, Theme::Offsets])
-        );
-        assert!(task.keep.keeps(5) && !task.keep.keeps(4));
+    fn flags_select_the_seed_steps_and_themes() {
+        let flags = "--seed 7 --keep 1,5 --only groups,offsets --every-version";
+        let arguments = parse(&format!("{BROKERS} {flags}")).unwrap();
+        assert_eq!(arguments.seeds(), 7..8);
+        assert_eq!(arguments.themes, [Theme::Groups, Theme::Offsets]);
+        assert!(arguments.keeps_id(5) && !arguments.keeps_id(4));
+        assert!(arguments.every_version);
     }
 
     #[test]
-    fn every_version_is_wanted_when_it_is_said() {
-        let brokers = "--left 127.0.0.1:1 --right 127.0.0.1:2";
-        assert_eq!(compared(brokers).wanted, Wanted::Anything);
-        let task = compared(&format!("{brokers} --every-version"));
-        assert_eq!(task.wanted, Wanted::EveryVersion);
-    }
-
-    #[test]
-    fn nonsense_is_refused() {
-        for (line, what) in [
+    fn an_error_names_the_invalid_flag() {
+        for (flags, name) in [
             ("--loud", "--loud"),
             ("--steps", "--steps"),
             ("--seeds 5", "--seeds"),
         ] {
-            let refused = parsed(line).unwrap_err().to_string();
-            assert!(refused.contains(what), "{refused}");
+            let error = parse(&format!("{BROKERS} {flags}")).unwrap_err();
+            assert!(error.to_string().contains(name), "{error}");
         }
     }
 }

@@ -17,22 +17,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use wire::api::{ApiKey, VersionRange};
 
-use crate::cluster;
-use crate::fence::{self, Fence};
-use crate::line::{Line, Unanswered};
-use crate::messages::Form;
-use crate::script::{Due, LINES, Nodes, RUN, Script, Step, nobodys_id};
-use crate::tree::{Earlier, Tree, body, replace_bytes};
+use crate::barrier::{self, Barrier};
+use crate::connection::{CallError, Connection};
+use crate::messages::VersionedApi;
+use crate::script::{CONNECTIONS, Due, Nodes, RUN, Script, Step, unknown_id};
+use crate::tree::{ResponseRef, Tree, body, replace_bytes};
 
 /// The result of one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The response arrived when it was due.
-    Answered(Tree),
+    Response(Tree),
     /// The response arrived while the request should still have been parked.
     Early(Tree),
     /// There was no usable response, for the given reason.
-    Unanswered(String),
+    Failed(String),
     /// The broker does not advertise this API version.
     Unserved,
 }
@@ -42,14 +41,14 @@ pub(crate) type Outcomes = BTreeMap<usize, Outcome>;
 
 /// An error that prevents a run from starting.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum SetupError {
     #[error("{address}: {source}")]
     Unreachable {
         address: SocketAddr,
         source: io::Error,
     },
     /// One of the setup requests failed.
-    #[error("{address} does not get ready: {reason}")]
+    #[error("{address} is not ready: {reason}")]
     NotReady { address: SocketAddr, reason: String },
 }
 
@@ -57,59 +56,60 @@ pub(crate) enum Failure {
 pub(crate) struct Run {
     name: String,
     served: BTreeMap<i16, VersionRange>,
-    lines: Vec<Line>,
-    probe: Line,
-    fence: Fence,
-    answers: BTreeMap<usize, Tree>,
-    parked: BTreeMap<usize, (usize, Form)>,
+    connections: Vec<Connection>,
+    probe: Connection,
+    barrier: Barrier,
+    responses: BTreeMap<usize, Tree>,
+    parked: BTreeMap<usize, (usize, VersionedApi)>,
     outcomes: Outcomes,
 }
 
 impl Run {
     /// Connects and waits until the broker can handle any request of a script.
-    pub(crate) fn start(address: SocketAddr, nodes: Nodes) -> Result<Self, Failure> {
-        let unreachable = |source| Failure::Unreachable { address, source };
+    pub(crate) fn start(address: SocketAddr, nodes: Nodes) -> Result<Self, SetupError> {
+        let unreachable = |source| SetupError::Unreachable { address, source };
         let name = fresh_name();
-        let open = |id: String| Line::open(address, id).map_err(unreachable);
-        let lines = (0..LINES).map(|line| open(format!("client-{line}")));
-        let mut lines = lines.collect::<Result<Vec<_>, _>>()?;
+        let open = |id: String| Connection::open(address, id).map_err(unreachable);
+        let connections = (0..CONNECTIONS).map(|connection| open(format!("client-{connection}")));
+        let mut connections = connections.collect::<Result<Vec<_>, _>>()?;
         let mut probe = open("probe".to_owned())?;
-        let not_ready = |reason| Failure::NotReady { address, reason };
+        let not_ready = |reason| SetupError::NotReady { address, reason };
         let served = served(&mut probe).map_err(|error| not_ready(error.to_string()))?;
         let mut others = Vec::new();
         if nodes == Nodes::Three {
-            for other in cluster::prepare(&mut probe).map_err(not_ready)? {
-                let mut line = Line::open(other, "other".to_owned()).map_err(unreachable)?;
-                fence::await_producer_ids(&mut line).map_err(not_ready)?;
-                others.push(line.reopen().map_err(unreachable)?);
-                lines.push(line);
+            for other in barrier::prepare_cluster(&mut probe).map_err(not_ready)? {
+                let mut connection =
+                    Connection::open(other, "other".to_owned()).map_err(unreachable)?;
+                barrier::await_producer_ids(&mut connection).map_err(not_ready)?;
+                others.push(connection.reopen().map_err(unreachable)?);
+                connections.push(connection);
             }
         }
         if served.contains_key(&ApiKey::JoinGroup.wire()) {
-            fence::await_coordinators(&mut probe, &name).map_err(not_ready)?;
-            fence::forget_nameless_group(&mut probe).map_err(not_ready)?;
+            barrier::await_coordinators(&mut probe, &name).map_err(not_ready)?;
+            barrier::delete_unnamed_group(&mut probe).map_err(not_ready)?;
         }
-        fence::await_producer_ids(&mut probe).map_err(not_ready)?;
+        barrier::await_producer_ids(&mut probe).map_err(not_ready)?;
         if served.contains_key(&ApiKey::DescribeTransactions.wire()) {
-            fence::await_transactions(&mut probe, &name).map_err(not_ready)?;
+            barrier::await_transactions(&mut probe, &name).map_err(not_ready)?;
         }
-        let fence = Fence::set_up(&mut probe, others, &name).map_err(not_ready)?;
+        let barrier = Barrier::set_up(&mut probe, others, &name).map_err(not_ready)?;
         Ok(Self {
             name,
             served,
-            lines,
+            connections,
             probe,
-            fence,
-            answers: BTreeMap::new(),
+            barrier,
+            responses: BTreeMap::new(),
             parked: BTreeMap::new(),
             outcomes: BTreeMap::new(),
         })
     }
 
     /// Returns whether the broker advertises this API version.
-    pub(crate) fn serves(&self, form: Form) -> bool {
-        let range = self.served.get(&form.key.wire());
-        range.is_some_and(|range| range.contains(form.version))
+    pub(crate) fn serves(&self, api: VersionedApi) -> bool {
+        let range = self.served.get(&api.key.wire());
+        range.is_some_and(|range| range.contains(api.version))
     }
 
     /// Returns the name that replaces [`RUN`].
@@ -118,31 +118,31 @@ impl Run {
     }
 
     /// Executes the steps for which `keep` returns `true`.
-    pub(crate) fn play(&mut self, script: &Script, keep: impl Fn(&Step) -> bool) -> Outcomes {
+    pub(crate) fn execute(&mut self, script: &Script, keep: impl Fn(&Step) -> bool) -> Outcomes {
         for step in script.steps.iter().filter(|step| keep(step)) {
-            self.take(step);
+            self.execute_step(step);
         }
         let left: Vec<usize> = self.parked.keys().copied().collect();
         for id in left {
             self.outcomes
-                .insert(id, Outcome::Unanswered("never released".to_owned()));
+                .insert(id, Outcome::Failed("never released".to_owned()));
         }
         std::mem::take(&mut self.outcomes)
     }
 
-    fn take(&mut self, step: &Step) {
-        if !self.serves(step.form) {
+    fn execute_step(&mut self, step: &Step) {
+        if !self.serves(step.api) {
             self.outcomes.insert(step.id, Outcome::Unserved);
             return;
         }
-        self.note_early();
-        self.abandon(step.line);
+        self.record_early_responses();
+        self.abandon(step.connection);
         let body = self.bind(&step.body);
-        if let Err(unanswered) = self.lines[step.line].send(step.form, &body) {
-            self.give_up(step.id, step.line, &unanswered);
+        if let Err(error) = self.connections[step.connection].send(step.api, &body) {
+            self.fail_step(step.id, step.connection, &error);
             return;
         }
-        self.parked.insert(step.id, (step.line, step.form));
+        self.parked.insert(step.id, (step.connection, step.api));
         match &step.due {
             Due::Now => self.collect(step.id),
             Due::Released => {}
@@ -153,24 +153,27 @@ impl Run {
         for &id in &step.releases {
             self.collect(id);
         }
-        if fence::is_needed_after(step.form.key)
-            && self.answers.get(&step.id).is_some_and(fence::tells_success)
-            && let Err(reason) = self.fence.pass(&mut self.probe)
+        if barrier::is_needed_after(step.api.key)
+            && self
+                .responses
+                .get(&step.id)
+                .is_some_and(barrier::has_success)
+            && let Err(reason) = self.barrier.pass(&mut self.probe)
         {
-            let reason = format!("changes stay invisible: {reason}");
-            self.outcomes.insert(step.id, Outcome::Unanswered(reason));
+            let reason = format!("the change did not become visible: {reason}");
+            self.outcomes.insert(step.id, Outcome::Failed(reason));
         }
     }
 
     /// Marks the responses that have already arrived for parked requests as early. Errors are
     /// allowed to arrive early.
-    fn note_early(&mut self) {
+    fn record_early_responses(&mut self) {
         let parked: Vec<usize> = self.parked.keys().copied().collect();
         for id in parked {
-            let line = self.parked[&id].0;
-            if self.lines[line].has_answer() {
+            let connection = self.parked[&id].0;
+            if self.connections[connection].has_response() {
                 self.collect(id);
-                if let Some(Outcome::Answered(tree)) = self.outcomes.get(&id)
+                if let Some(Outcome::Response(tree)) = self.outcomes.get(&id)
                     && tree.int_at("error_code") == Some(0)
                 {
                     let early = Outcome::Early(tree.clone());
@@ -181,32 +184,31 @@ impl Run {
     }
 
     /// Replaces a connection that is still blocked by a parked request.
-    fn abandon(&mut self, line: usize) {
-        let parked = self.parked.iter().find(|(_, (at, _))| *at == line);
+    fn abandon(&mut self, connection: usize) {
+        let parked = self.parked.iter().find(|(_, (at, _))| *at == connection);
         if let Some((&id, _)) = parked {
-            self.give_up(id, line, &Unanswered::Missing);
+            self.fail_step(id, connection, &CallError::Timeout);
         }
     }
 
-    fn give_up(&mut self, id: usize, line: usize, why: &Unanswered) {
+    fn fail_step(&mut self, id: usize, connection: usize, error: &CallError) {
         self.parked.remove(&id);
-        self.outcomes
-            .insert(id, Outcome::Unanswered(why.to_string()));
-        if let Ok(fresh) = self.lines[line].reopen() {
-            self.lines[line] = fresh;
+        self.outcomes.insert(id, Outcome::Failed(error.to_string()));
+        if let Ok(fresh) = self.connections[connection].reopen() {
+            self.connections[connection] = fresh;
         }
     }
 
     fn collect(&mut self, id: usize) {
-        let Some((line, form)) = self.parked.remove(&id) else {
+        let Some((connection, api)) = self.parked.remove(&id) else {
             return;
         };
-        match self.lines[line].answer(form) {
+        match self.connections[connection].receive(api) {
             Ok(tree) => {
-                self.answers.insert(id, tree.clone());
-                self.outcomes.insert(id, Outcome::Answered(tree));
+                self.responses.insert(id, tree.clone());
+                self.outcomes.insert(id, Outcome::Response(tree));
             }
-            Err(unanswered) => self.give_up(id, line, &unanswered),
+            Err(error) => self.fail_step(id, connection, &error),
         }
     }
 
@@ -214,8 +216,8 @@ impl Run {
     /// processed the parked request.
     fn await_rebalance(&mut self, id: usize, group: &str, members: usize) {
         let group = group.replace(RUN, &self.name);
-        if let Err(reason) = fence::await_rebalance(&mut self.probe, &group, members) {
-            self.outcomes.insert(id, Outcome::Unanswered(reason));
+        if let Err(reason) = barrier::await_rebalance(&mut self.probe, &group, members) {
+            self.outcomes.insert(id, Outcome::Failed(reason));
         }
     }
 
@@ -224,12 +226,12 @@ impl Run {
         body.map(&mut |leaf| match leaf {
             Tree::Text(text) => Tree::Text(text.replace(RUN, &self.name)),
             Tree::Bytes(bytes) => Tree::Bytes(replace_bytes(bytes, RUN, &self.name)),
-            Tree::Earlier(Earlier { step, path }) => {
-                let answer = self.answers.get(step);
-                match answer.and_then(|answer| answer.at(path)) {
+            Tree::ResponseRef(ResponseRef { step, path }) => {
+                let response = self.responses.get(step);
+                match response.and_then(|response| response.at(path)) {
                     // The topic was not created. An all-zero ID would mean that there is no ID at
                     // all.
-                    Some(Tree::Uuid(id)) if *id == [0; 16] => Tree::Uuid(nobodys_id(*step)),
+                    Some(Tree::Uuid(id)) if *id == [0; 16] => Tree::Uuid(unknown_id(*step)),
                     found => found.cloned().unwrap_or(Tree::Null),
                 }
             }
@@ -248,13 +250,13 @@ fn fresh_name() -> String {
     format!("r{:05x}", NEXT.fetch_add(1, Ordering::Relaxed) & 0xf_ffff)
 }
 
-fn served(probe: &mut Line) -> Result<BTreeMap<i16, VersionRange>, Unanswered> {
-    let form = Form {
+fn served(probe: &mut Connection) -> Result<BTreeMap<i16, VersionRange>, CallError> {
+    let api = VersionedApi {
         key: ApiKey::ApiVersions,
         version: 0,
     };
-    let answer = probe.call(form, &body! {})?;
-    let Some(Tree::List(rows)) = answer.at("api_keys") else {
+    let response = probe.call(api, &body! {})?;
+    let Some(Tree::List(rows)) = response.at("api_keys") else {
         return Ok(BTreeMap::new());
     };
     let number = |row: &Tree, name| row.int_at(name).and_then(|n| i16::try_from(n).ok());

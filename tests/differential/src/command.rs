@@ -4,38 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::thread;
 
+use clap::Parser;
+
 use crate::allowed;
-use crate::arguments::{self, Asked, Task, USAGE, Wanted};
-use crate::broker::{Failure, Outcome, Run};
+use crate::arguments::Arguments;
+use crate::broker::{Outcome, Run, SetupError};
 use crate::compare::{Comparison, Difference, Recording, compare};
 use crate::coverage::Coverage;
 use crate::generator::{self, Theme};
-use crate::messages::Form;
+use crate::messages::VersionedApi;
 use crate::script::{Nodes, Script, Step};
-use crate::shrink::shrink;
 
 /// Parses the command line and runs the comparison.
 pub fn run() -> ExitCode {
-    let task = match arguments::parse(std::env::args().skip(1)) {
-        Ok(Asked::Compare(task)) => task,
-        Ok(Asked::Help) => {
-            println!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        Ok(Asked::Allowed) => {
-            print!("{}", allowed::table());
-            return ExitCode::SUCCESS;
-        }
-        Err(misuse) => {
-            eprintln!("differential: {misuse}\n\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
-    match campaign(&task) {
+    let arguments = Arguments::parse();
+    if arguments.allowed {
+        print!("{}", allowed::table());
+        return ExitCode::SUCCESS;
+    }
+    match run_seeds(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(failure) => {
-            eprintln!("differential: {failure}");
+        Err(error) => {
+            eprintln!("differential: {error}");
             ExitCode::FAILURE
         }
     }
@@ -65,8 +56,8 @@ impl Total {
         }
         for step in &script.steps {
             let outcomes = recordings.each_ref().map(|it| it.outcomes.get(&step.id));
-            if let [Some(Outcome::Answered(left)), Some(Outcome::Answered(_))] = outcomes {
-                self.coverage.add(step.form, left);
+            if let [Some(Outcome::Response(left)), Some(Outcome::Response(_))] = outcomes {
+                self.coverage.add(step.api, left);
             }
         }
     }
@@ -74,7 +65,7 @@ impl Total {
     fn print(&self) {
         println!("{}\n", self.coverage);
         println!(
-            "{} seeds, {} answers compared, {} not served by both, {} different",
+            "{} seeds, {} responses compared, {} not supported by both, {} different",
             self.seeds, self.compared, self.unserved, self.differences
         );
         for (kind, count) in &self.kinds {
@@ -84,29 +75,30 @@ impl Total {
 }
 
 /// Runs all seeds. Returns `true` if no responses differed and no required version was missed.
-fn campaign(task: &Task) -> Result<bool, Failure> {
-    let until = task.seconds.map(stopwatch);
+fn run_seeds(arguments: &Arguments) -> Result<bool, SetupError> {
+    let until = arguments.seconds.map(stopwatch);
     let mut total = Total::default();
-    for seed in task.seeds.clone() {
+    for seed in arguments.seeds() {
         if until.as_ref().is_some_and(|is_over| is_over()) {
             break;
         }
-        let script = generator::script(seed, task.steps, &task.themes, task.nodes);
-        let (comparison, recordings) = play(task, &script, &|step| task.keeps(step))?;
-        if task.show {
+        let script = generator::script(seed, arguments.steps, &arguments.themes, arguments.nodes);
+        let (comparison, recordings) = execute(arguments, &script, &|step| arguments.keeps(step))?;
+        if arguments.show {
             show(&script, &recordings);
         }
         total.add(&script, &recordings, &comparison);
         if !comparison.differences.is_empty() {
-            report(task, &script, &comparison)?;
+            report(arguments, &script, &comparison)?;
         }
     }
     total.print();
-    let missing = match task.wanted {
-        Wanted::Anything => Vec::new(),
-        Wanted::EveryVersion => total.coverage.missing(),
+    let missing = if arguments.every_version {
+        total.coverage.missing()
+    } else {
+        Vec::new()
     };
-    for Form { key, version } in &missing {
+    for VersionedApi { key, version } in &missing {
         println!("never compared: {key} {version}");
     }
     Ok(total.kinds.is_empty() && missing.is_empty())
@@ -120,7 +112,7 @@ fn stopwatch(seconds: u64) -> impl Fn() -> bool {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "how long to go on is all that a clock decides here"
+    reason = "the clock only limits the total run time"
 )]
 fn now() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -128,20 +120,20 @@ fn now() -> u64 {
 }
 
 /// Runs the selected steps against both brokers concurrently and compares the responses.
-fn play(
-    task: &Task,
+fn execute(
+    arguments: &Arguments,
     script: &Script,
     keep: &(dyn Fn(&Step) -> bool + Sync),
-) -> Result<(Comparison, [Recording; 2]), Failure> {
-    let record = |address| -> Result<Recording, Failure> {
-        let mut run = Run::start(address, task.nodes)?;
-        let outcomes = run.play(script, keep);
+) -> Result<(Comparison, [Recording; 2]), SetupError> {
+    let record = |address| -> Result<Recording, SetupError> {
+        let mut run = Run::start(address, arguments.nodes)?;
+        let outcomes = run.execute(script, keep);
         Ok(Recording {
             run: run.name().to_owned(),
             outcomes,
         })
     };
-    let [left, right] = task.brokers;
+    let [left, right] = arguments.brokers();
     let (left, right) = thread::scope(|scope| {
         let left = scope.spawn(|| record(left));
         let right = record(right);
@@ -150,7 +142,7 @@ fn play(
     let recordings = [left?, right?];
     let [left, right] = &recordings;
     Ok((
-        compare(script, [left, right], task.skip_unserved),
+        compare(script, [left, right], arguments.skip_unserved),
         recordings,
     ))
 }
@@ -160,7 +152,7 @@ fn show(script: &Script, recordings: &[Recording; 2]) {
         println!("{step}");
         for recording in recordings {
             match recording.outcomes.get(&step.id) {
-                Some(Outcome::Answered(answer)) => println!("    {answer}"),
+                Some(Outcome::Response(response)) => println!("    {response}"),
                 Some(other) => println!("    {other:?}"),
                 None => println!("    not sent"),
             }
@@ -169,45 +161,50 @@ fn show(script: &Script, recordings: &[Recording; 2]) {
 }
 
 /// Prints the first differences of a seed, and the command that reproduces them.
-fn report(task: &Task, script: &Script, comparison: &Comparison) -> Result<(), Failure> {
+fn report(
+    arguments: &Arguments,
+    script: &Script,
+    comparison: &Comparison,
+) -> Result<(), SetupError> {
     let seed = script.seed;
     println!(
-        "seed {seed}: {} answers differ",
+        "seed {seed}: {} responses differ",
         comparison.differences.len()
     );
-    for difference in comparison.differences.iter().take(task.differences) {
+    for difference in comparison.differences.iter().take(arguments.differences) {
         println!("{difference}");
     }
     let Some(first) = comparison.differences.first() else {
         return Ok(());
     };
-    let again = |keep: &str| println!("again: {} {keep}\n", repeated(task, seed));
-    again(&format!("--upto {}", first.step.id));
-    if task.shrink {
-        let steps: Vec<String> = shortest(task, script, first)?
+    let print_rerun =
+        |keep: &str| println!("reproduce: {} {keep}\n", rerun_command(arguments, seed));
+    print_rerun(&format!("--upto {}", first.step.id));
+    if arguments.shrink {
+        let steps: Vec<String> = shortest(arguments, script, first)?
             .iter()
             .map(usize::to_string)
             .collect();
-        again(&format!("--show --keep {}", steps.join(",")));
+        print_rerun(&format!("--show --keep {}", steps.join(",")));
     }
     Ok(())
 }
 
 /// Returns the command that reruns a seed.
-fn repeated(task: &Task, seed: u64) -> String {
-    let [left, right] = task.brokers;
+fn rerun_command(arguments: &Arguments, seed: u64) -> String {
+    let [left, right] = arguments.brokers();
     let themes = Theme::ALL.iter();
-    let themes = themes.filter(|(_, theme)| task.themes.contains(theme));
+    let themes = themes.filter(|(_, theme)| arguments.themes.contains(theme));
     let themes: Vec<&str> = themes.map(|(name, _)| *name).collect();
-    let (steps, themes) = (task.steps, themes.join(","));
+    let (steps, themes) = (arguments.steps, themes.join(","));
     let mut command = format!(
         "differential --left {left} --right {right} --seed {seed} --steps {steps} --only {themes}"
     );
-    if task.nodes == Nodes::Three {
+    if arguments.nodes == Nodes::Three {
         command.push_str(" --nodes 3");
     }
-    if !task.without.is_empty() {
-        let without: Vec<String> = task.without.iter().map(ToString::to_string).collect();
+    if !arguments.without.is_empty() {
+        let without: Vec<String> = arguments.without.iter().map(ToString::to_string).collect();
         command.push_str(" --without ");
         command.push_str(&without.join(","));
     }
@@ -215,15 +212,19 @@ fn repeated(task: &Task, seed: u64) -> String {
 }
 
 /// Finds a smaller set of steps that still reproduces `difference`.
-fn shortest(task: &Task, script: &Script, difference: &Difference) -> Result<Vec<usize>, Failure> {
+fn shortest(
+    arguments: &Arguments,
+    script: &Script,
+    difference: &Difference,
+) -> Result<Vec<usize>, SetupError> {
     let last = difference.step.id;
     let before = script
         .steps
         .iter()
-        .filter(|step| step.id < last && task.keeps(step));
+        .filter(|step| step.id < last && arguments.keeps(step));
     let before = before.map(|step| step.id).collect();
     let mut kept = shrink(before, |steps: &BTreeSet<usize>| {
-        let (comparison, _) = play(task, script, &|step| {
+        let (comparison, _) = execute(arguments, script, &|step| {
             step.id == last || steps.contains(&step.id)
         })?;
         let same =
@@ -232,4 +233,51 @@ fn shortest(task: &Task, script: &Script, difference: &Difference) -> Result<Vec
     })?;
     kept.push(last);
     Ok(kept)
+}
+
+/// Removes steps for as long as `differs` holds for the remaining ones.
+///
+/// It tries halves first and then smaller pieces. It works backwards, because late steps are the
+/// most likely to be irrelevant.
+fn shrink<E>(
+    steps: Vec<usize>,
+    mut differs: impl FnMut(&BTreeSet<usize>) -> Result<bool, E>,
+) -> Result<Vec<usize>, E> {
+    let mut kept = steps;
+    let mut piece = kept.len().div_ceil(2);
+    while piece > 0 {
+        let mut end = kept.len();
+        while end > 0 {
+            let start = end.saturating_sub(piece);
+            let indexes = start..end;
+            let rest = kept
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| !indexes.contains(index));
+            let rest: Vec<usize> = rest.map(|(_, step)| *step).collect();
+            if differs(&rest.iter().copied().collect())? {
+                kept = rest;
+            }
+            end = start;
+        }
+        piece /= 2;
+    }
+    Ok(kept)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_steps_that_matter_are_kept() {
+        let needed = [3, 17, 40];
+        let mut tried = 0;
+        let kept = shrink((0..64).collect(), |steps| {
+            tried += 1;
+            Ok::<_, ()>(needed.iter().all(|step| steps.contains(step)))
+        });
+        assert_eq!(kept, Ok(needed.to_vec()));
+        assert!(tried < 100, "{tried} tries");
+    }
 }

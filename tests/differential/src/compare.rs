@@ -5,9 +5,9 @@ use std::fmt;
 
 use wire::api::ApiKey;
 
-use crate::allowed::may_stand;
+use crate::allowed::is_allowed;
 use crate::broker::{Outcome, Outcomes};
-use crate::normal::Normaliser;
+use crate::normalize::Normalizer;
 use crate::script::{Script, Step};
 use crate::tree::Tree;
 
@@ -41,8 +41,9 @@ impl Difference {
     /// Returns the differing paths without list indexes, so that similar differences can be counted
     /// together.
     pub(crate) fn kinds(&self) -> BTreeSet<String> {
-        let kind =
-            |field: &FieldDifference| format!("{} {}", self.step.form.key, placeless(&field.path));
+        let kind = |field: &FieldDifference| {
+            format!("{} {}", self.step.api.key, without_indexes(&field.path))
+        };
         self.fields.iter().map(kind).collect()
     }
 }
@@ -81,7 +82,7 @@ pub(crate) fn compare(
     recordings: [&Recording; 2],
     skip_unserved: bool,
 ) -> Comparison {
-    let mut normalisers = recordings.map(|recording| Normaliser::new(&recording.run));
+    let mut normalizers = recordings.map(|recording| Normalizer::new(&recording.run));
     let mut comparison = Comparison::default();
     for step in &script.steps {
         let [Some(left), Some(right)] = recordings.map(|r| r.outcomes.get(&step.id)) else {
@@ -91,12 +92,15 @@ pub(crate) fn compare(
             comparison.unserved += 1;
             continue;
         }
-        let [for_left, for_right] = &mut normalisers;
-        let sides = [shown(step, left, for_left), shown(step, right, for_right)];
+        let [for_left, for_right] = &mut normalizers;
+        let sides = [
+            outcome_tree(step, left, for_left),
+            outcome_tree(step, right, for_right),
+        ];
         comparison.compared += 1;
         let [left, right] = &sides;
         let mut fields = Vec::new();
-        diff(step.form.key, "", left, right, &mut fields);
+        diff(step.api.key, "", left, right, &mut fields);
         if !fields.is_empty() {
             let whole = [left.to_string(), right.to_string()];
             comparison.differences.push(Difference {
@@ -111,19 +115,19 @@ pub(crate) fn compare(
 
 /// Converts an outcome to a tree, which is either the normalized response or the reason that there
 /// is none.
-fn shown(step: &Step, outcome: &Outcome, normaliser: &mut Normaliser) -> Tree {
+fn outcome_tree(step: &Step, outcome: &Outcome, normalizer: &mut Normalizer) -> Tree {
     match outcome {
-        Outcome::Answered(answer) => normaliser.normal(step.id, step.form.key, answer),
-        Outcome::Early(answer) => {
-            let answer = normaliser.normal(step.id, step.form.key, answer);
-            Tree::Symbol(format!("answered before its time: {answer}"))
+        Outcome::Response(response) => normalizer.normalize(step.id, step.api.key, response),
+        Outcome::Early(response) => {
+            let response = normalizer.normalize(step.id, step.api.key, response);
+            Tree::Symbol(format!("early response: {response}"))
         }
-        Outcome::Unanswered(why) => Tree::Symbol(why.clone()),
-        Outcome::Unserved => Tree::Symbol("not served".to_owned()),
+        Outcome::Failed(reason) => Tree::Symbol(reason.clone()),
+        Outcome::Unserved => Tree::Symbol("not supported".to_owned()),
     }
 }
 
-fn placeless(path: &str) -> String {
+fn without_indexes(path: &str) -> String {
     let words = path.split('.');
     let words: Vec<&str> = words
         .filter(|word| word.parse::<usize>().is_err())
@@ -153,7 +157,7 @@ fn diff(key: ApiKey, path: &str, left: &Tree, right: &Tree, found: &mut Vec<Fiel
             }
             return;
         }
-        _ if left == right || may_stand(key, &placeless(path), left, right) => return,
+        _ if left == right || is_allowed(key, &without_indexes(path), left, right) => return,
         (Tree::List(left), Tree::List(right)) => {
             [left, right].map(|list| format!("{} elements", list.len()))
         }
@@ -168,19 +172,19 @@ fn diff(key: ApiKey, path: &str, left: &Tree, right: &Tree, found: &mut Vec<Fiel
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::Form;
+    use crate::messages::VersionedApi;
     use crate::script::Due;
     use crate::tree::body;
 
     fn script() -> Script {
-        let form = Form {
+        let api = VersionedApi {
             key: ApiKey::Heartbeat,
             version: 4,
         };
         let step = |id| Step {
             id,
-            line: 0,
-            form,
+            connection: 0,
+            api,
             body: body! {},
             due: Due::Now,
             releases: Vec::new(),
@@ -198,14 +202,14 @@ mod tests {
         }
     }
 
-    fn answered(error_code: i16) -> Outcome {
-        Outcome::Answered(body! { throttle_time_ms: error_code, error_code: error_code })
+    fn responded(error_code: i16) -> Outcome {
+        Outcome::Response(body! { throttle_time_ms: error_code, error_code: error_code })
     }
 
     #[test]
-    fn equal_answers_differ_nowhere_and_others_in_the_field() {
-        let left = recording([answered(0), answered(25)]);
-        let right = recording([answered(0), answered(27)]);
+    fn only_the_differing_field_is_reported() {
+        let left = recording([responded(0), responded(25)]);
+        let right = recording([responded(0), responded(27)]);
         assert!(
             compare(&script(), [&left, &left], false)
                 .differences
@@ -226,25 +230,25 @@ mod tests {
     }
 
     #[test]
-    fn what_only_one_serves_is_not_compared() {
-        let left = recording([answered(0), Outcome::Unserved]);
-        let right = recording([answered(0), answered(1)]);
+    fn unsupported_steps_can_be_skipped() {
+        let left = recording([responded(0), Outcome::Unserved]);
+        let right = recording([responded(0), responded(1)]);
         let comparison = compare(&script(), [&left, &right], true);
         assert_eq!((comparison.compared, comparison.unserved), (1, 1));
     }
 
     #[test]
-    fn an_early_answer_and_a_missing_one_are_differences() {
-        let Outcome::Answered(answer) = answered(0) else {
-            panic!("an answer")
+    fn early_and_missing_responses_are_differences() {
+        let Outcome::Response(response) = responded(0) else {
+            panic!("expected a response")
         };
         let right = [
-            Outcome::Early(answer),
-            Outcome::Unanswered("no answer came".to_owned()),
+            Outcome::Early(response),
+            Outcome::Failed("the request timed out".to_owned()),
         ];
         let comparison = compare(
             &script(),
-            [&recording([answered(0), answered(0)]), &recording(right)],
+            [&recording([responded(0), responded(0)]), &recording(right)],
             false,
         );
         assert_eq!(comparison.differences.len(), 2);
@@ -257,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_one_may_say_instead_nothing_else_is_allowed() {
+    fn an_instead_rule_allows_only_its_own_pair() {
         let differ = |left: i16, right: i16| {
             let side = |error: i16| body! { results: vec![body! { error_code: error }] };
             let mut found = Vec::new();
@@ -270,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_different_lengths_are_told_by_their_lengths() {
+    fn lists_of_different_lengths_are_reported_by_length() {
         let mut found = Vec::new();
         diff(
             ApiKey::Metadata,

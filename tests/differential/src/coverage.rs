@@ -5,14 +5,14 @@ use std::fmt;
 
 use wire::api::{self, Api, ApiKey};
 
-use crate::messages::Form;
+use crate::messages::VersionedApi;
 use crate::tree::Tree;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
-    answers: usize,
+    responses: usize,
     /// The number of responses with at least one nonzero error code.
-    refusals: usize,
+    errors: usize,
 }
 
 /// Response counts by API and version. It is displayed as a table with one row per API.
@@ -22,22 +22,22 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
-    pub(crate) fn add(&mut self, form: Form, answer: &Tree) {
-        let count = self.counts.entry((form.key, form.version)).or_default();
-        count.answers += 1;
-        count.refusals += usize::from(tells_error(answer));
+    pub(crate) fn add(&mut self, api: VersionedApi, response: &Tree) {
+        let count = self.counts.entry((api.key, api.version)).or_default();
+        count.responses += 1;
+        count.errors += usize::from(has_error(response));
     }
 
     /// Returns the API versions that riverrun supports but that were never compared.
-    pub(crate) fn missing(&self) -> Vec<Form> {
+    pub(crate) fn missing(&self) -> Vec<VersionedApi> {
         let served = api::table().iter().flat_map(|api| {
-            versions(api).map(|version| Form {
+            versions(api).map(|version| VersionedApi {
                 key: api.key,
                 version,
             })
         });
         served
-            .filter(|form| !self.counts.contains_key(&(form.key, form.version)))
+            .filter(|api| !self.counts.contains_key(&(api.key, api.version)))
             .collect()
     }
 
@@ -52,39 +52,39 @@ fn versions(api: &Api) -> impl Iterator<Item = i16> + use<> {
 }
 
 /// Returns whether a response contains a nonzero error code at any level.
-fn tells_error(answer: &Tree) -> bool {
-    match answer {
+fn has_error(response: &Tree) -> bool {
+    match response {
         Tree::Fields(fields) => fields.iter().any(|(name, value)| match value {
             Tree::Int(error) => *name == "error_code" && *error != 0,
-            below => tells_error(below),
+            below => has_error(below),
         }),
-        Tree::List(elements) => elements.iter().any(tells_error),
+        Tree::List(elements) => elements.iter().any(has_error),
         _ => false,
     }
 }
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [api, answers, refusals] = ["API", "answers", "refusals"];
+        let [api, responses, errors] = ["API", "compared", "errors"];
         write!(
             f,
-            "{api:<28} versions {answers:>8} {refusals:>8}  least often"
+            "{api:<28} versions {responses:>8} {errors:>8}  rarest version"
         )?;
         for api in api::table() {
             let counts: Vec<(i16, Count)> = versions(api)
                 .map(|version| (version, self.of(api.key, version)))
                 .collect();
-            let answers: usize = counts.iter().map(|(_, count)| count.answers).sum();
-            let refusals: usize = counts.iter().map(|(_, count)| count.refusals).sum();
+            let responses: usize = counts.iter().map(|(_, count)| count.responses).sum();
+            let errors: usize = counts.iter().map(|(_, count)| count.errors).sum();
             let range = format!("{}..={}", api.served.min, api.served.max);
             write!(
                 f,
-                "\n{:<28} {range:<8} {answers:>8} {refusals:>8}",
+                "\n{:<28} {range:<8} {responses:>8} {errors:>8}",
                 api.name
             )?;
-            let least = counts.iter().min_by_key(|(_, count)| count.answers);
+            let least = counts.iter().min_by_key(|(_, count)| count.responses);
             if let Some((version, count)) = least {
-                write!(f, "  {version}, {} times", count.answers)?;
+                write!(f, "  {version}, {} times", count.responses)?;
             }
         }
         Ok(())
@@ -96,13 +96,13 @@ mod tests {
     use super::*;
     use crate::tree::body;
 
-    const HEARTBEAT: Form = Form {
+    const HEARTBEAT: VersionedApi = VersionedApi {
         key: ApiKey::Heartbeat,
         version: 4,
     };
 
     #[test]
-    fn what_was_compared_is_not_missing_and_all_else_is() {
+    fn a_compared_version_is_no_longer_missing() {
         let mut coverage = Coverage::default();
         let all = coverage.missing();
         assert!(all.contains(&HEARTBEAT));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_counted_wherever_the_error_is_told() {
+    fn nested_error_codes_are_counted() {
         let mut coverage = Coverage::default();
         coverage.add(HEARTBEAT, &body! { error_code: 0 });
         let member = body! { members: vec![body! { error_code: 25 }] };

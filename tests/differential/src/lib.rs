@@ -15,20 +15,17 @@
 
 mod allowed;
 mod arguments;
+mod barrier;
 mod broker;
-mod chance;
-mod cluster;
 mod codec;
 mod command;
 mod compare;
+mod connection;
 mod coverage;
-mod fence;
 mod generator;
-mod line;
 mod messages;
-mod normal;
+mod normalize;
 mod script;
-mod shrink;
 mod tree;
 
 pub use command::run;

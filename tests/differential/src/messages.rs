@@ -13,29 +13,29 @@ use crate::tree::Tree;
 
 /// The request and response schemas of an API.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Notation {
+pub(crate) struct Schema {
     pub(crate) request: &'static [Field],
     pub(crate) response: &'static [Field],
 }
 
-const fn notation<C: Call>() -> Notation {
-    Notation {
+const fn schema<C: Call>() -> Schema {
+    Schema {
         request: C::FIELDS,
         response: <C::Response as Structure>::FIELDS,
     }
 }
 
-macro_rules! notations {
+macro_rules! schemas {
     ($($key:ident = $module:ident),* $(,)?) => {
-        pub(crate) const fn of(key: ApiKey) -> Notation {
+        pub(crate) const fn of(key: ApiKey) -> Schema {
             match key {
-                $(ApiKey::$key => notation::<messages::$module::Request>(),)*
+                $(ApiKey::$key => schema::<messages::$module::Request>(),)*
             }
         }
     };
 }
 
-notations! {
+schemas! {
     Produce = produce,
     Fetch = fetch,
     ListOffsets = list_offsets,
@@ -88,12 +88,12 @@ notations! {
 
 /// An API key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Form {
+pub(crate) struct VersionedApi {
     pub(crate) key: ApiKey,
     pub(crate) version: i16,
 }
 
-impl Form {
+impl VersionedApi {
     /// Returns the versions of an API that scripts use, which are those that riverrun supports.
     pub(crate) const fn versions(key: ApiKey) -> VersionRange {
         key.api().served
@@ -124,7 +124,7 @@ impl Form {
         let body = codec::encode(body, of(self.key).request, self.layout())?;
         frame.bytes(&body.into_bytes());
         if correlation_id % 3 == 0 {
-            frame.bytes(BEHIND);
+            frame.bytes(TRAILING_BYTES);
         }
         let frame = frame.into_bytes();
         let mut whole = u32::try_from(frame.len())
@@ -145,6 +145,6 @@ impl Form {
 
 /// Garbage appended to every third request. Kafka ignores trailing bytes, and librdkafka sends
 /// some.
-const BEHIND: &[u8] = &[0, 1, 0xff];
+const TRAILING_BYTES: &[u8] = &[0, 1, 0xff];
 
-pub(crate) const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(64);
+pub(crate) const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);

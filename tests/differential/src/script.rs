@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::messages::Form;
+use crate::messages::VersionedApi;
 use crate::tree::Tree;
 
 /// A placeholder for the run's name, which keeps runs against the same broker apart. It is as long
@@ -10,26 +10,26 @@ use crate::tree::Tree;
 pub(crate) const RUN: &str = "~run~~";
 
 /// An ID that no topic has. Other unknown IDs differ from it only in the first two bytes.
-pub(crate) const NOBODYS_ID: [u8; 16] = [7; 16];
+pub(crate) const UNKNOWN_ID: [u8; 16] = [7; 16];
 
 /// Returns an ID that no topic has. It is distinct for each `number` below 2^16.
-pub(crate) fn nobodys_id(number: usize) -> [u8; 16] {
-    let mut id = NOBODYS_ID;
+pub(crate) fn unknown_id(number: usize) -> [u8; 16] {
+    let mut id = UNKNOWN_ID;
     [id[0], id[1], ..] = number.to_le_bytes();
     id
 }
 
 /// The number of connections to node 1.
-pub(crate) const LINES: usize = 8;
+pub(crate) const CONNECTIONS: usize = 8;
 
 /// The connection for requests that do not come from a group member. Members use the lower indexes.
-pub(crate) const ADMIN_LINE: usize = LINES - 2;
+pub(crate) const ADMIN_CONNECTION: usize = CONNECTIONS - 2;
 
 /// The connection for long-polling fetches.
-pub(crate) const FETCH_LINE: usize = LINES - 1;
+pub(crate) const FETCH_CONNECTION: usize = CONNECTIONS - 1;
 
 /// The connections to nodes 2 and 3 of a cluster.
-pub(crate) const OTHER_LINES: [usize; 2] = [LINES, LINES + 1];
+pub(crate) const OTHER_NODE_CONNECTIONS: [usize; 2] = [CONNECTIONS, CONNECTIONS + 1];
 
 /// The number of nodes on each side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +44,8 @@ pub(crate) struct Step {
     /// The ID that other steps refer to. It does not change when earlier steps are dropped.
     pub(crate) id: usize,
     /// The index of the connection to send it on.
-    pub(crate) line: usize,
-    pub(crate) form: Form,
+    pub(crate) connection: usize,
+    pub(crate) api: VersionedApi,
     pub(crate) body: Tree,
     pub(crate) due: Due,
     /// The parked steps whose responses become due after this step.
@@ -73,11 +73,11 @@ pub(crate) struct Script {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Form { key, version } = self.form;
+        let VersionedApi { key, version } = self.api;
         write!(
             f,
-            "step {}, line {}: {key} {version} {}",
-            self.id, self.line, self.body
+            "step {}, connection {}: {key} {version} {}",
+            self.id, self.connection, self.body
         )
     }
 }

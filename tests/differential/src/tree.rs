@@ -21,14 +21,14 @@ pub(crate) enum Tree {
     /// A structure. Decoded fields are in schema order.
     Fields(Vec<(&'static str, Self)>),
     /// A reference to a value in an earlier response. It only occurs in requests.
-    Earlier(Earlier),
+    ResponseRef(ResponseRef),
     /// A placeholder for a broker-generated value. It only occurs in normalized responses.
     Symbol(String),
 }
 
 /// The location of a value in an earlier response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Earlier {
+pub(crate) struct ResponseRef {
     pub(crate) step: usize,
     /// A path in the syntax of [`Tree::at`].
     pub(crate) path: String,
@@ -94,10 +94,10 @@ pub(crate) fn replace_bytes(bytes: &Bytes, from: &str, to: &str) -> Bytes {
     for start in 0..bytes.len() {
         let end = start + from.len();
         if bytes.get(start..end) == Some(from.as_bytes())
-            && let Some(place) = replaced.get_mut(start..end)
+            && let Some(target) = replaced.get_mut(start..end)
             && to.len() == from.len()
         {
-            place.copy_from_slice(to.as_bytes());
+            target.copy_from_slice(to.as_bytes());
         }
     }
     Bytes::from(replaced)
@@ -154,9 +154,9 @@ impl From<Bytes> for Tree {
     }
 }
 
-impl From<Earlier> for Tree {
-    fn from(value: Earlier) -> Self {
-        Self::Earlier(value)
+impl From<ResponseRef> for Tree {
+    fn from(value: ResponseRef) -> Self {
+        Self::ResponseRef(value)
     }
 }
 
@@ -206,7 +206,7 @@ impl fmt::Display for Tree {
                 }
                 f.write_str("}")
             }
-            Self::Earlier(Earlier { step, path }) => write!(f, "<{path} of step {step}>"),
+            Self::ResponseRef(ResponseRef { step, path }) => write!(f, "<{path} of step {step}>"),
             Self::Symbol(name) => write!(f, "<{name}>"),
         }
     }
@@ -217,12 +217,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_found_by_names_and_indexes() {
+    fn paths_combine_field_names_and_indexes() {
         let tree = body! { members: vec![body! { id: "a" }, body! { id: "b" }], count: 2 };
         assert_eq!(tree.at("members.1.id"), Some(&Tree::from("b")));
         assert_eq!(tree.int_at("count"), Some(2));
-        for nowhere in ["members.2.id", "members.id", "other", "count.0"] {
-            assert_eq!(tree.at(nowhere), None, "{nowhere}");
+        for path in ["members.2.id", "members.id", "other", "count.0"] {
+            assert_eq!(tree.at(path), None, "{path}");
         }
     }
 

@@ -32,9 +32,9 @@ fuzz_target!(|bytes: &[u8]| {
     if validate_produced_within(&bytes, &RULES, DECOMPRESSED_MAX).is_err() {
         return;
     }
-    let (batch, _) = Batch::split_first(&bytes).expect("it was checked");
-    let body = decompress(&batch, DECOMPRESSED_MAX).expect("it was decompressed");
+    let (batch, _) = Batch::split_first(&bytes).expect("the batch passed validation");
+    let body = decompress(&batch, DECOMPRESSED_MAX).expect("validation decompressed the batch");
     for record in Records::new(batch.header(), &body) {
-        record.expect("it was walked over");
+        record.expect("validation parsed the record");
     }
 });

@@ -13,7 +13,7 @@ const TO: std::ops::Range<usize> = 8..16;
 
 // The input is a sequence of length-prefixed messages.
 fuzz_target!(|input: &[u8]| {
-    let voter = |number| VoterId::from_number(number).expect("not zero");
+    let voter = |number| VoterId::from_number(number).expect("the voter ID is not zero");
     let mut three = LogContent::founded_by(voter(1));
     three
         .snapshot
@@ -27,10 +27,10 @@ fuzz_target!(|input: &[u8]| {
     ] {
         let mut member = Member::open(voter(1), content);
         let mut rest = input;
-        while let Some((&[low, high], behind)) = rest.split_first_chunk() {
-            let length = usize::from(u16::from_le_bytes([low, high])).min(behind.len());
-            let (message, behind) = behind.split_at(length);
-            rest = behind;
+        while let Some((&[low, high], tail)) = rest.split_first_chunk() {
+            let length = usize::from(u16::from_le_bytes([low, high])).min(tail.len());
+            let (message, tail) = tail.split_at(length);
+            rest = tail;
             let mut message = message.to_vec();
             // Fix the recipient and the checksum, which the fuzzer cannot guess, so that it reaches
             // the checks after them.
@@ -45,8 +45,9 @@ fuzz_target!(|input: &[u8]| {
                 member.tick();
             }
             for output in member.outputs() {
-                if let Output::Write(Write { mark, .. }) | Output::Install(mark, _) = output {
-                    member.persisted(mark);
+                if let Output::Write(Write { write_id, .. }) | Output::Install(write_id, _) = output
+                {
+                    member.persisted(write_id);
                 }
             }
         }

@@ -34,8 +34,9 @@ fuzz_target!(|frame: &[u8]| {
             let written = decoded
                 .encoded
                 .clone()
-                .expect("what was read can be written");
-            let again = (request.decode)(&written, version).expect("what was written can be read");
+                .expect("a decoded request can be encoded");
+            let again =
+                (request.decode)(&written, version).expect("an encoded request can be decoded");
             assert_eq!(again.debug, decoded.debug);
         }
         decoded.is_ok()
@@ -45,7 +46,7 @@ fuzz_target!(|frame: &[u8]| {
             let view = produce::RequestView::parse(body, version);
             assert!(
                 view.is_ok() || !read,
-                "the view refuses what the structure takes"
+                "the view rejected a request that decodes"
             );
             for topic in view.iter().flat_map(produce::RequestView::topics) {
                 topic.partitions.for_each(drop);
@@ -55,7 +56,7 @@ fuzz_target!(|frame: &[u8]| {
             let view = fetch::RequestView::parse(body, version);
             assert!(
                 view.is_ok() || !read,
-                "the view refuses what the structure takes"
+                "the view rejected a request that decodes"
             );
             if let Ok(view) = &view {
                 view.topics()

@@ -15,7 +15,6 @@
 
 mod arguments;
 mod campaign;
-mod chance;
 mod checkers;
 mod command;
 mod history;
@@ -24,6 +23,7 @@ mod mutant;
 mod node;
 mod outcome;
 mod payload;
+mod rng;
 mod seeds;
 mod store;
 mod work;

@@ -7,8 +7,8 @@
 //! So a record that is read back tells which one it is, and everything else about it can be computed
 //! again: its size, its bytes, its key. A fingerprint stands for all of that in the history.
 
-use crate::chance::mix;
 use crate::history::{Fingerprint, RecordId, StreamId};
+use crate::rng::mix;
 
 /// The bytes in front of the filler.
 pub(crate) const VALUE_SIZE_MIN: usize = 12;

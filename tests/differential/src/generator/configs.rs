@@ -3,7 +3,7 @@
 use wire::api::ApiKey;
 use wire::messages::incremental_alter_configs::{OPERATION_DELETE, OPERATION_SET};
 
-use super::maker::{BAD_NAMES, Generator};
+use super::state::{BAD_NAMES, Generator};
 use crate::script::Nodes;
 use crate::tree::{Tree, body};
 
@@ -75,19 +75,19 @@ const KINDS: [i8; 10] = [TOPIC, TOPIC, TOPIC, TOPIC, BROKER, BROKER, 0, 1, 99, -
 impl Generator {
     /// Adds a random config request.
     pub(super) fn config_step(&mut self) {
-        match self.chance.below(8) {
+        match self.rng.below(8) {
             0..=2 => self.describe_configs(),
             3 | 4 => self.alter_configs(),
-            5 | 6 => self.change_configs(),
+            5 | 6 => self.incremental_alter_configs(),
             _ => self.list_config_resources(),
         }
     }
 
     /// Returns a random topic config and value.
     pub(super) fn config(&mut self) -> (&'static str, Option<&'static str>) {
-        let (name, values) = self.chance.of(CONFIGS);
-        let value = self.chance.of(values);
-        (name, (!self.chance.once_in(12)).then_some(value))
+        let (name, values) = self.rng.choose(CONFIGS);
+        let value = self.rng.choose(values);
+        (name, (!self.rng.once_in(12)).then_some(value))
     }
 
     /// Returns a random config and value for a resource type.
@@ -95,13 +95,13 @@ impl Generator {
         if kind != BROKER {
             return self.config();
         }
-        let (name, values) = self.chance.of(BROKER_CONFIGS);
-        let value = self.chance.of(values);
-        (name, (!self.chance.once_in(12)).then_some(value))
+        let (name, values) = self.rng.choose(BROKER_CONFIGS);
+        let value = self.rng.choose(values);
+        (name, (!self.rng.once_in(12)).then_some(value))
     }
 
     /// Deletes the dynamic broker configs, so that the next script starts from the same state.
-    pub(super) fn forget_configs(&mut self) {
+    pub(super) fn reset_configs(&mut self) {
         let names = BROKER_CONFIGS.iter().map(|(name, _)| *name);
         let names = names.filter(|name| *name != READ_ONLY);
         let deletion = |name: &str| body! { name: name, config_operation: OPERATION_DELETE };
@@ -110,7 +110,7 @@ impl Generator {
             body! { resource_type: BROKER, resource_name: name, configs: configs.clone() }
         };
         let resources: Vec<Tree> = ["1", ""].map(resource).into();
-        self.ask(
+        self.send_admin(
             ApiKey::IncrementalAlterConfigs,
             body! { resources: resources },
         );
@@ -120,14 +120,14 @@ impl Generator {
         &mut self,
         mut of: impl FnMut(&mut Self, i8, &str) -> (&'static str, Tree),
     ) -> Vec<Tree> {
-        let count = self.chance.of(&[0, 1, 1, 1, 2]);
+        let count = self.rng.choose(&[0, 1, 1, 1, 2]);
         // CreateTopics returns the configs of the controller's node, and the two clusters may elect
         // different controllers.
         let own = if self.nodes == Nodes::One { "1" } else { "" };
         let mut one = |generator: &mut Self| {
-            let kind = generator.chance.of(&KINDS);
+            let kind = generator.rng.choose(&KINDS);
             let name = match kind {
-                BROKER => generator.chance.of(&[own, own, "", "9", "one"]).to_owned(),
+                BROKER => generator.rng.choose(&[own, own, "", "9", "one"]).to_owned(),
                 _ => generator.any_topic(),
             };
             let (field, value) = of(generator, kind, &name);
@@ -138,7 +138,7 @@ impl Generator {
             ])
         };
         let mut resources: Vec<Tree> = (0..count).map(|_| one(self)).collect();
-        if count > 0 && self.chance.once_in(12) {
+        if count > 0 && self.rng.once_in(12) {
             resources.push(resources[0].clone());
         }
         resources
@@ -147,7 +147,7 @@ impl Generator {
     fn describe_configs(&mut self) {
         let mut resources = self.resources(|generator, kind, _| {
             // Never request all keys, because Kafka has more than riverrun.
-            let count = generator.chance.of(&[1, 2, 3]);
+            let count = generator.rng.choose(&[1, 2, 3]);
             let keys: Vec<&str> = (0..count).map(|_| generator.config_of(kind).0).collect();
             ("configuration_keys", keys.into())
         });
@@ -159,15 +159,15 @@ impl Generator {
         }
         let body = body! {
             resources: resources,
-            include_synonyms: self.chance.once_in(2),
-            include_documentation: self.chance.once_in(2),
+            include_synonyms: self.rng.once_in(2),
+            include_documentation: self.rng.once_in(2),
         };
-        self.ask(ApiKey::DescribeConfigs, body);
+        self.send_admin(ApiKey::DescribeConfigs, body);
     }
 
     fn alter_configs(&mut self) {
         let mut resources = self.resources(|generator, kind, _| {
-            let count = generator.chance.of(&[0, 1, 1, 2]);
+            let count = generator.rng.choose(&[0, 1, 1, 2]);
             let config = |generator: &mut Self| {
                 let (name, value) = generator.config_of(kind);
                 body! { name: name, value: value }
@@ -177,16 +177,16 @@ impl Generator {
         });
         // Send only one resource, because Kafka never responds if an unknown type appears twice.
         resources.truncate(1);
-        let only_checked = self.chance.once_in(3);
-        self.ask(
+        let validate_only = self.rng.once_in(3);
+        self.send_admin(
             ApiKey::AlterConfigs,
-            body! { resources: resources, validate_only: only_checked },
+            body! { resources: resources, validate_only: validate_only },
         );
     }
 
-    fn change_configs(&mut self) {
+    fn incremental_alter_configs(&mut self) {
         let resources = self.resources(|generator, kind, resource| {
-            let count = generator.chance.of(&[0, 1, 1, 2]);
+            let count = generator.rng.choose(&[0, 1, 1, 2]);
             // Avoid unknown operations, for which Kafka returns only a generic error. Use only SET
             // with an invalid topic name, because Kafka checks the name last.
             let operations: &[i8] = if BAD_NAMES.contains(&resource) {
@@ -196,20 +196,20 @@ impl Generator {
             };
             let change = |generator: &mut Self| {
                 let (name, value) = generator.config_of(kind);
-                let operation = generator.chance.of(operations);
+                let operation = generator.rng.choose(operations);
                 body! { name: name, config_operation: operation, value: value }
             };
             let configs: Vec<Tree> = (0..count).map(|_| change(generator)).collect();
             ("configs", configs.into())
         });
-        let only_checked = self.chance.once_in(3);
-        let body = body! { resources: resources, validate_only: only_checked };
-        self.ask(ApiKey::IncrementalAlterConfigs, body);
+        let validate_only = self.rng.once_in(3);
+        let body = body! { resources: resources, validate_only: validate_only };
+        self.send_admin(ApiKey::IncrementalAlterConfigs, body);
     }
 
     fn list_config_resources(&mut self) {
         let kinds: [&[i8]; 6] = [&[2], &[4], &[16], &[32], &[2, 4], &[1]];
-        let kinds = self.chance.of(&kinds).to_vec();
-        self.ask(ApiKey::ListConfigResources, body! { resource_types: kinds });
+        let kinds = self.rng.choose(&kinds).to_vec();
+        self.send_admin(ApiKey::ListConfigResources, body! { resource_types: kinds });
     }
 }

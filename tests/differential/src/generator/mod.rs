@@ -7,14 +7,14 @@
 mod administration;
 mod configs;
 mod fetches;
-mod group;
 mod groups;
-mod maker;
 mod membership;
+mod model;
 mod offsets;
 mod records;
+mod routing;
 mod security;
-mod spread;
+mod state;
 mod topics;
 mod walk;
 

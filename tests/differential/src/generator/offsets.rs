@@ -2,25 +2,25 @@
 
 use wire::api::ApiKey;
 
-use super::group::Member;
-use super::maker::{Generator, kept_topic};
-use crate::script::ADMIN_LINE;
+use super::model::Member;
+use super::state::{Generator, stable_topic};
+use crate::script::ADMIN_CONNECTION;
 use crate::script::RUN;
-use crate::tree::{Earlier, Tree, body};
+use crate::tree::{ResponseRef, Tree, body};
 
 /// Returns an offset that is always accepted. A commit without a generation creates the group,
 /// whichever member it names. If all its offsets were rejected, Kafka would remember that group
 /// until a restart.
-fn kept_offset() -> Tree {
+fn valid_offset() -> Tree {
     let path = "topics.0.topic_id".to_owned();
-    let id = Earlier { step: 0, path };
+    let id = ResponseRef { step: 0, path };
     let partition = body! { partition_index: 0, committed_offset: 1 };
-    body! { name: kept_topic(), topic_id: id, partitions: vec![partition] }
+    body! { name: stable_topic(), topic_id: id, partitions: vec![partition] }
 }
 
 /// The identity that an OffsetCommit request claims.
 struct Committer {
-    line: usize,
+    connection: usize,
     group: String,
     generation: Tree,
     member: Tree,
@@ -30,13 +30,13 @@ struct Committer {
 impl Generator {
     /// Adds a random offset request.
     pub(super) fn offset_step(&mut self) {
-        match self.chance.below(8) {
+        match self.rng.below(8) {
             0..=2 => self.commit(),
             3..=5 => self.fetch_offsets(),
             6 => self.delete_offsets(),
             _ => {
-                let index = self.chance.below(self.groups.len());
-                if let Some(member) = self.speaker(index) {
+                let index = self.rng.below(self.groups.len());
+                if let Some(member) = self.any_member(index) {
                     self.commit_as(index, &member);
                 }
             }
@@ -46,7 +46,7 @@ impl Generator {
     /// Adds a commit with a member's correct identity.
     pub(super) fn commit_as(&mut self, index: usize, member: &Member) {
         let committer = Committer {
-            line: member.line,
+            connection: member.connection,
             group: self.groups[index].name.clone(),
             generation: member.generation(),
             member: member.id(),
@@ -57,27 +57,27 @@ impl Generator {
 
     /// Adds a commit whose identity may be invalid in any field.
     fn commit(&mut self) {
-        let index = self.chance.below(self.groups.len());
+        let index = self.rng.below(self.groups.len());
         let mut committer = Committer {
-            line: ADMIN_LINE,
+            connection: ADMIN_CONNECTION,
             group: self.groups[index].name.clone(),
             generation: Tree::Int(-1),
             member: "".into(),
             instance: None,
         };
-        match self.chance.below(8) {
+        match self.rng.below(8) {
             0 => committer.group = self.any_group(),
             1 => committer.member = "nobody".into(),
-            2 => committer.generation = self.chance.of(&[0, 1, 9999, -2]).into(),
+            2 => committer.generation = self.rng.choose(&[0, 1, 9999, -2]).into(),
             3 => committer.instance = Some(format!("{RUN}-no-instance")),
             4 => {
-                if let Some(member) = self.speaker(index) {
-                    committer.generation = self.chance.of(&[-1, 0, 9999]).into();
+                if let Some(member) = self.any_member(index) {
+                    committer.generation = self.rng.choose(&[-1, 0, 9999]).into();
                     committer.member = member.id();
                 }
             }
             5 => {
-                if let Some(member) = self.speaker(index) {
+                if let Some(member) = self.any_member(index) {
                     committer.generation = member.generation();
                     committer.instance = member.instance;
                     committer.member = "nobody".into();
@@ -96,7 +96,7 @@ impl Generator {
         };
         let mut topics = self.committed_topics();
         if matches!(committer.generation, Tree::Int(..0)) {
-            topics.push(kept_offset());
+            topics.push(valid_offset());
         }
         let body = body! {
             group_id: committer.group,
@@ -105,7 +105,7 @@ impl Generator {
             group_instance_id: committer.instance,
             topics: topics,
         };
-        self.send_within(committer.line, ApiKey::OffsetCommit, versions, body);
+        self.send_within(committer.connection, ApiKey::OffsetCommit, versions, body);
     }
 
     fn committed_topics(&mut self) -> Vec<Tree> {
@@ -122,9 +122,9 @@ impl Generator {
     }
 
     fn committed_partition(&mut self, index: i32) -> Tree {
-        let offset = self.chance.of(&[0, 1, 5, 42, 42, i64::MAX, -1, -5]);
-        let epoch = self.chance.of(&[-1, -1, 0, 3]);
-        let metadata = match self.chance.below(8) {
+        let offset = self.rng.choose(&[0, 1, 5, 42, 42, i64::MAX, -1, -5]);
+        let epoch = self.rng.choose(&[-1, -1, 0, 3]);
+        let metadata = match self.rng.below(8) {
             0 => Some("m".repeat(4096)),
             1 => Some("m".repeat(4097)),
             2 => None,
@@ -138,8 +138,8 @@ impl Generator {
     }
 
     /// Returns a group ID, sometimes of a group that has offsets but no members.
-    fn asked_group(&mut self) -> String {
-        if self.chance.once_in(4) {
+    fn offsets_group(&mut self) -> String {
+        if self.rng.once_in(4) {
             format!("{RUN}-simple")
         } else {
             self.any_group()
@@ -147,26 +147,28 @@ impl Generator {
     }
 
     fn fetch_offsets(&mut self) {
-        let group = self.asked_group();
-        let topics = self.asked_topics(false);
-        let count = self.chance.of(&[0, 1, 1, 2, 3]);
-        let asked = |generator: &mut Self| {
-            let (group, topics) = (generator.asked_group(), generator.asked_topics(true));
-            let member = generator.chance.of(&[None, None, Some("nobody"), Some("")]);
-            let epoch = generator.chance.of(&[-1, -1, 0, 1]);
+        let group = self.offsets_group();
+        let topics = self.offsets_topics(false);
+        let count = self.rng.choose(&[0, 1, 1, 2, 3]);
+        let group_entry = |generator: &mut Self| {
+            let (group, topics) = (generator.offsets_group(), generator.offsets_topics(true));
+            let member = generator
+                .rng
+                .choose(&[None, None, Some("nobody"), Some("")]);
+            let epoch = generator.rng.choose(&[-1, -1, 0, 1]);
             body! { group_id: group, member_id: member, member_epoch: epoch, topics: topics }
         };
-        let groups: Vec<Tree> = (0..count).map(|_| asked(self)).collect();
-        let stable = self.chance.once_in(2);
+        let groups: Vec<Tree> = (0..count).map(|_| group_entry(self)).collect();
+        let stable = self.rng.once_in(2);
         let body =
             body! { group_id: group, topics: topics, groups: groups, require_stable: stable };
-        self.ask(ApiKey::OffsetFetch, body);
+        self.send_admin(ApiKey::OffsetFetch, body);
     }
 
     /// Returns the topics of an OffsetFetch request, or null for all topics. Requests for multiple
     /// groups also carry topic IDs.
-    fn asked_topics(&mut self, with_ids: bool) -> Tree {
-        if self.chance.once_in(3) {
+    fn offsets_topics(&mut self, with_ids: bool) -> Tree {
+        if self.rng.once_in(3) {
             return Tree::Null;
         }
         let mut topics = Vec::new();
@@ -185,14 +187,14 @@ impl Generator {
     }
 
     fn delete_offsets(&mut self) {
-        let group = self.asked_group();
+        let group = self.offsets_group();
         let topic = |(name, indexes): (String, Vec<i32>)| {
             let partition = |index: i32| body! { partition_index: index };
             let partitions: Vec<Tree> = indexes.into_iter().map(partition).collect();
             body! { name: name, partitions: partitions }
         };
         let topics: Vec<Tree> = self.any_topics().into_iter().map(topic).collect();
-        self.ask(
+        self.send_admin(
             ApiKey::OffsetDelete,
             body! { group_id: group, topics: topics },
         );

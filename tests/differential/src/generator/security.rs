@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use wire::api::ApiKey;
 
-use super::maker::{Generator, NAMES, name};
+use super::state::{Generator, NAMES, name};
 use crate::tree::{Tree, body};
 
 /// Valid and invalid quota keys and values. None is low enough to throttle a script.
@@ -35,12 +35,12 @@ const ADDRESS_QUOTAS: &[&str] = &["connection_creation_rate"];
 impl Generator {
     /// Adds a random security or quota request.
     pub(super) fn security_step(&mut self) {
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0 => self.describe_acls(),
             1 => self.create_acls(),
             2 => self.delete_acls(),
-            3 | 4 => self.describe_passwords(),
-            5 | 6 => self.alter_passwords(),
+            3 | 4 => self.describe_credentials(),
+            5 | 6 => self.alter_credentials(),
             7 => self.describe_quotas(),
             _ => self.alter_quotas(),
         }
@@ -48,100 +48,100 @@ impl Generator {
 
     /// Deletes all credentials and quotas that a script can create, so that the next script finds
     /// none.
-    pub(super) fn forget_security(&mut self) {
+    pub(super) fn reset_security(&mut self) {
         for mechanism in [1_i8, 2] {
             let deletions: Vec<Tree> = (0..NAMES)
                 .map(|number| body! { name: name(number), mechanism: mechanism })
                 .collect();
-            self.ask(
+            self.send_admin(
                 ApiKey::AlterUserScramCredentials,
                 body! { deletions: deletions },
             );
         }
-        let addresses = [None, Some(ADDRESS)].map(|address| vec![part("ip", address)]);
+        let addresses = [None, Some(ADDRESS)].map(|address| vec![entity_part("ip", address)]);
         let addresses = addresses.map(|address| removal(address, ADDRESS_QUOTAS));
         let clients = clients().into_iter();
         let clients = clients.map(|client| removal(client, CLIENT_QUOTAS));
         let entries: Vec<Tree> = clients.chain(addresses).collect();
-        self.ask(ApiKey::AlterClientQuotas, body! { entries: entries });
-        self.ask(ApiKey::DescribeClientQuotas, body! {});
+        self.send_admin(ApiKey::AlterClientQuotas, body! { entries: entries });
+        self.send_admin(ApiKey::DescribeClientQuotas, body! {});
     }
 
     fn acl_filter(&mut self) -> Tree {
         body! {
-            resource_type_filter: self.chance.of(&[1_i8, 2, 3, 4]),
-            resource_name_filter: self.chance.of(&[None, Some("name")]),
-            pattern_type_filter: self.chance.of(&[1_i8, 2, 3, 4]),
-            principal_filter: self.chance.of(&[None, Some("User:name")]),
-            host_filter: self.chance.of(&[None, Some("*")]),
-            operation: self.chance.of(&[1_i8, 2, 3]),
-            permission_type: self.chance.of(&[1_i8, 2, 3]),
+            resource_type_filter: self.rng.choose(&[1_i8, 2, 3, 4]),
+            resource_name_filter: self.rng.choose(&[None, Some("name")]),
+            pattern_type_filter: self.rng.choose(&[1_i8, 2, 3, 4]),
+            principal_filter: self.rng.choose(&[None, Some("User:name")]),
+            host_filter: self.rng.choose(&[None, Some("*")]),
+            operation: self.rng.choose(&[1_i8, 2, 3]),
+            permission_type: self.rng.choose(&[1_i8, 2, 3]),
         }
     }
 
     fn describe_acls(&mut self) {
         let filter = self.acl_filter();
-        self.ask(ApiKey::DescribeAcls, filter);
+        self.send_admin(ApiKey::DescribeAcls, filter);
     }
 
     fn create_acls(&mut self) {
-        let count = self.chance.of(&[0, 1, 2]);
+        let count = self.rng.choose(&[0, 1, 2]);
         let creation = |generator: &mut Self| {
             body! {
-                resource_type: generator.chance.of(&[2_i8, 3]),
+                resource_type: generator.rng.choose(&[2_i8, 3]),
                 resource_name: "name",
-                resource_pattern_type: generator.chance.of(&[3_i8, 4]),
-                principal: generator.chance.of(&["User:name", "nonsense", ""]),
+                resource_pattern_type: generator.rng.choose(&[3_i8, 4]),
+                principal: generator.rng.choose(&["User:name", "nonsense", ""]),
                 host: "*",
-                operation: generator.chance.of(&[3_i8, 4]),
-                permission_type: generator.chance.of(&[2_i8, 3]),
+                operation: generator.rng.choose(&[3_i8, 4]),
+                permission_type: generator.rng.choose(&[2_i8, 3]),
             }
         };
         let creations: Vec<Tree> = (0..count).map(|_| creation(self)).collect();
-        self.ask(ApiKey::CreateAcls, body! { creations: creations });
+        self.send_admin(ApiKey::CreateAcls, body! { creations: creations });
     }
 
     fn delete_acls(&mut self) {
-        let count = self.chance.of(&[0, 1, 2]);
+        let count = self.rng.choose(&[0, 1, 2]);
         let filters: Vec<Tree> = (0..count).map(|_| self.acl_filter()).collect();
-        self.ask(ApiKey::DeleteAcls, body! { filters: filters });
+        self.send_admin(ApiKey::DeleteAcls, body! { filters: filters });
     }
 
-    fn describe_passwords(&mut self) {
-        let count = self.chance.of(&[1, 1, 2]);
+    fn describe_credentials(&mut self) {
+        let count = self.rng.choose(&[1, 1, 2]);
         // Never request all users, because earlier runs may have left some behind.
         let users: Vec<Tree> = (0..count)
             .map(|_| body! { name: self.any_name() })
             .collect();
-        self.ask(ApiKey::DescribeUserScramCredentials, body! { users: users });
+        self.send_admin(ApiKey::DescribeUserScramCredentials, body! { users: users });
     }
 
-    fn alter_passwords(&mut self) {
+    fn alter_credentials(&mut self) {
         let deletion = |generator: &mut Self| {
-            body! { name: generator.any_name(), mechanism: generator.chance.of(&[1_i8, 2, 0, 9]) }
+            body! { name: generator.any_name(), mechanism: generator.rng.choose(&[1_i8, 2, 0, 9]) }
         };
         let upsertion = |generator: &mut Self| {
             body! {
                 name: generator.any_name(),
-                mechanism: generator.chance.of(&[1_i8, 2, 1, 2, 0, 9]),
-                iterations: generator.chance.of(&[4096, 8192, 4095, 16_385, 0, -1]),
+                mechanism: generator.rng.choose(&[1_i8, 2, 1, 2, 0, 9]),
+                iterations: generator.rng.choose(&[4096, 8192, 4095, 16_385, 0, -1]),
                 salt: Bytes::from_static(b"salt"),
                 salted_password: Bytes::from_static(b"0123456789abcdef0123456789abcdef"),
             }
         };
-        let deletions: Vec<Tree> = (0..self.chance.of(&[0, 1, 1, 2]))
+        let deletions: Vec<Tree> = (0..self.rng.choose(&[0, 1, 1, 2]))
             .map(|_| deletion(self))
             .collect();
-        let upsertions: Vec<Tree> = (0..self.chance.of(&[0, 1, 1, 2]))
+        let upsertions: Vec<Tree> = (0..self.rng.choose(&[0, 1, 1, 2]))
             .map(|_| upsertion(self))
             .collect();
         let body = body! { deletions: deletions, upsertions: upsertions };
-        self.ask(ApiKey::AlterUserScramCredentials, body);
+        self.send_admin(ApiKey::AlterUserScramCredentials, body);
     }
 
     /// Returns a name for a quota entity of type `kind`.
     fn any_quota_name(&mut self, kind: &str) -> String {
-        if kind == "ip" && !self.chance.once_in(4) {
+        if kind == "ip" && !self.rng.once_in(4) {
             return ADDRESS.to_owned();
         }
         self.any_name()
@@ -151,21 +151,21 @@ impl Generator {
         let component = |generator: &mut Self| {
             let kind =
                 generator
-                    .chance
-                    .of(&["client-id", "client-id", "user", "ip", "nonsense", ""]);
+                    .rng
+                    .choose(&["client-id", "client-id", "user", "ip", "nonsense", ""]);
             let name = generator.any_quota_name(kind);
-            let how = generator.chance.of(&[0_i8, 0, 1, 2, 3]);
-            let name = if how == 0 || generator.chance.once_in(8) {
+            let match_type = generator.rng.choose(&[0_i8, 0, 1, 2, 3]);
+            let name = if match_type == 0 || generator.rng.once_in(8) {
                 Tree::from(name)
             } else {
                 Tree::Null
             };
-            body! { entity_type: kind, match_type: how, match_: name }
+            body! { entity_type: kind, match_type: match_type, match_: name }
         };
-        let count = self.chance.of(&[0, 1, 1, 2]);
+        let count = self.rng.choose(&[0, 1, 1, 2]);
         let components: Vec<Tree> = (0..count).map(|_| component(self)).collect();
-        let body = body! { components: components, strict: self.chance.once_in(2) };
-        self.ask(ApiKey::DescribeClientQuotas, body);
+        let body = body! { components: components, strict: self.rng.once_in(2) };
+        self.send_admin(ApiKey::DescribeClientQuotas, body);
     }
 
     fn alter_quotas(&mut self) {
@@ -181,33 +181,36 @@ impl Generator {
                 &[""],
                 &[],
             ];
-            let kinds = generator.chance.of(&kinds);
-            let part = |generator: &mut Self, kind: &str| {
+            let kinds = generator.rng.choose(&kinds);
+            let entity_part = |generator: &mut Self, kind: &str| {
                 let name = generator.any_quota_name(kind);
-                let name = (!generator.chance.once_in(4)).then_some(name);
+                let name = (!generator.rng.once_in(4)).then_some(name);
                 body! { entity_type: kind, entity_name: name }
             };
-            let entity: Vec<Tree> = kinds.iter().map(|kind| part(generator, kind)).collect();
-            let count = generator.chance.of(&[0, 1, 1, 2]);
+            let entity: Vec<Tree> = kinds
+                .iter()
+                .map(|kind| entity_part(generator, kind))
+                .collect();
+            let count = generator.rng.choose(&[0, 1, 1, 2]);
             let op = |generator: &mut Self| {
-                let (key, value) = generator.chance.of(&QUOTAS);
-                body! { key: key, value: value, remove: generator.chance.once_in(3) }
+                let (key, value) = generator.rng.choose(&QUOTAS);
+                body! { key: key, value: value, remove: generator.rng.once_in(3) }
             };
             let ops: Vec<Tree> = (0..count).map(|_| op(generator)).collect();
             body! { entity: entity, ops: ops }
         };
-        let count = self.chance.of(&[0, 1, 1, 2]);
+        let count = self.rng.choose(&[0, 1, 1, 2]);
         let entries: Vec<Tree> = (0..count).map(|_| entry(self)).collect();
-        let only_checked = self.chance.once_in(3);
-        self.ask(
+        let validate_only = self.rng.once_in(3);
+        self.send_admin(
             ApiKey::AlterClientQuotas,
-            body! { entries: entries, validate_only: only_checked },
+            body! { entries: entries, validate_only: validate_only },
         );
     }
 }
 
 /// Returns one component of a quota entity. Without a name, it is the default entity of its type.
-fn part(kind: &str, name: Option<&str>) -> Tree {
+fn entity_part(kind: &str, name: Option<&str>) -> Tree {
     body! { entity_type: kind, entity_name: name }
 }
 
@@ -218,10 +221,13 @@ fn clients() -> Vec<Vec<Tree>> {
     let names: Vec<Option<&str>> = named.chain([None]).collect();
     let mut clients = Vec::new();
     for &client in &names {
-        clients.push(vec![part("client-id", client)]);
-        clients.push(vec![part("user", client)]);
+        clients.push(vec![entity_part("client-id", client)]);
+        clients.push(vec![entity_part("user", client)]);
         for &user in &names {
-            clients.push(vec![part("client-id", client), part("user", user)]);
+            clients.push(vec![
+                entity_part("client-id", client),
+                entity_part("user", user),
+            ]);
         }
     }
     clients

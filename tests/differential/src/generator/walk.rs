@@ -1,11 +1,11 @@
 //! The top level of script generation, which consists of setup, a random walk and cleanup.
 
+use rng::Rng;
 use wire::api::ApiKey;
 
-use super::group::Group;
-use super::maker::{GROUPS, Generator, TOPICS, group_name, kept_topic, topic_name};
-use crate::chance::Chance;
-use crate::script::{ADMIN_LINE, Nodes, Script};
+use super::model::Group;
+use super::state::{GROUPS, Generator, TOPICS, group_name, stable_topic, topic_name};
+use crate::script::{ADMIN_CONNECTION, Nodes, Script};
 use crate::tree::body;
 
 /// A category of requests. `--only` restricts a run to some of them.
@@ -37,7 +37,7 @@ impl Theme {
 /// Generates the script for a seed, with at least `steps` steps.
 pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) -> Script {
     let mut generator = Generator {
-        chance: Chance::new(seed),
+        rng: Rng::from_state(seed),
         nodes,
         steps: Vec::new(),
         groups: (0..GROUPS)
@@ -48,18 +48,18 @@ pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) ->
         names_next: 0,
         deleted: false,
         producers: Vec::new(),
-        kept_end: 0,
+        stable_end: 0,
     };
     generator.begin();
     while generator.steps.len() < steps {
-        match generator.chance.of(themes) {
+        match generator.rng.choose(themes) {
             Theme::Groups => generator.group_step(),
             Theme::Offsets => generator.offset_step(),
-            Theme::Topics if generator.chance.once_in(3) => generator.config_step(),
+            Theme::Topics if generator.rng.once_in(3) => generator.config_step(),
             Theme::Topics => generator.topic_step(),
-            Theme::Records if generator.chance.once_in(3) => generator.fetch_step(),
+            Theme::Records if generator.rng.once_in(3) => generator.fetch_step(),
             Theme::Records => generator.record_step(),
-            Theme::Cluster if generator.chance.once_in(2) => generator.security_step(),
+            Theme::Cluster if generator.rng.once_in(2) => generator.security_step(),
             Theme::Cluster => generator.cluster_step(),
         }
     }
@@ -73,9 +73,9 @@ pub(crate) fn script(seed: u64, steps: usize, themes: &[Theme], nodes: Nodes) ->
 impl Generator {
     /// Creates the initial topics and produces a first batch.
     fn begin(&mut self) {
-        let kept = body! { name: kept_topic(), num_partitions: 1, replication_factor: 1 };
+        let kept = body! { name: stable_topic(), num_partitions: 1, replication_factor: 1 };
         self.create_by_ids(kept);
-        self.others.push(kept_topic());
+        self.others.push(stable_topic());
         for index in 0..TOPICS - 1 {
             let count = i32::try_from(index + 1).unwrap_or(1);
             let topic =
@@ -88,20 +88,20 @@ impl Generator {
     /// Deletes the state that could affect a later run.
     fn end(&mut self) {
         for index in 0..GROUPS {
-            self.everybody_leaves(index);
+            self.remove_all_members(index);
         }
         let mut names: Vec<String> = (0..GROUPS).map(group_name).collect();
         // This is the only group whose ID does not contain the run's name.
         names.push(String::new());
-        self.ask(ApiKey::DeleteGroups, body! { groups_names: names });
+        self.send_admin(ApiKey::DeleteGroups, body! { groups_names: names });
         let mut names: Vec<String> = (0..TOPICS).map(topic_name).collect();
         self.others.sort_unstable();
         self.others.dedup();
         names.append(&mut self.others);
         let body = body! { topic_names: names, timeout_ms: 20_000 };
-        self.send_within(ADMIN_LINE, ApiKey::DeleteTopics, (1, 5), body);
-        self.forget_security();
-        self.forget_configs();
+        self.send_within(ADMIN_CONNECTION, ApiKey::DeleteTopics, (1, 5), body);
+        self.reset_security();
+        self.reset_configs();
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_seed_makes_the_same_script_again_and_another_makes_another() {
+    fn the_seed_determines_the_script() {
         assert_eq!(
             script(7, 200, &ALL, Nodes::One),
             script(7, 200, &ALL, Nodes::One)
@@ -137,21 +137,21 @@ mod tests {
     }
 
     #[test]
-    fn every_served_version_is_asked() {
-        let mut asked = BTreeSet::new();
+    fn every_supported_version_is_requested() {
+        let mut requested = BTreeSet::new();
         for seed in 0..60 {
             let script = script(seed, 400, &ALL, Nodes::One);
-            asked.extend(
+            requested.extend(
                 script
                     .steps
                     .iter()
-                    .map(|step| (step.form.key, step.form.version)),
+                    .map(|step| (step.api.key, step.api.version)),
             );
         }
         for api in wire::api::table() {
             for version in api.served.min..=api.served.max {
                 assert!(
-                    asked.contains(&(api.key, version)),
+                    requested.contains(&(api.key, version)),
                     "{} {version}",
                     api.name
                 );
@@ -160,15 +160,15 @@ mod tests {
     }
 
     #[test]
-    fn every_name_in_a_request_is_that_of_a_field() {
+    fn requests_use_only_known_field_names() {
         for seed in 0..40 {
             for step in script(seed, 300, &ALL, Nodes::Three).steps {
-                known(&step.body, messages::of(step.form.key).request, &step);
+                assert_known_fields(&step.body, messages::of(step.api.key).request, &step);
             }
         }
     }
 
-    fn known(tree: &Tree, fields: &'static [Field], step: &Step) {
+    fn assert_known_fields(tree: &Tree, fields: &'static [Field], step: &Step) {
         let Tree::Fields(named) = tree else { return };
         for (name, value) in named {
             let field = fields.iter().find(|field| field.name == *name);
@@ -181,20 +181,27 @@ mod tests {
                 continue;
             };
             match value {
-                Tree::List(elements) => elements.iter().for_each(|e| known(e, below, step)),
-                other => known(other, below, step),
+                Tree::List(elements) => elements
+                    .iter()
+                    .for_each(|e| assert_known_fields(e, below, step)),
+                other => assert_known_fields(other, below, step),
             }
         }
     }
 
     #[test]
-    fn what_is_parked_is_released_before_its_line_is_used_again() {
+    fn a_parked_request_is_released_before_its_connection_is_reused() {
         for seed in 0..100 {
             let mut parked: Vec<(usize, usize)> = Vec::new();
             for step in script(seed, 300, &ALL, Nodes::Three).steps {
-                assert!(parked.iter().all(|(_, line)| *line != step.line), "{step}");
+                assert!(
+                    parked
+                        .iter()
+                        .all(|(_, connection)| *connection != step.connection),
+                    "{step}"
+                );
                 if step.due != Due::Now {
-                    parked.push((step.id, step.line));
+                    parked.push((step.id, step.connection));
                 }
                 for id in &step.releases {
                     assert!(parked.iter().any(|(parked, _)| parked == id), "{step}");

@@ -17,8 +17,8 @@ use super::context::ClientContext;
 use super::error_codes::{error_name, is_transient};
 use super::link::{ADMIN_VERSIONS_MAX, Link, pause};
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::Durability;
+use crate::rng::Rng;
 
 /// How long an admin waits after a request whose outcome it does not know, in milliseconds.
 const UNCERTAIN_MS: (u64, u64) = (300, 400);
@@ -26,7 +26,7 @@ const UNCERTAIN_MS: (u64, u64) = (300, 400);
 /// An admin client.
 pub(super) struct Admin {
     pub(super) context: Rc<ClientContext>,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     link: Option<Link>,
 }
 
@@ -46,10 +46,10 @@ impl Settled {
 }
 
 impl Admin {
-    pub(super) fn new(context: &Rc<ClientContext>, chance: Chance) -> Self {
+    pub(super) fn new(context: &Rc<ClientContext>, rng: Rng) -> Self {
         Self {
             context: Rc::clone(context),
-            chance,
+            rng,
             link: None,
         }
     }
@@ -67,8 +67,8 @@ impl Admin {
         let mut link = if let Some(link) = self.link.take() {
             link
         } else {
-            let link_max = self.chance.pick(ADMIN_VERSIONS_MAX);
-            Link::dial_patiently(&self.context, &mut self.chance, link_max).await
+            let link_max = self.rng.pick(ADMIN_VERSIONS_MAX);
+            Link::dial_patiently(&self.context, &mut self.rng, link_max).await
         };
         let response = link.call_at_most(&self.context, request, version_max).await;
         let response = response.ok()?;
@@ -96,7 +96,7 @@ impl Admin {
             if let Some(response) = self.try_ask_at_most(request, version_max).await {
                 return response;
             }
-            pause(&mut self.chance, 1, 40).await;
+            pause(&mut self.rng, 1, 40).await;
         }
     }
 
@@ -119,7 +119,7 @@ impl Admin {
                 }
             }
             repeated = true;
-            pause(&mut self.chance, UNCERTAIN_MS.0, UNCERTAIN_MS.1).await;
+            pause(&mut self.rng, UNCERTAIN_MS.0, UNCERTAIN_MS.1).await;
         }
     }
 

@@ -12,8 +12,8 @@ use super::fetched;
 use super::link::pause;
 use super::offsets;
 use super::operator::{see_configs, see_topics};
-use crate::chance::Chance;
 use crate::history::{Event, LogName};
+use crate::rng::Rng;
 
 /// How many answers without records in a row below the end are too many: they take 10 s at most.
 const EMPTY_MAX: u32 = 400;
@@ -22,8 +22,8 @@ const EMPTY_MAX: u32 = 400;
 const ATTEMPTS_MAX: u32 = 500;
 
 /// Reads everything, while nobody writes.
-pub(super) async fn audit(context: Rc<ClientContext>, mut chance: Chance) {
-    let mut admin = Admin::new(&context, chance.fork());
+pub(super) async fn audit(context: Rc<ClientContext>, mut rng: Rng) {
+    let mut admin = Admin::new(&context, rng.fork());
     context.note(Event::AuditBegan);
     for topic in see_topics(&mut admin).await {
         let name = topic.name.unwrap_or_default();
@@ -33,11 +33,11 @@ pub(super) async fn audit(context: Rc<ClientContext>, mut chance: Chance) {
                 topic: topic.topic_id,
                 partition: partition.partition_index,
             };
-            let size_max = chance.pick(&[10_000, 200_000, 3_000_000]);
+            let size_max = rng.pick(&[10_000, 200_000, 3_000_000]);
             read_log(&mut admin, &name, log, size_max).await;
         }
     }
-    offsets::see_all(&context, &mut chance).await;
+    offsets::see_all(&context, &mut rng).await;
 }
 
 async fn read_log(admin: &mut Admin, topic: &str, log: LogName, size_max: i32) {
@@ -103,7 +103,7 @@ async fn read_on(
     if admin.context.is_cluster() && admin.context.may_read_later(answer.error_code) {
         // The preferred leader has taken over, or records are being repaired.
         admin.hang_up();
-        pause(&mut admin.chance, 10, 20).await;
+        pause(&mut admin.rng, 10, 20).await;
         return Some(from);
     }
     if answer.error_code != 0 {
@@ -136,7 +136,7 @@ async fn end_of(admin: &mut Admin, topic: &str, log: LogName, which: i64) -> Opt
             break;
         }
         admin.hang_up();
-        pause(&mut admin.chance, 10, 20).await;
+        pause(&mut admin.rng, 10, 20).await;
         answer = offset_of(admin, topic, log, which).await?;
     }
     if answer.error_code != 0 {

@@ -15,7 +15,7 @@ use runtime::{Mesh, Signal};
 use types::ByteCount;
 
 use super::script::Directories;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Where it listens.
 pub(super) const PORT: u16 = 9092;
@@ -63,9 +63,9 @@ impl<'a> Broker<'a> {
         simulation: &'a Simulation,
         directories: Directories,
         shards: u16,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> Self {
-        let config = Arc::new(draw_config(directories, &[], chance));
+        let config = Arc::new(draw_config(directories, &[], rng));
         let run = Run::new(&config, None);
         let plan = Arc::clone(&run.plan);
         let main = move |mesh| run_shard(mesh, Arc::clone(&plan));
@@ -80,11 +80,7 @@ impl<'a> Broker<'a> {
     }
 
     /// Makes the nodes of a cluster with empty disks, and starts none of them.
-    pub(super) fn cluster(
-        simulation: &'a Simulation,
-        count: i32,
-        chance: &mut Chance,
-    ) -> Vec<Self> {
+    pub(super) fn cluster(simulation: &'a Simulation, count: i32, rng: &mut Rng) -> Vec<Self> {
         let nodes = hosts(simulation, count);
         let voter = |(id, node): (i32, &NodeHandle)| format!("{id}@{}", node.address(CLUSTER_PORT));
         let voters: Vec<String> = (1..).zip(&nodes).map(voter).collect();
@@ -99,11 +95,7 @@ impl<'a> Broker<'a> {
                 format!("min.insync.replicas={}", count / 2 + 1),
                 "broker.session.timeout.ms=500".to_owned(),
             ];
-            Self::member(
-                simulation,
-                node,
-                draw_config(Directories::One, &own, chance),
-            )
+            Self::member(simulation, node, draw_config(Directories::One, &own, rng))
         });
         members.collect()
     }
@@ -251,11 +243,7 @@ fn with_cluster(config: NodeConfig) -> (Arc<NodeConfig>, Option<Arc<ClusterSetti
 }
 
 /// Draws a configuration in which everything happens often: a small ring, little memory, few files.
-pub(super) fn draw_config(
-    directories: Directories,
-    own: &[String],
-    chance: &mut Chance,
-) -> NodeConfig {
+pub(super) fn draw_config(directories: Directories, own: &[String], rng: &mut Rng) -> NodeConfig {
     let directories = directories.setting();
     let settings = [
         &*directories,
@@ -269,13 +257,13 @@ pub(super) fn draw_config(
     let settings = settings.into_iter().chain(own.iter().map(String::as_str));
     let settings: Vec<&str> = settings.collect();
     let mut config = NodeConfig::parse("", &settings).expect("these keys take these values");
-    config.journal_size_max = ByteCount::kib(chance.pick(&[1024, 2048, 8192]));
-    config.tail_memory_max = ByteCount::kib(chance.pick(&[256, 1024, 8192]));
-    config.segment_files_max = chance.pick(&[4, 16, 1024]);
-    config.index_cache_max = ByteCount::kib(chance.pick(&[4, 64, 8192]));
-    config.offsets_partitions = chance.pick(&[1, 2, 4]);
+    config.journal_size_max = ByteCount::kib(rng.pick(&[1024, 2048, 8192]));
+    config.tail_memory_max = ByteCount::kib(rng.pick(&[256, 1024, 8192]));
+    config.segment_files_max = rng.pick(&[4, 16, 1024]);
+    config.index_cache_max = ByteCount::kib(rng.pick(&[4, 64, 8192]));
+    config.offsets_partitions = rng.pick(&[1, 2, 4]);
     config.group_session_min = Duration::from_millis(50);
-    config.group_initial_delay = Duration::from_millis(chance.pick(&[0, 5, 20]));
+    config.group_initial_delay = Duration::from_millis(rng.pick(&[0, 5, 20]));
     config.disk_reserve = ByteCount::kib(256);
     config
 }

@@ -12,21 +12,21 @@ use super::error_codes::{error_name, is_transient};
 use super::group::Group;
 use super::link::{COMMIT_VERSIONS_MAX, Link, Lost, pause};
 use super::offsets;
-use crate::chance::Chance;
 use crate::history::GroupEvent;
+use crate::rng::Rng;
 
 /// Commits until the life ends or the topic goes.
-pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, chance: Chance) {
+pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, rng: Rng) {
     let mut committer = Committer {
         context,
         group,
-        chance,
+        rng,
         next: 0,
     };
     while !committer.is_done() {
-        let version_max = committer.chance.pick(COMMIT_VERSIONS_MAX);
+        let version_max = committer.rng.pick(COMMIT_VERSIONS_MAX);
         let Ok(mut link) = committer.dial(version_max).await else {
-            pause(&mut committer.chance, 2, 50).await;
+            pause(&mut committer.rng, 2, 50).await;
             continue;
         };
         // A connection that is lost is replaced by the next turn.
@@ -37,7 +37,7 @@ pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, chance: Ch
 struct Committer {
     context: Rc<ClientContext>,
     group: Rc<Group>,
-    chance: Chance,
+    rng: Rng,
     /// The offset of the next commit.
     next: i64,
 }
@@ -50,7 +50,7 @@ impl Committer {
     async fn dial(&mut self, version_max: i16) -> Result<Link, Lost> {
         if self.context.is_cluster() {
             let (context, group) = (&self.context, &self.group);
-            return coordinator::dial(context, group, version_max, &mut self.chance).await;
+            return coordinator::dial(context, group, version_max, &mut self.rng).await;
         }
         Link::dial(&self.context, version_max).await
     }
@@ -66,7 +66,7 @@ impl Committer {
             } else {
                 is_there = self.find_coordinator(link).await?;
             }
-            pause(&mut self.chance, 1, 30).await;
+            pause(&mut self.rng, 1, 30).await;
         }
         Ok(())
     }
@@ -85,8 +85,8 @@ impl Committer {
     async fn commit(&mut self, link: &mut Link) -> Result<bool, Lost> {
         let commit = self.context.next_commit();
         let mut reached = BTreeMap::new();
-        for _ in 0..self.chance.between(1, 2) {
-            let partition = self.chance.between(0, self.group.partition_last());
+        for _ in 0..self.rng.between(1, 2) {
+            let partition = self.rng.between(0, self.group.partition_last());
             let partition = i32::try_from(partition).unwrap_or(0);
             let place = (self.group.topic.name.clone(), partition);
             reached.insert(place, offsets::committed(self.next, commit));

@@ -10,8 +10,8 @@ use super::error_codes::{error_name, is_transient};
 use super::fetched;
 use super::link::{DATA_VERSIONS_MAX, Link, Lost, pause};
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::{Durability, Event, Mark};
+use crate::rng::Rng;
 
 /// How often in a hundred fetches a consumer goes back.
 const SEEK_PERCENT: u64 = 4;
@@ -28,7 +28,7 @@ struct Place {
 pub(super) struct Consumer {
     context: Rc<ClientContext>,
     topic: Rc<Topic>,
-    chance: Chance,
+    rng: Rng,
     places: Vec<Place>,
     wait_max_ms: i32,
     partition_max_bytes: i32,
@@ -36,10 +36,10 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(context: &Rc<ClientContext>, topic: &Rc<Topic>, mut chance: Chance) -> Self {
+    pub(super) fn new(context: &Rc<ClientContext>, topic: &Rc<Topic>, mut rng: Rng) -> Self {
         let mut places = Vec::new();
         for partition in 0..topic.partitions_first {
-            if places.is_empty() || chance.percent(60) {
+            if places.is_empty() || rng.percent(60) {
                 places.push(Place {
                     partition,
                     next: 0,
@@ -52,24 +52,24 @@ impl Consumer {
             context: Rc::clone(context),
             topic: Rc::clone(topic),
             places,
-            wait_max_ms: chance.pick(&[5, 50, 400]),
-            partition_max_bytes: chance.pick(&[1, 3_000, 50_000, 1_000_000]),
+            wait_max_ms: rng.pick(&[5, 50, 400]),
+            partition_max_bytes: rng.pick(&[1, 3_000, 50_000, 1_000_000]),
             gave_up: false,
-            chance,
+            rng,
         }
     }
 
     /// Reads until the life ends or the topic goes.
     pub(super) async fn run(mut self) {
         while !self.is_done() {
-            let version_max = self.chance.pick(DATA_VERSIONS_MAX);
+            let version_max = self.rng.pick(DATA_VERSIONS_MAX);
             let Ok(mut link) = Link::dial(&self.context, version_max).await else {
-                pause(&mut self.chance, 2, 50).await;
+                pause(&mut self.rng, 2, 50).await;
                 continue;
             };
             // A connection that is lost is replaced by the next turn.
             if let Err(Lost::Elsewhere) = self.serve(&mut link).await {
-                pause(&mut self.chance, 2, 50).await;
+                pause(&mut self.rng, 2, 50).await;
             }
         }
     }
@@ -100,7 +100,7 @@ impl Consumer {
                 is_calm &= self.take(asked, &answer);
             }
             if !is_calm {
-                pause(&mut self.chance, 5, 50).await;
+                pause(&mut self.rng, 5, 50).await;
             }
             self.seek();
         }
@@ -109,7 +109,7 @@ impl Consumer {
 
     fn request(&mut self) -> fetch::Request {
         // Which partition comes first decides who gets its share.
-        let turn = self.chance.index(self.places.len());
+        let turn = self.rng.index(self.places.len());
         self.places.rotate_left(turn);
         let asked = |place: &Place| fetch::Partition {
             partition: place.partition,
@@ -219,7 +219,7 @@ impl Consumer {
                     self.places[index].is_lost = false;
                 }
                 Some(answer) if is_transient(answer.error_code) || self.topic.is_doomed() => {
-                    pause(&mut self.chance, 5, 50).await;
+                    pause(&mut self.rng, 5, 50).await;
                 }
                 answer => {
                     self.unexpected("ListOffsets", answer.map_or(0, |answer| answer.error_code));
@@ -230,12 +230,12 @@ impl Consumer {
     }
 
     fn seek(&mut self) {
-        if self.chance.percent(SEEK_PERCENT) {
-            let index = self.chance.index(self.places.len());
+        if self.rng.percent(SEEK_PERCENT) {
+            let index = self.rng.index(self.places.len());
             let place = &mut self.places[index];
             let (start, next) = (place.log_start.max(0), place.next.max(0));
             let to = self
-                .chance
+                .rng
                 .between(start.min(next).cast_unsigned(), next.cast_unsigned());
             place.next = to.cast_signed();
         }

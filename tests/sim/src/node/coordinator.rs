@@ -9,7 +9,7 @@ use super::context::ClientContext;
 use super::error_codes::{error_name, is_transient};
 use super::group::Group;
 use super::link::{Link, Lost};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How long an answer is waited for: some clients turn to another broker while one is cut off.
 const PATIENCES_MS: &[u64] = &[200, 1_000, 8_000];
@@ -19,13 +19,13 @@ pub(super) async fn dial(
     context: &ClientContext,
     group: &Group,
     version_max: i16,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> Result<Link, Lost> {
     let brokers = &context.brokers;
     let asked = if brokers.is_empty() {
         context.address.get()
     } else {
-        chance.pick(brokers)
+        rng.pick(brokers)
     };
     let mut link = Link::dial_at(context, asked, version_max).await?;
     let request = admin::find_coordinator(&group.name(), version_max);
@@ -45,6 +45,6 @@ pub(super) async fn dial(
     if address != asked {
         link = Link::dial_at(context, address, version_max).await?;
     }
-    link.set_patience(Duration::from_millis(chance.pick(PATIENCES_MS)));
+    link.set_patience(Duration::from_millis(rng.pick(PATIENCES_MS)));
     Ok(link)
 }

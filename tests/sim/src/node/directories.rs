@@ -10,11 +10,11 @@ use super::admin::Admin;
 use super::context::ClientContext;
 use super::error_codes::error_name;
 use super::script::FIRST_DIRECTORY;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Asks where the partitions are, and for an end of each one that is in the first directory.
-pub(super) async fn look(context: Rc<ClientContext>, mut chance: Chance) {
-    let mut admin = Admin::new(&context, chance.fork());
+pub(super) async fn look(context: Rc<ClientContext>, mut rng: Rng) {
+    let mut admin = Admin::new(&context, rng.fork());
     let response = admin.ask(&Request::default()).await;
     let first = response
         .results

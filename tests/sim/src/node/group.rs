@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::GroupNumber;
+use crate::rng::Rng;
 
 /// What a member has, and in which generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(number: GroupNumber, topic: &Rc<Topic>, chance: &mut Chance) -> Self {
+    pub(super) fn new(number: GroupNumber, topic: &Rc<Topic>, rng: &mut Rng) -> Self {
         Self {
             number,
             topic: Rc::clone(topic),
-            session: Duration::from_millis(chance.pick(&[60, 150, 400])),
-            rebalance: Duration::from_millis(chance.pick(&[60, 150, 400])),
+            session: Duration::from_millis(rng.pick(&[60, 150, 400])),
+            rebalance: Duration::from_millis(rng.pick(&[60, 150, 400])),
             slots: Cell::new(0),
             assignments: RefCell::default(),
             over: Cell::new(false),

@@ -10,8 +10,8 @@ use super::context::ClientContext;
 use super::group::Group;
 use super::member::MemberSlot;
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::GroupEvent;
+use crate::rng::Rng;
 
 /// What a group may take to settle beyond its timeouts: answers that are slow, pauses before a request
 /// is made again, the wait for the first members.
@@ -24,19 +24,19 @@ const WATCH_MAX: Duration = Duration::from_secs(20);
 const WATCH_STEP: Duration = Duration::from_millis(2);
 
 /// Uses a group until the life ends or the topic goes.
-pub(super) async fn run(context: Rc<ClientContext>, topic: Rc<Topic>, mut chance: Chance) {
-    let group = context.open_group(|number| Group::new(number, &topic, &mut chance));
+pub(super) async fn run(context: Rc<ClientContext>, topic: Rc<Topic>, mut rng: Rng) {
+    let group = context.open_group(|number| Group::new(number, &topic, &mut rng));
     let users = TaskGroup::new();
-    if chance.percent(20) {
-        for _ in 0..chance.between(1, 2) {
-            let committing = committer::run(Rc::clone(&context), Rc::clone(&group), chance.fork());
+    if rng.percent(20) {
+        for _ in 0..rng.between(1, 2) {
+            let committing = committer::run(Rc::clone(&context), Rc::clone(&group), rng.fork());
             users.spawn(Queue::Latency, committing);
         }
     } else {
-        let slots = chance.pick(&[1, 2, 2, 3, 4]);
+        let slots = rng.pick(&[1, 2, 2, 3, 4]);
         group.open_slots(slots);
         for number in 0..slots {
-            let slot = MemberSlot::new(&context, &group, number, chance.fork());
+            let slot = MemberSlot::new(&context, &group, number, rng.fork());
             users.spawn(Queue::Latency, slot.run());
         }
         watch(&context, &group).await;

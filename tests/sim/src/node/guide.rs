@@ -7,7 +7,7 @@ use wire::messages::metadata;
 
 use super::context::ClientContext;
 use super::link::{Link, pause};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// The one topic of a cluster's life; it has one partition.
 pub(super) const TOPIC: &str = "t";
@@ -25,7 +25,7 @@ pub(super) struct View {
 }
 
 /// Looks for the leader again and again, for ever.
-pub(super) async fn look(context: Rc<ClientContext>, view: Rc<View>, mut chance: Chance) {
+pub(super) async fn look(context: Rc<ClientContext>, view: Rc<View>, mut rng: Rng) {
     let addresses = &context.brokers;
     let mut links: Vec<Option<Link>> = addresses.iter().map(|_| None).collect();
     loop {
@@ -43,7 +43,7 @@ pub(super) async fn look(context: Rc<ClientContext>, view: Rc<View>, mut chance:
                 Err(_) => links[index] = None,
             }
         }
-        pause(&mut chance, 5, 20).await;
+        pause(&mut rng, 5, 20).await;
     }
 }
 

@@ -8,23 +8,23 @@ use super::admin::Admin;
 use super::context::ClientContext;
 use super::guide::TOPIC;
 use super::link::pause;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Takes replicas away down to `fewest`, gives them back, calls moves off and elects preferred leaders, until it
 /// is ended.
-pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut chance: Chance) {
-    let mut admin = Admin::new(&context, chance.fork());
+pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut rng: Rng) {
+    let mut admin = Admin::new(&context, rng.fork());
     loop {
-        pause(&mut chance, 1, 800).await;
+        pause(&mut rng, 1, 800).await;
         let mut replicas = all(&context);
-        let first = chance.index(replicas.len());
+        let first = rng.index(replicas.len());
         replicas.rotate_left(first);
-        replicas.truncate(fewest + chance.index(replicas.len() + 1 - fewest));
+        replicas.truncate(fewest + rng.index(replicas.len() + 1 - fewest));
         move_to(&mut admin, Some(replicas)).await;
-        if chance.percent(20) {
+        if rng.percent(20) {
             move_to(&mut admin, None).await;
         }
-        if chance.percent(50) {
+        if rng.percent(50) {
             admin.ask(&elect_leaders::Request::default()).await;
         }
     }
@@ -34,7 +34,7 @@ pub(super) async fn run(context: Rc<ClientContext>, fewest: usize, mut chance: C
 pub(super) async fn restore(mut admin: Admin) {
     let replicas = all(&admin.context);
     while !move_to(&mut admin, Some(replicas.clone())).await {
-        pause(&mut admin.chance, 10, 50).await;
+        pause(&mut admin.rng, 10, 50).await;
     }
 }
 

@@ -12,8 +12,8 @@ use super::error_codes::{error_name, is_transient};
 use super::group::Group;
 use super::link::{Link, Lost, pause};
 use super::operator::PARTITIONS_MAX;
-use crate::chance::Chance;
 use crate::history::{CommitNumber, FoundOffset, GroupEvent};
+use crate::rng::Rng;
 
 /// The last version in which one group is asked for, and the first that knows what is stable.
 const SINGLE_VERSION: i16 = 7;
@@ -55,18 +55,18 @@ pub(super) fn sent(request: &offset_commit::Request) -> Option<(CommitNumber, Gr
 }
 
 /// Reads the offsets of every group, while nobody commits.
-pub(super) async fn see_all(context: &ClientContext, chance: &mut Chance) {
+pub(super) async fn see_all(context: &ClientContext, rng: &mut Rng) {
     for group in context.groups() {
         while !group.topic.is_doomed() {
-            let version_max = chance.pick(&[SINGLE_VERSION, NAMES_VERSION_MAX]);
-            let seen = match coordinator::dial(context, &group, version_max, chance).await {
+            let version_max = rng.pick(&[SINGLE_VERSION, NAMES_VERSION_MAX]);
+            let seen = match coordinator::dial(context, &group, version_max, rng).await {
                 Ok(mut link) => see(context, &group, &mut link).await,
                 Err(lost) => Err(lost),
             };
             if matches!(seen, Ok(true)) {
                 break;
             }
-            pause(chance, 5, 20).await;
+            pause(rng, 5, 20).await;
         }
     }
 }

@@ -32,11 +32,11 @@ pub(super) fn config_keys() -> Vec<&'static str> {
 pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
     let mut partitions = topic.partitions_first;
     loop {
-        pause(&mut admin.chance, 5, 120).await;
+        pause(&mut admin.rng, 5, 120).await;
         if admin.context.is_finishing() || topic.is_doomed() {
             return;
         }
-        match admin.chance.between(1, 10) {
+        match admin.rng.between(1, 10) {
             1..=3 => change_config(&mut admin, &topic).await,
             4 => see_configs(&mut admin, &topic.name, topic.id).await,
             5..=6 => {
@@ -44,7 +44,7 @@ pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
             }
             7..=8 => delete_records(&mut admin, &topic).await,
             9 => {
-                let partition = admin.chance.between(0, partitions.cast_unsigned().into());
+                let partition = admin.rng.between(0, partitions.cast_unsigned().into());
                 let partition = i32::try_from(partition).unwrap_or(0).min(partitions - 1);
                 see_ends(&mut admin, &topic, partition).await;
             }
@@ -54,8 +54,8 @@ pub(super) async fn run(mut admin: Admin, topic: Rc<Topic>) {
 }
 
 async fn change_config(admin: &mut Admin, topic: &Topic) {
-    let (key, values) = admin.chance.pick(CONFIGS);
-    let value = admin.chance.pick(values);
+    let (key, values) = admin.rng.pick(CONFIGS);
+    let value = admin.rng.pick(values);
     let event = |changed: bool| {
         let (topic, value) = (topic.id, value.to_owned());
         if changed {
@@ -155,7 +155,7 @@ async fn end_of(admin: &mut Admin, topic: &Topic, partition: i32, which: i64) ->
 
 async fn delete_records(admin: &mut Admin, topic: &Topic) {
     let last = (topic.partitions_first - 1).cast_unsigned();
-    let partition = admin.chance.between(0, last.into());
+    let partition = admin.rng.between(0, last.into());
     let partition = i32::try_from(partition).unwrap_or(0);
     let Some((log_start, high_watermark)) = see_ends(admin, topic, partition).await else {
         return;
@@ -167,7 +167,7 @@ async fn delete_records(admin: &mut Admin, topic: &Topic) {
     if highest <= lowest || topic.is_doomed() {
         return;
     }
-    let below = admin.chance.between(lowest, highest).cast_signed();
+    let below = admin.rng.between(lowest, highest).cast_signed();
     let log = topic.log(partition);
     admin
         .context
@@ -179,7 +179,7 @@ async fn delete_records(admin: &mut Admin, topic: &Topic) {
 }
 
 async fn grow(admin: &mut Admin, topic: &Topic, partitions: i32) -> i32 {
-    let count = partitions + i32::try_from(admin.chance.between(1, 2)).unwrap_or(1);
+    let count = partitions + i32::try_from(admin.rng.between(1, 2)).unwrap_or(1);
     if count > PARTITIONS_MAX {
         return partitions;
     }

@@ -22,8 +22,8 @@ use super::error_codes::{error_name, is_transient};
 use super::link::{DATA_VERSIONS_MAX, Link, Lost, pause};
 use super::stream::{Batch, Stream};
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::{Delivery, Durability};
+use crate::rng::Rng;
 
 /// A request under way: stream by index, and the first record of its batch.
 type UnderWay = Vec<(usize, u32)>;
@@ -39,7 +39,7 @@ enum Went {
 pub(super) struct Producer {
     context: Rc<ClientContext>,
     topic: Rc<Topic>,
-    chance: Chance,
+    rng: Rng,
     delivery: Delivery,
     acks: i16,
     identity: Option<(ProducerId, ProducerEpoch)>,
@@ -53,8 +53,8 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    pub(super) fn new(context: &Rc<ClientContext>, topic: &Rc<Topic>, mut chance: Chance) -> Self {
-        let (delivery, acks) = match chance.between(1, 10) {
+    pub(super) fn new(context: &Rc<ClientContext>, topic: &Rc<Topic>, mut rng: Rng) -> Self {
+        let (delivery, acks) = match rng.between(1, 10) {
             1..=5 => (Delivery::Idempotent, -1),
             6..=7 => (Delivery::AtLeastOnce, -1),
             // What one replica alone has acknowledged can be lost with it.
@@ -64,12 +64,12 @@ impl Producer {
         };
         let mut partitions: Vec<i32> = (0..topic.partitions_first).collect();
         let mut streams = Vec::new();
-        for _ in 0..chance.between(1, 4).min(partitions.len() as u64) {
-            let partition = partitions.swap_remove(chance.index(partitions.len()));
+        for _ in 0..rng.between(1, 4).min(partitions.len() as u64) {
+            let partition = partitions.swap_remove(rng.index(partitions.len()));
             streams.push(Stream::open(context, topic.log(partition), delivery));
         }
         let under_way_max = match delivery {
-            Delivery::Idempotent => chance.pick(&[1, 2, 5]),
+            Delivery::Idempotent => rng.pick(&[1, 2, 5]),
             Delivery::AtLeastOnce | Delivery::Unanswered => 1,
         };
         Self {
@@ -80,23 +80,23 @@ impl Producer {
             identity: None,
             streams,
             under_way_max,
-            pause_max_ms: chance.pick(&[0, 2, 10, 40]),
-            batches_left: chance.pick(&[40, 150, 400]),
+            pause_max_ms: rng.pick(&[0, 2, 10, 40]),
+            batches_left: rng.pick(&[40, 150, 400]),
             gave_up: Cell::new(false),
-            chance,
+            rng,
         }
     }
 
     /// Produces until the life ends or the topic goes.
     pub(super) async fn run(mut self) {
         while !self.is_done() {
-            let version_max = self.chance.pick(DATA_VERSIONS_MAX);
+            let version_max = self.rng.pick(DATA_VERSIONS_MAX);
             let Ok(mut link) = Link::dial(&self.context, version_max).await else {
-                pause(&mut self.chance, 2, 50).await;
+                pause(&mut self.rng, 2, 50).await;
                 continue;
             };
             if self.serve(&mut link).await.is_err() {
-                pause(&mut self.chance, 0, 20).await;
+                pause(&mut self.rng, 0, 20).await;
             }
         }
     }
@@ -116,7 +116,7 @@ impl Producer {
         }
         while !self.is_done() {
             if self.repeat(link).await? == Went::Badly {
-                pause(&mut self.chance, 5, 60).await;
+                pause(&mut self.rng, 5, 60).await;
                 continue;
             }
             self.produce(link).await?;
@@ -139,7 +139,7 @@ impl Producer {
                     let epoch = ProducerEpoch(response.producer_epoch);
                     self.identity = Some((ProducerId(response.producer_id), epoch));
                 }
-                code if is_transient(code) => pause(&mut self.chance, 5, 60).await,
+                code if is_transient(code) => pause(&mut self.rng, 5, 60).await,
                 code => self.unexpected("InitProducerId", code, None),
             }
         }
@@ -176,11 +176,11 @@ impl Producer {
                     waiting.push_back(under_way);
                 }
                 let most = self.pause_max_ms;
-                if most > 0 && self.chance.percent(60) {
-                    pause(&mut self.chance, 0, most).await;
+                if most > 0 && self.rng.percent(60) {
+                    pause(&mut self.rng, 0, most).await;
                 }
                 if self.delivery == Delivery::Unanswered {
-                    pause(&mut self.chance, 1, 10).await;
+                    pause(&mut self.rng, 1, 10).await;
                 }
                 continue;
             }
@@ -194,11 +194,11 @@ impl Producer {
     /// Makes a batch for some of the streams, at least one.
     fn make_batches(&mut self) -> Vec<(usize, Batch)> {
         self.batches_left -= 1;
-        let always = self.chance.index(self.streams.len());
+        let always = self.rng.index(self.streams.len());
         let mut batches = Vec::new();
         for (index, stream) in self.streams.iter_mut().enumerate() {
-            if index == always || self.chance.percent(50) {
-                let batch = stream.next_batch(&self.context, &mut self.chance, self.identity);
+            if index == always || self.rng.percent(50) {
+                let batch = stream.next_batch(&self.context, &mut self.rng, self.identity);
                 batches.push((index, batch));
             }
         }

@@ -6,8 +6,8 @@ use runtime::sim::{DiskError, DiskFault, DiskPlan, NetworkPlan, Operation};
 use types::ByteCount;
 
 use super::tenant::TenantPlan;
-use crate::chance::Chance;
 use crate::history::Durability;
+use crate::rng::Rng;
 
 /// The data directories that a node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ const SECOND_DIRECTORY: &str = "/more";
 
 impl Directories {
     /// Draws how many there are.
-    pub(super) fn draw(chance: &mut Chance) -> Self {
-        chance.pick(&[Self::One, Self::Two])
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        rng.pick(&[Self::One, Self::Two])
     }
 
     /// Returns the configuration that says so.
@@ -90,33 +90,33 @@ pub(super) struct Epoch {
 }
 
 /// Draws the epochs of a life.
-pub(super) fn epochs(chance: &mut Chance, directories: Directories) -> Vec<Epoch> {
-    let count = chance.between(2, 6);
-    (0..count).map(|_| epoch(chance, directories)).collect()
+pub(super) fn epochs(rng: &mut Rng, directories: Directories) -> Vec<Epoch> {
+    let count = rng.between(2, 6);
+    (0..count).map(|_| epoch(rng, directories)).collect()
 }
 
-fn epoch(chance: &mut Chance, directories: Directories) -> Epoch {
-    let length_us = match chance.between(1, 10) {
+fn epoch(rng: &mut Rng, directories: Directories) -> Epoch {
+    let length_us = match rng.between(1, 10) {
         // A crash in the middle of a start.
-        1..=2 => chance.between(0, 30_000),
-        3..=8 => chance.between(20_000, 300_000),
-        _ => chance.between(300_000, 900_000),
+        1..=2 => rng.between(0, 30_000),
+        3..=8 => rng.between(20_000, 300_000),
+        _ => rng.between(300_000, 900_000),
     };
-    let ending = match chance.between(1, 10) {
+    let ending = match rng.between(1, 10) {
         1..=5 => Ending::PowerFailure,
         6..=7 => Ending::Kill,
         8..=9 => Ending::Stop,
         _ => Ending::StopCutShort {
-            after: Duration::from_micros(chance.between(0, 20_000)),
+            after: Duration::from_micros(rng.between(0, 20_000)),
         },
     };
-    let reset_after = chance.percent(30);
-    let reset_after = reset_after.then(|| Duration::from_micros(chance.between(0, length_us)));
+    let reset_after = rng.percent(30);
+    let reset_after = reset_after.then(|| Duration::from_micros(rng.between(0, length_us)));
     Epoch {
-        shards: shards(chance),
+        shards: shards(rng),
         length: Duration::from_micros(length_us),
         reset_after,
-        trouble: trouble(chance, directories),
+        trouble: trouble(rng, directories),
         ending,
     }
 }
@@ -133,32 +133,32 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 /// Draws how many shards a process has.
-pub(super) fn shards(chance: &mut Chance) -> u16 {
-    chance.pick(&[1, 1, 2, 2, 3, 4])
+pub(super) fn shards(rng: &mut Rng) -> u16 {
+    rng.pick(&[1, 1, 2, 2, 3, 4])
 }
 
-fn trouble(chance: &mut Chance, directories: Directories) -> Trouble {
-    match chance.between(1, 20) {
+fn trouble(rng: &mut Rng, directories: Directories) -> Trouble {
+    match rng.between(1, 20) {
         1..=3 => Trouble::SlowDisk,
         4..=5 => {
-            let operation = chance.pick(&[Operation::Write, Operation::Sync, Operation::Write]);
-            let error = chance.pick(&[DiskError::Io, DiskError::Io, DiskError::Short]);
-            let after = chance.between(0, 400);
+            let operation = rng.pick(&[Operation::Write, Operation::Sync, Operation::Write]);
+            let error = rng.pick(&[DiskError::Io, DiskError::Io, DiskError::Short]);
+            let after = rng.between(0, 400);
             Trouble::DiskFault(DiskFault::once(operation, after, error))
         }
         6 => Trouble::FullDisk {
-            capacity: ByteCount::kib(chance.between(1_000, 20_000)),
+            capacity: ByteCount::kib(rng.between(1_000, 20_000)),
         },
         7..=9 => Trouble::Resets,
         14..=15 => Trouble::FewDescriptors {
-            left: chance.pick(&[0, 1, 4]),
+            left: rng.pick(&[0, 1, 4]),
         },
         10..=13 if directories == Directories::Two => Trouble::FailingDirectory(DiskFault {
             path_contains: SECOND_DIRECTORY.to_owned(),
             times: u64::MAX,
             ..DiskFault::once(
-                chance.pick(OPERATIONS),
-                chance.pick(&[0, 0, 5, 20, 100, 400]),
+                rng.pick(OPERATIONS),
+                rng.pick(&[0, 0, 5, 20, 100, 400]),
                 DiskError::Io,
             )
         }),
@@ -223,22 +223,22 @@ impl Trouble {
 }
 
 /// Draws the tenants of a life.
-pub(super) fn tenants(chance: &mut Chance) -> Vec<TenantPlan> {
-    let count = chance.between(1, 3);
+pub(super) fn tenants(rng: &mut Rng) -> Vec<TenantPlan> {
+    let count = rng.between(1, 3);
     let mut tenants = Vec::new();
     for number in 0..count {
-        let durability = match chance.between(1, 8) {
+        let durability = match rng.between(1, 8) {
             1 => Durability::Os,
             _ => Durability::Group,
         };
-        let is_lasting = number == 0 || chance.percent(40);
+        let is_lasting = number == 0 || rng.percent(40);
         tenants.push(TenantPlan {
             name: format!("topic-{number}"),
-            partitions: chance.pick(&[1, 1, 2, 3, 6]),
-            producers: chance.between(1, 2),
-            consumers: chance.between(0, 2),
-            groups: chance.pick(&[0, 1, 1, 2]),
-            topic_life_ms: (!is_lasting).then(|| chance.between(5, 400)),
+            partitions: rng.pick(&[1, 1, 2, 3, 6]),
+            producers: rng.between(1, 2),
+            consumers: rng.between(0, 2),
+            groups: rng.pick(&[0, 1, 1, 2]),
+            topic_life_ms: (!is_lasting).then(|| rng.between(5, 400)),
             durability,
         });
     }

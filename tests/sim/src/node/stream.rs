@@ -7,9 +7,9 @@ use record::{BatchBuilder, Compression, NewRecord, Producer};
 use types::{ProducerEpoch, ProducerId, Sequence};
 
 use super::context::ClientContext;
-use crate::chance::Chance;
 use crate::history::{Delivery, Event, Fingerprint, LogName, RecordId, StreamId};
 use crate::payload;
+use crate::rng::Rng;
 
 /// Sizes of values: the smallest, the common ones, one that fills a round by itself.
 const SIZES: &[usize] = &[
@@ -55,11 +55,11 @@ impl Stream {
     pub(super) fn next_batch(
         &mut self,
         context: &ClientContext,
-        chance: &mut Chance,
+        rng: &mut Rng,
         identity: Option<(ProducerId, ProducerEpoch)>,
     ) -> Batch {
         let first = self.number_next;
-        let compression = match chance.between(1, 20) {
+        let compression = match rng.between(1, 20) {
             1 => Compression::Lz4,
             2 => Compression::Zstd,
             3 => Compression::Gzip,
@@ -75,10 +75,10 @@ impl Stream {
                 base_sequence: sequence.expect("a life is short"),
             });
         }
-        let sizes = draw_sizes(chance);
+        let sizes = draw_sizes(rng);
         let mut fingerprints = Vec::new();
         for (number, size) in (first..).zip(sizes) {
-            fingerprints.push(self.add(&mut builder, chance, number, size));
+            fingerprints.push(self.add(&mut builder, rng, number, size));
             self.number_next = number + 1;
         }
         context.note(Event::Sent {
@@ -99,7 +99,7 @@ impl Stream {
     fn add(
         &self,
         builder: &mut BatchBuilder,
-        chance: &mut Chance,
+        rng: &mut Rng,
         number: u32,
         size: usize,
     ) -> Fingerprint {
@@ -108,7 +108,7 @@ impl Stream {
             number,
         };
         let value = payload::value(record, size);
-        let key = chance.percent(50).then(|| number.to_be_bytes());
+        let key = rng.percent(50).then(|| number.to_be_bytes());
         let key = key.as_ref().map(<[u8; 4]>::as_slice);
         let timestamp = runtime::wall_clock();
         let new = NewRecord {
@@ -158,11 +158,11 @@ impl Stream {
     }
 }
 
-fn draw_sizes(chance: &mut Chance) -> Vec<usize> {
-    if chance.percent(1) {
+fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
+    if rng.percent(1) {
         return vec![SIZE_LARGE];
     }
-    let count = chance.pick(&[1, 1, 1, 2, 3, 8]);
-    let size = chance.pick(SIZES);
+    let count = rng.pick(&[1, 1, 1, 2, 3, 8]);
+    let size = rng.pick(SIZES);
     (0..count).map(|_| size).collect()
 }

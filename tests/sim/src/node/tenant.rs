@@ -13,8 +13,8 @@ use super::link::pause;
 use super::operator;
 use super::producer::Producer;
 use super::topic::Topic;
-use crate::chance::Chance;
 use crate::history::{Durability, Event};
+use crate::rng::Rng;
 
 /// How a tenant treats its topics.
 #[derive(Clone, Debug)]
@@ -35,19 +35,19 @@ pub(super) struct TenantPlan {
 }
 
 /// Lives until everybody is to finish.
-pub(super) async fn live(context: Rc<ClientContext>, plan: TenantPlan, mut chance: Chance) {
-    let mut admin = Admin::new(&context, chance.fork());
+pub(super) async fn live(context: Rc<ClientContext>, plan: TenantPlan, mut rng: Rng) {
+    let mut admin = Admin::new(&context, rng.fork());
     while !context.is_finishing() {
         let Some(topic) = create(&mut admin, &plan).await else {
             break;
         };
-        let users = use_topic(&context, &plan, &topic, &mut chance).await;
+        let users = use_topic(&context, &plan, &topic, &mut rng).await;
         if !topic.is_doomed() {
             break;
         }
         delete(&mut admin, &topic).await;
         users.join_all().await;
-        pause(&mut chance, 0, 30).await;
+        pause(&mut rng, 0, 30).await;
     }
     context.end();
 }
@@ -76,22 +76,22 @@ async fn use_topic(
     context: &Rc<ClientContext>,
     plan: &TenantPlan,
     topic: &Rc<Topic>,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> TaskGroup {
     let users = TaskGroup::new();
     for _ in 0..plan.producers {
-        let producer = Producer::new(context, topic, chance.fork());
+        let producer = Producer::new(context, topic, rng.fork());
         users.spawn(Queue::Latency, producer.run());
     }
     for _ in 0..plan.consumers {
-        let consumer = Consumer::new(context, topic, chance.fork());
+        let consumer = Consumer::new(context, topic, rng.fork());
         users.spawn(Queue::Latency, consumer.run());
     }
     for _ in 0..plan.groups {
-        let keeping = group_clients::run(Rc::clone(context), Rc::clone(topic), chance.fork());
+        let keeping = group_clients::run(Rc::clone(context), Rc::clone(topic), rng.fork());
         users.spawn(Queue::Latency, keeping);
     }
-    let operating = Admin::new(context, chance.fork());
+    let operating = Admin::new(context, rng.fork());
     let operating = operator::run(operating, Rc::clone(topic));
     let operating = runtime::spawn(Queue::Latency, operating);
     let mut left_ms = plan.topic_life_ms.unwrap_or(u64::MAX);
@@ -108,7 +108,7 @@ async fn use_topic(
     }
     // The owner asks for one thing at a time.
     operating.await;
-    if is_over || chance.percent(50) {
+    if is_over || rng.percent(50) {
         // Else the deletion meets them in the middle of their work.
         users.join_all().await;
     }

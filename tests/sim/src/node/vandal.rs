@@ -8,7 +8,7 @@ use types::size::block_floor;
 use types::{BLOCK_SIZE, ByteCount, TopicId};
 
 use super::script::FIRST_DIRECTORY;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Harm {
@@ -18,7 +18,7 @@ pub(super) enum Harm {
     Damaged,
 }
 
-pub(super) async fn harm(harm: Harm, topic: TopicId, mut chance: Chance) -> io::Result<()> {
+pub(super) async fn harm(harm: Harm, topic: TopicId, mut rng: Rng) -> io::Result<()> {
     let data = Path::new(FIRST_DIRECTORY);
     if harm == Harm::Replaced {
         runtime::remove_dir_all(data).await?;
@@ -28,21 +28,21 @@ pub(super) async fn harm(harm: Harm, topic: TopicId, mut chance: Chance) -> io::
     if segments.is_empty() {
         return Ok(());
     }
-    let path = &segments[chance.index(segments.len())];
+    let path = &segments[rng.index(segments.len())];
     let file = File::open(path, OpenMode::Existing).await?;
     let size = file.size().await?;
     if size > 0 {
-        let mut position = chance.between(0, size - 1);
-        if chance.percent(50) {
+        let mut position = rng.between(0, size - 1);
+        if rng.percent(50) {
             let bytes = runtime::read_file(path, ByteCount(size)).await?;
-            position = in_header(&bytes, &mut chance).unwrap_or(position);
+            position = in_header(&bytes, &mut rng).unwrap_or(position);
         }
         let (start, length) = (block_floor(position), ByteCount(BLOCK_SIZE).as_usize());
         let before = file.read_at(start, length).await?;
         let mut block = AlignedBuffer::zeroed(length);
         block[..before.len()].copy_from_slice(&before);
         block[ByteCount(position - start).as_usize()] ^= 0x5A;
-        if chance.percent(25) {
+        if rng.percent(25) {
             block.fill(0);
         }
         file.write_at(block, start).await?;
@@ -53,17 +53,17 @@ pub(super) async fn harm(harm: Harm, topic: TopicId, mut chance: Chance) -> io::
 }
 
 /// Picks a byte of what says where a batch stands and ends; often of the last batch, which may not be committed.
-fn in_header(segment: &[u8], chance: &mut Chance) -> Option<u64> {
+fn in_header(segment: &[u8], rng: &mut Rng) -> Option<u64> {
     let mut batches = record::Batches::new(segment);
     let starts = std::iter::from_fn(|| {
         let start = batches.position();
         batches.next()?.ok().map(|_| start)
     });
     let starts: Vec<usize> = starts.collect();
-    let (last, any) = (*starts.last()?, chance.pick(&starts));
-    let start = ByteCount::from(chance.pick(&[last, any])).0;
+    let (last, any) = (*starts.last()?, rng.pick(&starts));
+    let start = ByteCount::from(rng.pick(&[last, any])).0;
     // From the base offset to the last offset's delta.
-    Some(start + chance.between(0, 26))
+    Some(start + rng.between(0, 26))
 }
 
 async fn segments(logs: &Path, topic: TopicId) -> io::Result<Vec<PathBuf>> {

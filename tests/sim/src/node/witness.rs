@@ -6,28 +6,28 @@ use super::context::ClientContext;
 use super::group::Group;
 use super::link::{COMMIT_VERSIONS_MAX, Lost, pause};
 use super::{coordinator, offsets};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How often one coordinator is believed before another broker is asked for it.
 const LOOKS: u64 = 20;
 
 /// Reads until the life ends.
-pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, mut chance: Chance) {
+pub(super) async fn run(context: Rc<ClientContext>, group: Rc<Group>, mut rng: Rng) {
     while !context.is_finishing() {
         // Whatever goes wrong, another broker is asked next.
-        let _lost = look(&context, &group, &mut chance).await.err();
-        pause(&mut chance, 1, 30).await;
+        let _lost = look(&context, &group, &mut rng).await.err();
+        pause(&mut rng, 1, 30).await;
     }
 }
 
-async fn look(context: &ClientContext, group: &Group, chance: &mut Chance) -> Result<(), Lost> {
-    let version_max = chance.pick(COMMIT_VERSIONS_MAX);
-    let mut link = coordinator::dial(context, group, version_max, chance).await?;
-    for _ in 0..chance.between(1, LOOKS) {
+async fn look(context: &ClientContext, group: &Group, rng: &mut Rng) -> Result<(), Lost> {
+    let version_max = rng.pick(COMMIT_VERSIONS_MAX);
+    let mut link = coordinator::dial(context, group, version_max, rng).await?;
+    for _ in 0..rng.between(1, LOOKS) {
         if context.is_finishing() || !offsets::see(context, group, &mut link).await? {
             break;
         }
-        pause(chance, 1, 30).await;
+        pause(rng, 1, 30).await;
     }
     Ok(())
 }

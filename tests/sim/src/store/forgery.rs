@@ -3,24 +3,24 @@
 
 use types::{ByteCount, Offset};
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Chunks begin at multiples of 64. Pieces stand 72 bytes apart, so that one of eight is in place.
 const DISTANCE: usize = 72;
 
 /// Fills everything behind the first `kept` bytes of a value with imitations for one run.
-pub(super) fn fill(value: &mut [u8], kept: usize, generation: u32, chance: &mut Chance) {
-    let piece = match chance.between(1, 4) {
+pub(super) fn fill(value: &mut [u8], kept: usize, generation: u32, rng: &mut Rng) {
+    let piece = match rng.between(1, 4) {
         1 => chunk(generation, 1 << 60, 0, &[]),
         2 => {
             // One that may be the next.
-            let counter = chance.between(1, 500);
+            let counter = rng.between(1, 500);
             chunk(generation, counter, 1, &frame(generation, counter))
         }
-        3 => head(generation, chance.between(1, 500)),
-        _ => batch(chance.between(0, 500)),
+        3 => head(generation, rng.between(1, 500)),
+        _ => batch(rng.between(0, 500)),
     };
-    let shift = chance.index(8);
+    let shift = rng.index(8);
     let places = value.iter_mut().skip(kept + shift);
     let distance = piece.len().next_multiple_of(64) + DISTANCE - 64;
     let bytes = piece.iter().copied().chain(std::iter::repeat(0));

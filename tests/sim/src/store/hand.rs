@@ -15,9 +15,9 @@ use super::model::{Model, Stored, Usage};
 use super::replicas::Replicas;
 use super::stores::Stores;
 use super::vandal::Vandal;
-use crate::chance::Chance;
 use crate::history::{RecordId, StreamId};
 use crate::payload;
+use crate::rng::Rng;
 
 /// Sizes of values, from the smallest to one of many blocks.
 const SIZES: &[usize] = &[12, 25, 25, 100, 100, 1_000, 4_000, 4_096, 9_000, 24_576];
@@ -101,7 +101,7 @@ impl Ledger {
 pub(super) struct Hand {
     pub(super) ledger: Rc<Ledger>,
     pub(super) stores: Rc<Stores>,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     pub(super) logs: u64,
     pub(super) is_over: Rc<Cell<bool>>,
 }
@@ -112,13 +112,13 @@ impl Hand {
     }
 
     pub(super) fn draw_log(&mut self) -> (u64, Rc<Log>) {
-        let number = self.chance.between(0, self.logs - 1);
+        let number = self.rng.between(0, self.logs - 1);
         (number, self.stores.log(number))
     }
 
     pub(super) async fn pause(&mut self, most: Duration) {
         let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
-        runtime::sleep(Duration::from_micros(self.chance.between(0, most_us))).await;
+        runtime::sleep(Duration::from_micros(self.rng.between(0, most_us))).await;
     }
 
     /// Takes a log for cutting or deleting, unless somebody has it.
@@ -166,7 +166,7 @@ pub(super) async fn append(
                 }
                 return Some(sent);
             }
-            Err(AppendError::Busy) => log.room().await.ok()?,
+            Err(AppendError::Busy) => log.until_writable().await.ok()?,
             Err(AppendError::Full) if ledger.usage.has_upkeep => runtime::sleep(SYNC_MAX).await,
             Err(AppendError::Offline(_) | AppendError::Full) => return None,
             Err(error) => {
@@ -177,28 +177,28 @@ pub(super) async fn append(
     }
 }
 
-pub(super) fn draw_batch(ledger: &Ledger, chance: &mut Chance, has_keys: bool) -> Bytes {
+pub(super) fn draw_batch(ledger: &Ledger, rng: &mut Rng, has_keys: bool) -> Bytes {
     let number = ledger.batches_made.get();
     ledger.batches_made.set(number + 1);
     let record = RecordId {
         stream: StreamId(0),
         number,
     };
-    let (count, sizes) = if chance.percent(3) {
+    let (count, sizes) = if rng.percent(3) {
         (1, LARGE_SIZES)
     } else {
-        (chance.pick(&[1, 1, 1, 2, 5]), SIZES)
+        (rng.pick(&[1, 1, 1, 2, 5]), SIZES)
     };
     let mut builder = BatchBuilder::new(Compression::None);
     for _ in 0..count {
-        let mut value = payload::value(record, chance.pick(sizes));
-        if chance.percent(20) {
+        let mut value = payload::value(record, rng.pick(sizes));
+        if rng.percent(20) {
             // Those of this run, mostly.
-            let generation = ledger.starts.get() + chance.pick(&[0, 0, 0, 1]);
-            forgery::fill(&mut value, payload::VALUE_SIZE_MIN, generation, chance);
+            let generation = ledger.starts.get() + rng.pick(&[0, 0, 0, 1]);
+            forgery::fill(&mut value, payload::VALUE_SIZE_MIN, generation, rng);
         }
-        let key = has_keys.then(|| keyed::draw_key(chance));
-        let is_tombstone = has_keys && chance.percent(15);
+        let key = has_keys.then(|| keyed::draw_key(rng));
+        let is_tombstone = has_keys && rng.percent(15);
         let new = NewRecord {
             timestamp: runtime::wall_clock(),
             key: key.as_ref().map(|key| &key[..]),
@@ -206,7 +206,7 @@ pub(super) fn draw_batch(ledger: &Ledger, chance: &mut Chance, has_keys: bool) -
             headers: &[],
         };
         builder.push(&new).expect("a few records fit a batch");
-        if builder.plain_size() > 20_000 {
+        if builder.uncompressed_size() > 20_000 {
             break;
         }
     }

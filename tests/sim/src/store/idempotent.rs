@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use record::{Batch, BatchBuilder, Compression, NewRecord, Producer};
-use storage::{AppendContext, AppendError, FirstSequence, Log, Repeated};
+use storage::{AppendContext, AppendError, Duplicate, FirstSequence, Log};
 use types::limits::PRODUCER_BATCHES_MAX;
 use types::{ProducerEpoch, ProducerId, Sequence};
 
@@ -30,9 +30,9 @@ pub(super) async fn produce(mut hand: Hand) {
             };
             hand.ledger.judge(number, judged);
         }
-        for _ in 0..hand.chance.between(1, 8) {
+        for _ in 0..hand.rng.between(1, 8) {
             let sequence = hand.ledger.with(number, |model| model.idempotent().len());
-            let bytes = batch(sequence, hand.chance.between(0, u64::from(u32::MAX)));
+            let bytes = batch(sequence, hand.rng.between(0, u64::from(u32::MAX)));
             let Some(stored) = append(&hand.ledger, number, &log, &bytes).await else {
                 return;
             };
@@ -54,11 +54,11 @@ async fn send_again(log: &Log, stored: &Stored, bytes: &Bytes) -> Option<Result<
         };
         return match log.append(&batch, context) {
             Err(AppendError::Busy) => {
-                log.room().await.ok()?;
+                log.until_writable().await.ok()?;
                 continue;
             }
             Err(AppendError::Offline(_) | AppendError::Full) => None,
-            Ok(it) if it.repeated == Repeated::Yes && it.first == stored.first => Some(Ok(())),
+            Ok(it) if it.duplicate == Duplicate::Yes && it.first == stored.first => Some(Ok(())),
             other => Some(Err(format!(
                 "responds to a retry of {stored:?} with {other:?}"
             ))),

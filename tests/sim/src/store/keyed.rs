@@ -4,7 +4,7 @@ use record::{CheckedBatch, Records, decompress};
 use storage::Compaction;
 use types::{ByteCount, Offset, TimestampMs};
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// A record as a compacted log holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +30,10 @@ impl Keyed {
 }
 
 /// Draws one of a few keys.
-pub(super) fn draw_key(chance: &mut Chance) -> [u8; 2] {
+pub(super) fn draw_key(rng: &mut Rng) -> [u8; 2] {
     [
         b'k',
-        chance.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]),
+        rng.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]),
     ]
 }
 

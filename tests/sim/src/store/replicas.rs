@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use types::{LeaderEpoch, Offset};
 
 use super::model::Stored;
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How many lists there are beside the log.
 const LISTS: usize = 2;
@@ -140,13 +140,13 @@ impl List {
     }
 
     /// Removes some of what is committed, but for the first batch of each epoch and the last of all.
-    fn compact(&mut self, committed: Offset, chance: &mut Chance) {
+    fn compact(&mut self, committed: Offset, rng: &mut Rng) {
         let mut epoch = -1;
         let last = self.batches.last().map(|it| it.stored.first);
         self.batches.retain(|it| {
             let is_first = std::mem::replace(&mut epoch, it.stored.epoch) != it.stored.epoch;
             let stays = is_first || last == Some(it.stored.first) || it.stored.end > committed;
-            stays || chance.percent(60)
+            stays || rng.percent(60)
         });
     }
 
@@ -177,9 +177,9 @@ impl Replicas {
     }
 
     /// Has somebody else lead, or the same once more, from where it ends.
-    pub(super) fn elect(&mut self, log_end: Offset, chance: &mut Chance) {
+    pub(super) fn elect(&mut self, log_end: Offset, rng: &mut Rng) {
         let may_lead = self.is_in_sync && log_end >= self.committed;
-        self.leader = match chance.index(LISTS + 1) {
+        self.leader = match rng.index(LISTS + 1) {
             list if list < LISTS => Leader::List(list),
             _ if may_lead => Leader::Log,
             _ => Leader::List(0),
@@ -191,7 +191,7 @@ impl Replicas {
         };
         self.matched = [None; LISTS];
         self.log_matched = None;
-        self.away = chance.percent(70).then(|| chance.index(LISTS));
+        self.away = rng.percent(70).then(|| rng.index(LISTS));
     }
 
     /// Answers a fetch of the log; there is nothing for it while it leads.
@@ -203,7 +203,7 @@ impl Replicas {
     }
 
     /// Has a leading list go on: new batches, and what compaction and retention do.
-    pub(super) fn lead(&mut self, batches: &[Bytes], chance: &mut Chance) {
+    pub(super) fn lead(&mut self, batches: &[Bytes], rng: &mut Rng) {
         let Leader::List(leader) = self.leader else {
             return;
         };
@@ -213,28 +213,28 @@ impl Replicas {
             record::stamp(&mut bytes, list.end, self.epoch);
             list.push(held(&bytes.freeze()));
         }
-        if chance.percent(10) {
-            list.compact(self.committed, chance);
+        if rng.percent(10) {
+            list.compact(self.committed, rng);
         }
         let committed = list
             .batches
             .iter()
             .filter(|it| it.stored.end <= self.committed);
         let committed = committed.count();
-        if chance.percent(5) && committed > 0 {
-            let start = list.batches[chance.index(committed)].stored.first;
+        if rng.percent(5) && committed > 0 {
+            let start = list.batches[rng.index(committed)].stored.first;
             list.delete_below(start);
         }
         self.matched[leader] = Some(list.end);
     }
 
     /// Has the other lists fetch from the one that leads.
-    pub(super) fn follow(&mut self, chance: &mut Chance) -> Result<(), String> {
+    pub(super) fn follow(&mut self, rng: &mut Rng) -> Result<(), String> {
         let Leader::List(leader) = self.leader else {
             return Ok(());
         };
         for list in self.followers() {
-            let count = chance.index(6);
+            let count = rng.index(6);
             let answer = self.lists[leader].fetch(self.end(list), self.last_epoch(list), count);
             self.take(list, answer)?;
         }

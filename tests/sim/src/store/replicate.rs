@@ -19,7 +19,7 @@ pub(super) async fn replicate(mut hand: Hand) {
         let Some((number, log)) = hand.take() else {
             continue;
         };
-        for _ in 0..hand.chance.between(1, 8) {
+        for _ in 0..hand.rng.between(1, 8) {
             if hand.step(number, &log).await.is_none() {
                 return;
             }
@@ -35,25 +35,25 @@ impl Hand {
 
     /// Does one thing; `None` if the log takes nothing any more.
     async fn step(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
-        if self.chance.percent(20) {
-            let (end, chance) = (log.positions().end, &mut self.chance);
-            self.ledger.replicas(number, |it| it.elect(end, chance));
+        if self.rng.percent(20) {
+            let (end, rng) = (log.positions().end, &mut self.rng);
+            self.ledger.replicas(number, |it| it.elect(end, rng));
         }
         if self.replicas(number, |it| it.leader) == Leader::Log {
             self.lead(number, log).await?;
         } else {
             let has_keys = log.config().compaction.is_some();
-            let count = self.chance.index(4);
-            let new = (0..count).map(|_| draw_batch(&self.ledger, &mut self.chance, has_keys));
+            let count = self.rng.index(4);
+            let new = (0..count).map(|_| draw_batch(&self.ledger, &mut self.rng, has_keys));
             let new: Vec<Bytes> = new.collect();
-            let chance = &mut self.chance;
+            let rng = &mut self.rng;
             let followed = self.ledger.replicas(number, |it| {
-                it.lead(&new, chance);
-                it.follow(chance)
+                it.lead(&new, rng);
+                it.follow(rng)
             });
             self.ledger.judge(number, followed);
             let is_away = !self.replicas(number, |it| it.is_in_sync);
-            if !is_away || self.chance.percent(30) {
+            if !is_away || self.rng.percent(30) {
                 self.follow(number, log).await?;
             }
         }
@@ -66,8 +66,8 @@ impl Hand {
         let epoch = self.replicas(number, |it| it.epoch);
         log.start_epoch(epoch).await.ok()?;
         let has_keys = log.config().compaction.is_some();
-        for _ in 0..self.chance.index(4) {
-            let bytes = draw_batch(&self.ledger, &mut self.chance, has_keys);
+        for _ in 0..self.rng.index(4) {
+            let bytes = draw_batch(&self.ledger, &mut self.rng, has_keys);
             append(&self.ledger, number, log, &bytes).await?;
         }
         for list in self.replicas(number, |it| it.followers().collect::<Vec<_>>()) {
@@ -94,7 +94,7 @@ impl Hand {
     /// Reads what a follower lacks that ends at an offset.
     async fn read_on(&mut self, number: u64, log: &Log, end: Offset) -> Option<Vec<Held>> {
         let limits = ReadLimits {
-            size_max: ByteCount(self.chance.between(1, 30_000)),
+            size_max: ByteCount(self.rng.between(1, 30_000)),
             until: log.positions().end,
             first_batch: FirstBatch::Whole,
         };
@@ -124,11 +124,11 @@ impl Hand {
     async fn follow(&mut self, number: u64, log: &Rc<Log>) -> Option<()> {
         let end = log.positions().end;
         let last = self.sound(number, log.last_record_epoch().await)?;
-        let count = self.chance.index(6);
+        let count = self.rng.index(6);
         match self.replicas(number, |it| it.fetch(end, last, count)) {
             Answer::Overtaken(start) => {
                 self.ledger.with(number, |model| model.begin_anew(start));
-                log.begin_at(start).await.ok()?;
+                log.truncate_fully_and_start_at(start).await.ok()?;
                 self.ledger.with(number, Model::end_anew);
             }
             Answer::Diverging(epoch, leader_end) => {
@@ -149,12 +149,12 @@ impl Hand {
                 self.copy(number, log, &batches).await?;
                 let (epoch, start) = self.replicas(number, |it| (it.epoch, it.epoch_start));
                 if log.positions().end >= start {
-                    log.note_epoch(epoch, start);
+                    log.assign_epoch(epoch, start);
                 }
                 self.tell_watermark(number, log);
                 let durable = self.sync(number, log).await;
                 self.replicas(number, |it| it.note_log(durable));
-                if self.chance.percent(3) {
+                if self.rng.percent(3) {
                     self.replicas(number, |it| it.is_in_sync = false);
                 }
             }
@@ -168,7 +168,7 @@ impl Hand {
         loop {
             match log.copy(&bytes, runtime::wall_clock()) {
                 Ok(_) => break,
-                Err(CopyError::Busy) => log.room().await.ok()?,
+                Err(CopyError::Busy) => log.until_writable().await.ok()?,
                 Err(CopyError::Offline(_) | CopyError::Full) => return None,
                 Err(error) => {
                     self.ledger
@@ -186,7 +186,7 @@ impl Hand {
 
     /// Waits for what was stored last, perhaps; returns up to where the log is durable.
     async fn sync(&mut self, number: u64, log: &Log) -> Offset {
-        if self.chance.percent(70) {
+        if self.rng.percent(70) {
             let end = log.positions().end;
             let synced = runtime::timeout(SYNC_MAX, log.durable_to(end)).await;
             if matches!(synced, Ok(Ok(()))) {

@@ -6,7 +6,7 @@ use runtime::sim::{DiskError, DiskFault, DiskPlan, Operation};
 use storage::{Compaction, Durability, LogConfig, StoreOptions};
 use types::ByteCount;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub(super) struct Epoch {
 }
 
 /// Draws what holds for the whole life. In every other one records have keys, and logs are compacted.
-pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
+pub(super) fn setting(seed: u64, rng: &mut Rng) -> Setting {
     let compaction = (seed % 2 == 1).then_some(Compaction {
         dirty_ratio_min: 0.0,
         lag_min: Duration::ZERO,
@@ -78,8 +78,8 @@ pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
         delete_retention: Duration::from_hours(seed / 2 % 2),
     });
     let log = LogConfig {
-        segment_size_max: ByteCount::kib(chance.pick(&[16, 64, 64, 256, 4096])),
-        index_interval: ByteCount(chance.pick(&[1, 4096])),
+        segment_size_max: ByteCount::kib(rng.pick(&[16, 64, 64, 256, 4096])),
+        index_interval: ByteCount(rng.pick(&[1, 4096])),
         durability: Durability::Group,
         compaction,
         ..LogConfig::default()
@@ -87,10 +87,10 @@ pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
     // These are chosen by the seed, so that the lives that failed once go on as they were.
     let is_replicated = matches!(seed % 7, 1 | 2);
     Setting {
-        logs: chance.pick(&[1, 3, 8, 24]),
+        logs: rng.pick(&[1, 3, 8, 24]),
         log,
-        writers: chance.pick(&[1, 4, 12]),
-        cut_every: chance
+        writers: rng.pick(&[1, 4, 12]),
+        cut_every: rng
             .pick(&[None, Some(1), Some(5), Some(5), Some(20)])
             .map(Duration::from_millis),
         is_replicated,
@@ -100,29 +100,29 @@ pub(super) fn setting(seed: u64, chance: &mut Chance) -> Setting {
 }
 
 /// Draws the epochs of a life.
-pub(super) fn epochs(chance: &mut Chance, logs: u64) -> Vec<Epoch> {
-    let count = chance.between(2, 7);
-    (0..count).map(|_| epoch(chance, logs)).collect()
+pub(super) fn epochs(rng: &mut Rng, logs: u64) -> Vec<Epoch> {
+    let count = rng.between(2, 7);
+    (0..count).map(|_| epoch(rng, logs)).collect()
 }
 
-fn epoch(chance: &mut Chance, logs: u64) -> Epoch {
-    let length_us = match chance.between(1, 10) {
-        1..=2 => chance.between(0, 15_000),
-        3..=8 => chance.between(10_000, 150_000),
-        _ => chance.between(150_000, 400_000),
+fn epoch(rng: &mut Rng, logs: u64) -> Epoch {
+    let length_us = match rng.between(1, 10) {
+        1..=2 => rng.between(0, 15_000),
+        3..=8 => rng.between(10_000, 150_000),
+        _ => rng.between(150_000, 400_000),
     };
-    let disk = disk(chance);
-    let may_lose = disk.faults.is_empty() && chance.percent(10);
+    let disk = disk(rng);
+    let may_lose = disk.faults.is_empty() && rng.percent(10);
     Epoch {
-        lost_log: may_lose.then(|| chance.between(0, logs - 1)),
-        stores: stores(chance),
-        options: options(chance),
+        lost_log: may_lose.then(|| rng.between(0, logs - 1)),
+        stores: stores(rng),
+        options: options(rng),
         length: Duration::from_micros(length_us),
-        descriptors_left: chance.pick(&[None, None, None, Some(0), Some(1), Some(4)]),
-        spoils: chance.percent(25),
+        descriptors_left: rng.pick(&[None, None, None, Some(0), Some(1), Some(4)]),
+        spoils: rng.percent(25),
         disk,
-        moment: chance.pick(&[Moment::Any, Moment::Any, Moment::Any, Moment::Deletion]),
-        ending: match chance.between(1, 10) {
+        moment: rng.pick(&[Moment::Any, Moment::Any, Moment::Any, Moment::Deletion]),
+        ending: match rng.between(1, 10) {
             1..=6 => Ending::PowerFailure,
             7..=8 => Ending::Kill,
             _ => Ending::Close,
@@ -131,28 +131,28 @@ fn epoch(chance: &mut Chance, logs: u64) -> Epoch {
 }
 
 /// Draws how many stores are opened.
-pub(super) fn stores(chance: &mut Chance) -> u16 {
-    chance.pick(&[1, 1, 1, 2, 3])
+pub(super) fn stores(rng: &mut Rng) -> u16 {
+    rng.pick(&[1, 1, 1, 2, 3])
 }
 
 /// Draws bounds under which everything happens often: the ring laps, memory is short.
-pub(super) fn options(chance: &mut Chance) -> StoreOptions {
-    let file = chance.pick(&[64, 128, 256]);
+pub(super) fn options(rng: &mut Rng) -> StoreOptions {
+    let file = rng.pick(&[64, 128, 256]);
     StoreOptions {
         journal_file_size: ByteCount::kib(file),
-        journal_file_size_max: ByteCount::kib(file * chance.pick(&[1, 2])),
-        journal_size_max: ByteCount::kib(file * chance.pick(&[4, 8])),
-        tail_size_max: ByteCount::kib(chance.pick(&[128, 512, 4096])),
-        open_files_max: chance.pick(&[2, 8, 64]),
-        index_cache_size_max: ByteCount::kib(chance.pick(&[4, 64])),
+        journal_file_size_max: ByteCount::kib(file * rng.pick(&[1, 2])),
+        journal_size_max: ByteCount::kib(file * rng.pick(&[4, 8])),
+        tail_size_max: ByteCount::kib(rng.pick(&[128, 512, 4096])),
+        open_files_max: rng.pick(&[2, 8, 64]),
+        index_cache_size_max: ByteCount::kib(rng.pick(&[4, 64])),
         reserve_size: ByteCount::kib(64),
         ..StoreOptions::default()
     }
 }
 
-fn disk(chance: &mut Chance) -> DiskPlan {
+fn disk(rng: &mut Rng) -> DiskPlan {
     let healthy = DiskPlan::default();
-    match chance.between(1, 20) {
+    match rng.between(1, 20) {
         1..=4 => DiskPlan {
             latency: (Duration::from_micros(100), Duration::from_millis(3)),
             sync_latency: (Duration::from_micros(500), Duration::from_millis(15)),
@@ -160,9 +160,9 @@ fn disk(chance: &mut Chance) -> DiskPlan {
             ..healthy
         },
         5..=6 => {
-            let operation = chance.pick(&[Operation::Write, Operation::Sync]);
-            let error = chance.pick(&[DiskError::Io, DiskError::Short]);
-            let fault = DiskFault::once(operation, chance.between(0, 300), error);
+            let operation = rng.pick(&[Operation::Write, Operation::Sync]);
+            let error = rng.pick(&[DiskError::Io, DiskError::Short]);
+            let fault = DiskFault::once(operation, rng.between(0, 300), error);
             DiskPlan {
                 faults: vec![fault],
                 ..healthy

@@ -15,7 +15,7 @@ use types::{ByteCount, LeaderEpoch, Offset};
 
 use super::hand::{Hand, Ledger};
 use super::stores::{self, Stores};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// How often a repair is tried, which deletions, compaction and appends can each get in the way of.
 const REPAIRS_MAX: usize = 200;
@@ -24,19 +24,19 @@ const REPAIRS_MAX: usize = 200;
 const RESUMPTION_MAX: Duration = Duration::from_secs(10);
 
 /// Deletes some or all files of a log, durably.
-pub(super) async fn rob(ledger: &Ledger, number: u64, chance: &mut Chance) -> io::Result<()> {
+pub(super) async fn rob(ledger: &Ledger, number: u64, rng: &mut Rng) -> io::Result<()> {
     let directory = stores::directory_of(number);
     let Ok(files) = runtime::list_dir(&directory).await else {
         return Ok(());
     };
     ledger.with(number, |model| model.is_robbed = true);
-    if chance.percent(15) {
+    if rng.percent(15) {
         runtime::remove_dir_all(&directory).await?;
         return runtime::sync_dir(&Path::new(stores::DIRECTORY).join("logs")).await;
     }
-    let percent = chance.pick(&[20, 50, 100]);
+    let percent = rng.pick(&[20, 50, 100]);
     for file in files {
-        if !file.name.contains(".compacted") && chance.percent(percent) {
+        if !file.name.contains(".compacted") && rng.percent(percent) {
             // The log may have deleted it meanwhile.
             let _gone = runtime::remove_file(&directory.join(file.name)).await;
         }
@@ -99,7 +99,7 @@ pub(super) async fn rob_and_repair(mut hand: Hand) {
         let Some((number, log)) = hand.take() else {
             continue;
         };
-        let _disk_fails = rob(&hand.ledger, number, &mut hand.chance).await;
+        let _disk_fails = rob(&hand.ledger, number, &mut hand.rng).await;
         hand.give_back(number);
         hand.pause(Duration::from_millis(20)).await;
         // Otherwise the next process does it.
@@ -115,7 +115,7 @@ pub(super) async fn retain(mut hand: Hand) {
             continue;
         };
         log.set_config(LogConfig {
-            retention_size: Some(ByteCount::kib(hand.chance.pick(&[0, 64, 512]))),
+            retention_size: Some(ByteCount::kib(hand.rng.pick(&[0, 64, 512]))),
             ..log.config()
         });
         hand.ledger.with(number, |model| model.is_retaining = true);
@@ -135,13 +135,13 @@ pub(super) async fn fill_disk(mut hand: Hand, disk: DiskPlan) {
     let Ok(space) = runtime::disk_space(Path::new("/")).await else {
         return;
     };
-    let left = ByteCount::kib(hand.chance.pick(&[0, 16, 256]));
+    let left = ByteCount::kib(hand.rng.pick(&[0, 16, 256]));
     this_node().set_disk(DiskPlan {
         capacity: ByteCount(space.total.0 - space.free.0 + left.0),
         ..disk.clone()
     });
     hand.pause(Duration::from_millis(60)).await;
-    let time = Duration::from_millis(hand.chance.pick(&[5, 50, 700, 3_000]));
+    let time = Duration::from_millis(hand.rng.pick(&[5, 50, 700, 3_000]));
     let freeing = runtime::spawn(runtime::Queue::Background, async move {
         runtime::sleep(time).await;
         this_node().set_disk(disk);

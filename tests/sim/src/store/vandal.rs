@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use runtime::{AlignedBuffer, File, OpenMode};
 use types::ByteCount;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// The blocks of a head with the logs that a life has: two headers, two tables.
 const HEAD_SIZE: usize = 4 * 4096;
@@ -26,7 +26,7 @@ pub(super) struct Vandal(RefCell<Option<Spoiled>>);
 
 impl Vandal {
     /// Damages the newest head of a journal under a directory, one copy of it or all.
-    pub(super) async fn spoil(&self, directory: &Path, chance: &mut Chance) -> io::Result<()> {
+    pub(super) async fn spoil(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
         if !runtime::exists(directory).await? {
             return Ok(());
         }
@@ -35,13 +35,13 @@ impl Vandal {
         if shards.is_empty() {
             return Ok(());
         }
-        let shard = directory.join(&shards[chance.index(shards.len())].name);
+        let shard = directory.join(&shards[rng.index(shards.len())].name);
         let Some((path, before)) = newest_head(&shard).await? else {
             return Ok(());
         };
         let mut after = before.clone();
-        let whole = chance.percent(70);
-        let start = if whole { 0 } else { chance.index(4) * 4096 };
+        let whole = rng.percent(70);
+        let start = if whole { 0 } else { rng.index(4) * 4096 };
         let end = if whole { HEAD_SIZE } else { start + 4096 };
         after[start..end].iter_mut().for_each(|byte| *byte ^= 0x5A);
         *self.0.borrow_mut() = Some(Spoiled {

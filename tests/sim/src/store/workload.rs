@@ -15,7 +15,7 @@ use super::replicate::replicate;
 use super::script::Setting;
 use super::stores::{self, Stores};
 use super::{idempotent, upkeep};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Compares every log with its model after a restart; returns whether all could be read.
 pub(super) async fn compare(ledger: &Ledger, stores: &Stores, logs: u64) -> bool {
@@ -73,23 +73,23 @@ pub(super) async fn work(
     stores: Rc<Stores>,
     setting: Setting,
     disk: DiskPlan,
-    mut chance: Chance,
+    mut rng: Rng,
     is_over: Rc<Cell<bool>>,
 ) {
     if ledger.usage.is_replicated {
         for number in 0..setting.logs {
             let log = stores.log(number);
-            log.set_watermark(Watermark::Told);
+            log.set_watermark(Watermark::Replicated);
             // A process that comes back leads in no epoch of before.
             let end = log.positions().end;
-            ledger.replicas(number, |it| it.elect(end, &mut chance));
+            ledger.replicas(number, |it| it.elect(end, &mut rng));
         }
     }
     let tasks = TaskGroup::new();
     let mut hand = || Hand {
         ledger: Rc::clone(&ledger),
         stores: Rc::clone(&stores),
-        chance: chance.fork(),
+        rng: rng.fork(),
         logs: setting.logs,
         is_over: Rc::clone(&is_over),
     };
@@ -119,7 +119,7 @@ pub(super) async fn work(
         tasks.spawn(Queue::Background, upkeep::rob_and_repair(hand()));
         tasks.spawn(Queue::Background, upkeep::retain(hand()));
         let mut hand = hand();
-        if hand.chance.percent(40) {
+        if hand.rng.percent(40) {
             tasks.spawn(Queue::Background, upkeep::fill_disk(hand, disk));
         }
     }
@@ -130,17 +130,17 @@ async fn write(mut hand: Hand) {
     while !hand.is_over() {
         let (number, log) = hand.draw_log();
         let has_keys = log.config().compaction.is_some();
-        let bytes = draw_batch(&hand.ledger, &mut hand.chance, has_keys);
+        let bytes = draw_batch(&hand.ledger, &mut hand.rng, has_keys);
         let Some(sent) = append(&hand.ledger, number, &log, &bytes).await else {
             return;
         };
         // Many appends wait for one sync. What is cut off meanwhile never becomes durable.
         let synced = runtime::timeout(SYNC_MAX, log.durable_to(sent.end));
-        if hand.chance.percent(70) && matches!(synced.await, Ok(Ok(()))) {
+        if hand.rng.percent(70) && matches!(synced.await, Ok(Ok(()))) {
             hand.ledger.with(number, |model| model.acknowledge(&sent));
             Ledger::count(&hand.ledger.acknowledged, 1);
         }
-        if hand.chance.percent(25) {
+        if hand.rng.percent(25) {
             hand.pause(Duration::from_millis(2)).await;
         }
         runtime::yield_if_due().await;
@@ -161,7 +161,7 @@ async fn cut(mut hand: Hand, every: Duration) {
         }
         let positions = log.positions();
         let length = positions.end.since(positions.start).unwrap_or(0);
-        let back = i64::try_from(hand.chance.between(0, length.min(20))).unwrap_or(0);
+        let back = i64::try_from(hand.rng.between(0, length.min(20))).unwrap_or(0);
         let to = Offset::new(positions.end.get() - back).unwrap_or(positions.start);
         hand.ledger.with(number, |model| model.begin_cut(to));
         if log.truncate(to).await.is_err() {
@@ -185,8 +185,8 @@ async fn delete(mut hand: Hand) {
         let positions = log.positions();
         let most = positions.durable.min(positions.high_watermark);
         let length = most.since(positions.start).unwrap_or(0);
-        let forth = i64::try_from(hand.chance.between(0, length / 2)).unwrap_or(0);
-        let is_all = hand.ledger.usage.has_upkeep && hand.chance.percent(10);
+        let forth = i64::try_from(hand.rng.between(0, length / 2)).unwrap_or(0);
+        let is_all = hand.ledger.usage.has_upkeep && hand.rng.percent(10);
         let forth = if is_all { length.cast_signed() } else { forth };
         let below = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
         hand.ledger
@@ -244,7 +244,7 @@ async fn read(mut hand: Hand) {
             positions.durable
         };
         let length = until.since(positions.start).unwrap_or(0);
-        let forth = i64::try_from(hand.chance.between(0, length)).unwrap_or(0);
+        let forth = i64::try_from(hand.rng.between(0, length)).unwrap_or(0);
         let from = Offset::new(positions.start.get() + forth).unwrap_or(positions.start);
         let is_robbed = hand.ledger.with(number, |model| model.is_robbed);
         match stores::read(&log, from, until, usage.has_gaps(), is_robbed).await {

@@ -141,7 +141,7 @@ async fn audit_replica(
                 break;
             }
         }
-        pause(&mut caller.chance, 40, 60).await;
+        pause(&mut caller.rng, 40, 60).await;
     }
     let end = partition.ledger.borrow().end();
     Err(format!(

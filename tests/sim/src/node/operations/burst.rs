@@ -25,28 +25,28 @@ impl Run<'_> {
     pub(super) fn burst(&mut self) -> Checked {
         let partitions = self.state.live_partitions();
         let leader = |run: &Self, partition| run.state.metadata(partition)?.leader;
-        let Some(partition) = partitions.get(self.chance.index(partitions.len().max(1))) else {
+        let Some(partition) = partitions.get(self.rng.index(partitions.len().max(1))) else {
             return Ok(());
         };
         let mut followers = self.state.replicas(partition);
         followers.retain(|&it| Some(it) != leader(self, partition));
-        let Some(&follower) = followers.get(self.chance.index(followers.len().max(1))) else {
+        let Some(&follower) = followers.get(self.rng.index(followers.len().max(1))) else {
             return Ok(());
         };
         self.trace(&format!(
             "around {}-{} and node {follower}",
             partition.name, partition.index
         ));
-        if self.chance.percent(70) {
+        if self.rng.percent(70) {
             let until = self.simulation.now().after(Duration::from_millis(2_500));
             partition.idle_until.set(Some(until));
             self.wait_until(Duration::from_millis(350), |_| false)?;
         }
-        let action = self.chance.pick(ACTIONS);
-        let is_interrupted = action != Action::DeleteRecords && self.chance.percent(75);
+        let action = self.rng.pick(ACTIONS);
+        let is_interrupted = action != Action::DeleteRecords && self.rng.percent(75);
         if is_interrupted {
             self.begin(action, partition, follower);
-            let changes = self.chance.between(1, 3);
+            let changes = self.rng.between(1, 3);
             self.await_decisions(partition, changes);
         }
         if let Some(leader) = leader(self, partition) {
@@ -56,14 +56,14 @@ impl Run<'_> {
                 None if self.is_available(follower) => self.cut_from(follower, &[leader]),
                 _ => {}
             }
-            if is_interrupted && self.is_available(follower) && self.chance.percent(60) {
+            if is_interrupted && self.is_available(follower) && self.rng.percent(60) {
                 self.cut_from(follower, &[leader]);
             }
         }
         self.begin(action, partition, follower);
         self.wait(100)?;
         if let Some(leader) = leader(self, partition).filter(|&it| self.is_available(it))
-            && self.chance.percent(70)
+            && self.rng.percent(70)
         {
             self.crash(leader);
             self.repair_within(1_500, leader, Repair::Start);

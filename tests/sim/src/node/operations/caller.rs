@@ -11,23 +11,23 @@ use wire::messages::fetch;
 
 use super::ledger::{Read, Record};
 use super::state::{Partition, State};
-use crate::chance::Chance;
 use crate::node::link::Link;
+use crate::rng::Rng;
 
 /// How long clients of the data path wait for a response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Caller {
     pub(super) state: Rc<State>,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     links: BTreeMap<NodeId, Link>,
 }
 
 impl Caller {
-    pub(super) fn new(state: &Rc<State>, chance: Chance) -> Self {
+    pub(super) fn new(state: &Rc<State>, rng: Rng) -> Self {
         Self {
             state: Rc::clone(state),
-            chance,
+            rng,
             links: BTreeMap::new(),
         }
     }
@@ -68,7 +68,7 @@ impl Caller {
     }
 
     pub(super) fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
-        (!items.is_empty()).then(|| items[self.chance.index(items.len())].clone())
+        (!items.is_empty()).then(|| items[self.rng.index(items.len())].clone())
     }
 
     /// Requests the leader of a partition from any broker. Like Kafka's clients, it ignores metadata that is older than

@@ -9,9 +9,9 @@ use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
 
 use super::plan::Plan;
-use crate::chance::Chance;
 use crate::node::broker::{self, Broker, CLUSTER_PORT, PORT};
 use crate::node::script::Directories;
+use crate::rng::Rng;
 
 /// The shards of every node that runs and is ready.
 pub(super) type Shards = BTreeMap<NodeId, Vec<Rc<Shard>>>;
@@ -29,7 +29,7 @@ pub(super) struct Host<'a> {
     pub(super) replica_lag_ms: u64,
     pub(super) backup: Option<DiskImage>,
     /// Draws the sizes in its configuration, which stay the same in every start.
-    sizes: Chance,
+    sizes: Rng,
 }
 
 pub(super) struct Fleet<'a> {
@@ -39,9 +39,9 @@ pub(super) struct Fleet<'a> {
 
 impl<'a> Fleet<'a> {
     /// Makes the hosts with empty disks, and starts none.
-    pub(super) fn new(simulation: &'a Simulation, plan: &Plan, chance: &mut Chance) -> Self {
+    pub(super) fn new(simulation: &'a Simulation, plan: &Plan, rng: &mut Rng) -> Self {
         let host = |(id, node): (i32, NodeHandle)| {
-            let unconfigured = broker::draw_config(Directories::One, &[], chance);
+            let unconfigured = broker::draw_config(Directories::One, &[], rng);
             let host = Host {
                 broker: Broker::member(simulation, node, unconfigured),
                 is_member: id <= plan.nodes,
@@ -49,9 +49,9 @@ impl<'a> Fleet<'a> {
                 may_refuse: false,
                 cluster_port: CLUSTER_PORT,
                 session_timeout_ms: plan.session_timeouts_ms()[0],
-                replica_lag_ms: chance.pick(&[1_000, 3_000]),
+                replica_lag_ms: rng.pick(&[1_000, 3_000]),
                 backup: None,
-                sizes: chance.fork(),
+                sizes: rng.fork(),
             };
             (NodeId(id), host)
         };

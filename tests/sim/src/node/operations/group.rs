@@ -21,9 +21,9 @@ impl Run<'_> {
             first.plan.partitions,
             Durability::Group,
         ));
-        let (context, chance) = (Rc::clone(&self.state.context), &mut self.chance);
-        let group = context.open_group(|number| Group::new(number, &topic, chance));
-        self.spawn(|it| committer::run(context, group, it.caller.chance));
+        let (context, rng) = (Rc::clone(&self.state.context), &mut self.rng);
+        let group = context.open_group(|number| Group::new(number, &topic, rng));
+        self.spawn(|it| committer::run(context, group, it.caller.rng));
     }
 
     /// Gives up the group's offsets, with its topic.
@@ -37,7 +37,7 @@ impl Run<'_> {
 
     pub(super) fn audit_group(&mut self) -> Checked {
         let audit = self.spawn(async |mut it| {
-            offsets::see_all(&it.caller.state.context, &mut it.caller.chance).await;
+            offsets::see_all(&it.caller.state.context, &mut it.caller.rng).await;
         });
         if !self.wait_until(HEALING_MAX, |_| !audit.is_running())? {
             return self.fail(

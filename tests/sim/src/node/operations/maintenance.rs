@@ -37,7 +37,7 @@ impl Run<'_> {
         if spare.is_empty() {
             return Ok(());
         }
-        let node = self.chance.pick(&spare);
+        let node = self.rng.pick(&spare);
         self.start(node);
         self.wait(100)?;
         self.operate(async move |mut operator| operator.query(node).await)
@@ -49,23 +49,23 @@ impl Run<'_> {
             return self.add_node();
         }
         self.operate(async move |mut operator| operator.drain(node).await)?;
-        if self.chance.percent(75) {
+        if self.rng.percent(75) {
             self.wait_until(TIMEOUT, |run| !run.has_replicas(node))?;
         }
-        if self.voters().contains(&node) && self.chance.percent(70) {
+        if self.voters().contains(&node) && self.rng.percent(70) {
             self.change_vote(node)?;
         }
-        if self.chance.percent(30) {
+        if self.rng.percent(30) {
             return self.remove_paused_node(node);
         }
         self.stop(node)?;
         self.fleet.host(node).is_member = false;
         self.unregister(node)?;
         let is_gone = !self.has_replicas(node) && !self.state.brokers().contains(&node);
-        if is_gone && !self.voters().contains(&node) && self.chance.percent(30) {
+        if is_gone && !self.voters().contains(&node) && self.rng.percent(30) {
             self.fleet.handle(node).restore_disk(&DiskImage::default());
         }
-        if self.chance.percent(40) {
+        if self.rng.percent(40) {
             self.add_node()?;
         }
         Ok(())
@@ -89,7 +89,7 @@ impl Run<'_> {
         self.operate(async move |mut operator| {
             for _ in 0..100 {
                 operator.query(node).await;
-                pause(&mut operator.caller.chance, 1, 20).await;
+                pause(&mut operator.caller.rng, 1, 20).await;
             }
         })
     }
@@ -116,12 +116,12 @@ impl Run<'_> {
 
     /// Changes the timeouts in the files of some nodes, and restarts one after the other.
     pub(super) fn change_timeouts(&mut self) -> Checked {
-        let session_timeout_ms = self.chance.pick(self.state.plan.session_timeouts_ms());
-        let replica_lag_ms = self.chance.pick(&[1_000, 3_000, 30_000]);
+        let session_timeout_ms = self.rng.pick(self.state.plan.session_timeouts_ms());
+        let replica_lag_ms = self.rng.pick(&[1_000, 3_000, 30_000]);
         self.trace(&format!(
             "new timeouts: {session_timeout_ms} ms and {replica_lag_ms} ms"
         ));
-        for _ in 0..self.chance.between(1, 3) {
+        for _ in 0..self.rng.between(1, 3) {
             let Some(node) = self.draw_node() else { break };
             let host = self.fleet.host(node);
             (host.session_timeout_ms, host.replica_lag_ms) = (session_timeout_ms, replica_lag_ms);
@@ -176,7 +176,7 @@ async fn set_vote(operator: &mut Operator, node: NodeId, is_to_vote: bool) -> Op
         .iter()
         .chain(&quorum.observers)
         .find(|it| it.node == node)?;
-    for _ in 0..caller.chance.pick(&[1, 1, 2]) {
+    for _ in 0..caller.rng.pick(&[1, 1, 2]) {
         if is_to_vote {
             caller
                 .call(broker, &admin::add_voter(member, TIMEOUT), TIMEOUT)

@@ -56,7 +56,7 @@ impl Operator {
     pub(super) async fn run(mut self) {
         let state = Rc::clone(&self.state);
         while let Some(action) = self.caller.pick(&state.plan.actions) {
-            pause(&mut self.caller.chance, 1, 900).await;
+            pause(&mut self.caller.rng, 1, 900).await;
             if !state.operators_rest.get() {
                 self.take(action).await;
             }
@@ -81,7 +81,7 @@ impl Operator {
             Action::Drain => {
                 let node = self.caller.any_broker();
                 self.drain(node).await;
-                pause(&mut self.caller.chance, 0, 800).await;
+                pause(&mut self.caller.rng, 0, 800).await;
                 self.configure(&ConfigResource::Broker(node), DRAINED, None)
                     .await;
             }
@@ -91,10 +91,7 @@ impl Operator {
             Action::DeleteRecords => self.delete_records().await?,
             Action::MinIsr => self.change_min_isr().await?,
             Action::Throttle => {
-                let rate = self
-                    .caller
-                    .chance
-                    .pick(&[Some("2000"), Some("20000"), None]);
+                let rate = self.caller.rng.pick(&[Some("2000"), Some("20000"), None]);
                 self.configure(&ConfigResource::Brokers, THROTTLE, rate)
                     .await;
             }
@@ -102,7 +99,7 @@ impl Operator {
             Action::Query => {
                 let host = self
                     .caller
-                    .chance
+                    .rng
                     .between(1, self.state.context.brokers.len() as u64);
                 self.query(NodeId(i32::try_from(host).ok()?)).await;
             }
@@ -116,9 +113,9 @@ impl Operator {
         self.state
             .trace(sent, &format!("operator, at node {node}: {what}"));
         self.caller.disconnect();
-        if self.caller.chance.percent(12) {
+        if self.caller.rng.percent(12) {
             // An impatient operator interrupts the command and repeats it.
-            let patience = Duration::from_millis(self.caller.chance.between(1, 30));
+            let patience = Duration::from_millis(self.caller.rng.between(1, 30));
             self.caller.call(node, request, patience).await;
         }
         let response = self.caller.call(node, request, RESPONSE_MAX).await;
@@ -193,10 +190,10 @@ impl Operator {
         let resource = self.caller.pick(&resources)?;
         let value = self
             .caller
-            .chance
+            .rng
             .between(self.state.plan.copies_min as u64, 3)
             .to_string();
-        let value = self.caller.chance.percent(50).then_some(&*value);
+        let value = self.caller.rng.percent(50).then_some(&*value);
         self.configure(&resource, MIN_ISR, value).await;
         Some(())
     }
@@ -228,10 +225,10 @@ impl Operator {
         let mut brokers = self.state.brokers();
         let count = self
             .caller
-            .chance
+            .rng
             .between(self.state.plan.copies_min as u64, 4);
         let count = count.min(brokers.len() as u64);
-        let draw = |_| brokers.swap_remove(self.caller.chance.index(brokers.len()));
+        let draw = |_| brokers.swap_remove(self.caller.rng.index(brokers.len()));
         (0..count).map(draw).collect()
     }
 
@@ -240,8 +237,8 @@ impl Operator {
         let to = |replicas| vec![(partition.name.clone(), partition.index, replicas)];
         let replicas = self.draw_replicas();
         self.reassign(to(Some(replicas))).await;
-        if self.caller.chance.percent(30) {
-            pause(&mut self.caller.chance, 0, 30).await;
+        if self.caller.rng.percent(30) {
+            pause(&mut self.caller.rng, 0, 30).await;
             self.reassign(to(None)).await;
         }
         Some(())
@@ -258,7 +255,7 @@ impl Operator {
         let moved = focus.or_else(|| self.caller.pick(&replicas))?;
         replicas.retain(|&it| it != moved);
         self.reassign(to(replicas.clone())).await;
-        replicas.insert(self.caller.chance.index(replicas.len() + 1), moved);
+        replicas.insert(self.caller.rng.index(replicas.len() + 1), moved);
         self.reassign(to(replicas)).await;
         Some(())
     }
@@ -392,10 +389,10 @@ impl Operator {
         let end = partition.ledger.borrow().end();
         let any = self
             .caller
-            .chance
+            .rng
             .between(0, end.cast_unsigned())
             .cast_signed();
-        let offset = self.caller.chance.pick(&[any, end, end]);
+        let offset = self.caller.rng.pick(&[any, end, end]);
         if topic.plan.cleanup == Cleanup::Compaction || topic.is_doomed.get() {
             return None;
         }
@@ -439,7 +436,7 @@ impl Operator {
             replication_factor: -1,
             ..Default::default()
         };
-        match self.caller.chance.between(1, 5) {
+        match self.caller.rng.between(1, 5) {
             1 => self.add_partition(true).await?,
             2 => {
                 let name = self
@@ -461,7 +458,7 @@ impl Operator {
                     broker_ids,
                 }];
                 let id = self.create_topic(topic, false).await?;
-                pause(&mut self.caller.chance, 20, 50).await;
+                pause(&mut self.caller.rng, 20, 50).await;
                 self.delete(id).await;
             }
             _ => drop(self.create_topic(topic, true).await),

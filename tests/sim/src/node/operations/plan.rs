@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// Records of a topic with retention expire after this time.
 pub(super) const RETENTION_MS: i64 = 1_200;
@@ -128,26 +128,26 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn draw(chance: &mut Chance) -> Self {
-        let nodes = chance.pick(&[3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
-        let copies_min = chance.pick(&[1, 2]);
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let nodes = rng.pick(&[3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
+        let copies_min = rng.pick(&[1, 2]);
         let destructive = if copies_min == 2 {
             DESTRUCTIVE_STEPS
         } else {
             &[]
         };
         let steps = STEPS.iter().chain(destructive);
-        let steps = steps.filter(|(_, percent)| chance.percent(*percent));
+        let steps = steps.filter(|(_, percent)| rng.percent(*percent));
         let mut steps: Vec<Step> = steps.map(|(step, _)| *step).collect();
         if steps.is_empty() {
             steps.push(Step::Kill);
         }
-        let is_distant = chance.percent(25);
-        let topics = (0..chance.between(2, 3)).map(|number| TopicPlan {
+        let is_distant = rng.percent(25);
+        let topics = (0..rng.between(2, 3)).map(|number| TopicPlan {
             name: format!("topic-{number}"),
-            cleanup: chance.pick(&[Cleanup::Manual, Cleanup::Retention, Cleanup::Compaction]),
-            partitions: chance.pick(&[1, 1, 2, 3]),
-            replication_factor: match chance.pick(&[1, 2, 3, 3, 3, 4]) {
+            cleanup: rng.pick(&[Cleanup::Manual, Cleanup::Retention, Cleanup::Compaction]),
+            partitions: rng.pick(&[1, 1, 2, 3]),
+            replication_factor: match rng.pick(&[1, 2, 3, 3, 3, 4]) {
                 1 if copies_min == 2 => 2,
                 4 if nodes == 3 => 3,
                 factor => factor,
@@ -158,24 +158,16 @@ impl Plan {
         Self {
             topics: topics.collect(),
             nodes,
-            voters: if nodes >= 5 && chance.percent(50) {
-                5
-            } else {
-                3
-            },
-            latency: Duration::from_millis(if is_distant {
-                chance.between(5, 100)
-            } else {
-                0
-            }),
+            voters: if nodes >= 5 && rng.percent(50) { 5 } else { 3 },
+            latency: Duration::from_millis(if is_distant { rng.between(5, 100) } else { 0 }),
             copies_min,
             min_isr: if copies_min == 1 {
-                chance.pick(&[1, 2])
+                rng.pick(&[1, 2])
             } else {
                 2
             },
-            has_group: chance.percent(20),
-            actions: (ACTIONS.iter().copied().filter(|_| chance.percent(40))).collect(),
+            has_group: rng.percent(20),
+            actions: (ACTIONS.iter().copied().filter(|_| rng.percent(40))).collect(),
             steps,
         }
     }
@@ -201,7 +193,7 @@ mod tests {
     #[test]
     fn every_step_and_action_occurs_and_disks_are_lost_only_where_records_have_two_copies() {
         let plans: Vec<Plan> = (0..100)
-            .map(|seed| Plan::draw(&mut Chance::new(seed)))
+            .map(|seed| Plan::draw(&mut Rng::new(seed)))
             .collect();
         for (step, _) in STEPS.iter().chain(DESTRUCTIVE_STEPS) {
             assert!(plans.iter().any(|it| it.steps.contains(step)), "{step:?}");

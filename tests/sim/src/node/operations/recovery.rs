@@ -19,12 +19,12 @@ impl Run<'_> {
     pub(super) fn recover_quorum(&mut self) -> Checked {
         self.heal()?;
         let voters = self.voters();
-        let survivor = self.chance.pick(&voters);
-        let is_behind = voters.len() >= 3 && self.chance.percent(60);
+        let survivor = self.rng.pick(&voters);
+        let is_behind = voters.len() >= 3 && self.rng.percent(60);
         if is_behind {
             self.advance_without(survivor)?;
         }
-        let stopped = if self.chance.percent(50) {
+        let stopped = if self.rng.percent(50) {
             voters
         } else {
             self.fleet.members()

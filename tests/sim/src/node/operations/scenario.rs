@@ -11,11 +11,11 @@ use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_MAX, Repair, Run};
 use super::state::State;
 use super::workload;
-use crate::chance::Chance;
 use crate::life::Telling;
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
 use crate::outcome::Outcome;
+use crate::rng::Rng;
 
 /// No step is taken while this many faults are in progress.
 const FAULTS_MAX: usize = 2;
@@ -23,15 +23,15 @@ const FAULTS_MAX: usize = 2;
 /// Runs one seed.
 pub(crate) fn live(seed: u64, telling: Telling) -> Outcome {
     let simulation = Simulation::new(seed);
-    let mut chance = Chance::new(seed);
-    let plan = Plan::draw(&mut chance);
-    let fleet = Fleet::new(&simulation, &plan, &mut chance);
+    let mut rng = Rng::new(seed);
+    let plan = Plan::draw(&mut rng);
+    let fleet = Fleet::new(&simulation, &plan, &mut rng);
     let brokers = fleet
         .hosts()
         .map(|(_, host)| host.broker.node.address(PORT));
     let context = Rc::new(ClientContext::of_cluster(brokers.collect()));
     let state = Rc::new(State::new(plan, Rc::clone(&context)));
-    let mut run = Run::new(&simulation, &state, fleet, chance);
+    let mut run = Run::new(&simulation, &state, fleet, rng);
     run.trace(&format!("{:?}", state.plan));
     if run.play().is_err() {
         run.trace("a guarantee is violated");
@@ -57,17 +57,17 @@ impl Run<'_> {
         let is_formed = |run: &Self| run.fleet.shards().len() == run.fleet.members().len();
         self.wait_until(HEALING_MAX, is_formed)?;
         self.heal()?;
-        let load = self.spawn(|it| workload::run(Rc::clone(&it.caller.state), it.caller.chance));
+        let load = self.spawn(|it| workload::run(Rc::clone(&it.caller.state), it.caller.rng));
         self.start_group();
         for _ in 0..2 {
             self.spawn(Operator::run);
         }
-        for _ in 0..self.chance.between(3, 8) {
+        for _ in 0..self.rng.between(3, 8) {
             self.state.operators_rest.set(false);
             self.take_backups();
             self.wait(1_200)?;
             self.wait_until(HEALING_MAX, |run| run.repairs.len() < FAULTS_MAX)?;
-            let step = self.chance.pick(&self.state.plan.steps);
+            let step = self.rng.pick(&self.state.plan.steps);
             if let Some(node) = self.draw_node() {
                 self.trace(&format!("{step:?}, node {node}"));
                 self.take(step, node)?;
@@ -90,11 +90,10 @@ impl Run<'_> {
     /// Makes one node distant from all others, and now and then the ends of further links.
     fn add_latency(&mut self) {
         let (latency, hosts) = (self.state.plan.latency, self.fleet.select(|_| true));
-        let distant = self.chance.pick(&self.fleet.members());
+        let distant = self.rng.pick(&self.fleet.members());
         for (index, &near) in hosts.iter().enumerate() {
             for &far in &hosts[..index] {
-                if !latency.is_zero() && ([near, far].contains(&distant) || self.chance.percent(10))
-                {
+                if !latency.is_zero() && ([near, far].contains(&distant) || self.rng.percent(10)) {
                     self.trace(&format!("nodes {near} and {far} are {latency:?} apart"));
                     let ends = [&self.fleet.handle(near), &self.fleet.handle(far)];
                     self.simulation.set_latency(ends, latency);

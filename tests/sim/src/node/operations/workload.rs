@@ -12,20 +12,20 @@ use wire::messages::{init_producer_id, produce};
 use super::caller::{Caller, REQUEST_TIMEOUT};
 use super::ledger::Record;
 use super::state::{Partition, State};
-use crate::chance::Chance;
 use crate::node::error_codes::error_name;
 use crate::node::link::pause;
+use crate::rng::Rng;
 
 /// Runs the consumer, and starts a producer for each new partition, until the run finishes.
-pub(super) async fn run(state: Rc<State>, mut chance: Chance) {
+pub(super) async fn run(state: Rc<State>, mut rng: Rng) {
     let clients = TaskGroup::new();
-    clients.spawn(Queue::Latency, consume(Caller::new(&state, chance.fork())));
+    clients.spawn(Queue::Latency, consume(Caller::new(&state, rng.fork())));
     while !state.context.is_finishing() {
         for partition in state.unserved.take() {
-            let producer = Producer::new(Caller::new(&state, chance.fork()), partition);
+            let producer = Producer::new(Caller::new(&state, rng.fork()), partition);
             clients.spawn(Queue::Latency, producer.run());
         }
-        pause(&mut chance, 10, 30).await;
+        pause(&mut rng, 10, 30).await;
     }
     clients.join_all().await;
 }
@@ -34,7 +34,7 @@ async fn consume(mut caller: Caller) {
     let state = Rc::clone(&caller.state);
     let mut positions = BTreeMap::new();
     while !state.context.is_finishing() {
-        pause(&mut caller.chance, 20, 120).await;
+        pause(&mut caller.rng, 20, 120).await;
         let Some(partition) = caller.pick(&state.live_partitions()) else {
             continue;
         };
@@ -44,7 +44,7 @@ async fn consume(mut caller: Caller) {
         let position = positions
             .entry((partition.topic, partition.index))
             .or_insert(0);
-        if caller.chance.percent(10) {
+        if caller.rng.percent(10) {
             *position = 0;
         }
         if let Some(read) = caller.read(node, &partition, *position).await {
@@ -106,19 +106,19 @@ impl Producer {
     async fn run(mut self) {
         while !self.caller.state.context.is_finishing() && !self.partition.is_doomed.get() {
             let timestamp = runtime::wall_clock();
-            let count = self.caller.chance.pick(&[1, 1, 2, 3]);
+            let count = self.caller.rng.pick(&[1, 1, 2, 3]);
             let records: Vec<Record> = (0..count).map(|_| self.next_record(timestamp)).collect();
             while !self.partition.is_doomed.get()
                 && self.attempt(&records, timestamp).await.is_none()
             {
                 self.leader = None;
-                pause(&mut self.caller.chance, 10, 120).await;
+                pause(&mut self.caller.rng, 10, 120).await;
             }
             self.sequence += count;
-            if self.caller.chance.percent(2) {
+            if self.caller.rng.percent(2) {
                 self.identity = None;
             }
-            pause(&mut self.caller.chance, 0, self.partition.pause_max_ms).await;
+            pause(&mut self.caller.rng, 0, self.partition.pause_max_ms).await;
             if let Some(until) = self.partition.idle_until.take() {
                 runtime::sleep_until(until).await;
             }
@@ -129,10 +129,10 @@ impl Producer {
     fn next_record(&mut self, timestamp: TimestampMs) -> Record {
         let number = self.records_made;
         self.records_made += 1;
-        let chance = &mut self.caller.chance;
-        let (key, value) = match chance.between(1, 10) {
-            1..=4 if self.keys.len() > 4 => (self.keys.remove(chance.index(4)), None),
-            5 if !self.keys.is_empty() => (chance.pick(&self.keys), Some(number)),
+        let rng = &mut self.caller.rng;
+        let (key, value) = match rng.between(1, 10) {
+            1..=4 if self.keys.len() > 4 => (self.keys.remove(rng.index(4)), None),
+            5 if !self.keys.is_empty() => (rng.pick(&self.keys), Some(number)),
             _ => {
                 self.keys.push(number);
                 (number, Some(number))

@@ -7,34 +7,34 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError};
 use std::time::Duration;
 
-use super::cluster::{Cluster, Layout, Place};
+use super::cluster::{Cluster, PartitionKey, Topology};
 use crate::clock;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::topic::Topic;
 
 /// The interval between Metadata requests.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time to wait for a leader's ApiVersions response.
-const GREETING_WAIT: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request to find the leader of a flow's partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct Lookup {
     /// The index of the requesting sender thread.
     pub(crate) thread: usize,
     pub(crate) flow: usize,
     /// Each producer has its own connections.
     pub(crate) producer: usize,
-    pub(crate) place: Place,
+    pub(crate) partition: PartitionKey,
     /// The nodes that the producer is already connected to.
     pub(crate) connected: Vec<i32>,
 }
 
 /// The result of a [`Lookup`].
 #[derive(Debug)]
-pub(crate) struct Home {
+pub(crate) struct Route {
     pub(crate) flow: usize,
     pub(crate) producer: usize,
     /// The node ID of the leader.
@@ -46,97 +46,97 @@ pub(crate) struct Home {
 
 /// Resolves lookups for all sender threads of a run.
 #[derive(Debug)]
-pub(crate) struct Guide {
+pub(crate) struct Connector {
     pub(crate) cluster: Cluster,
     pub(crate) topics: Vec<Topic>,
 }
 
-impl Guide {
+impl Connector {
     /// Resolves lookups until all sender threads have exited.
-    pub(crate) fn run(mut self, wishes: &Receiver<Wish>, homes: &[Sender<Home>]) {
-        let mut open = Vec::new();
+    pub(crate) fn run(mut self, lookups: &Receiver<Lookup>, routes: &[Sender<Route>]) {
+        let mut pending = Vec::new();
         let mut control = None;
         loop {
-            if open.is_empty() {
-                match wishes.recv() {
-                    Ok(wish) => open.push(wish),
+            if pending.is_empty() {
+                match lookups.recv() {
+                    Ok(lookup) => pending.push(lookup),
                     Err(_) => return,
                 }
             }
             loop {
-                match wishes.try_recv() {
-                    Ok(wish) => open.push(wish),
+                match lookups.try_recv() {
+                    Ok(lookup) => pending.push(lookup),
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Disconnected) => return,
                 }
             }
-            if let Some(layout) = self.look(&mut control) {
-                open = Self::lead_home(open, &layout, |thread, home| {
+            if let Some(topology) = self.fetch_topology(&mut control) {
+                pending = Self::resolve(pending, &topology, |thread, route| {
                     // This fails only if the sender thread has exited.
-                    drop(homes[thread].send(home));
+                    drop(routes[thread].send(route));
                 });
             }
-            clock::sleep(PAUSE);
+            clock::sleep(POLL_INTERVAL);
         }
     }
 
     /// Fetches the topology, reconnecting first if the previous request failed.
-    fn look(&mut self, control: &mut Option<Connection>) -> Option<Layout> {
+    fn fetch_topology(&mut self, control: &mut Option<Connection>) -> Option<Topology> {
         if control.is_none() {
-            *control = self.cluster.connect_quickly();
+            *control = self.cluster.try_connect();
         }
-        let layout = Layout::ask(control.as_mut()?, &self.topics);
-        if let Ok(layout) = &layout {
-            self.cluster.learn(layout);
+        let topology = Topology::fetch(control.as_mut()?, &self.topics);
+        if let Ok(topology) = &topology {
+            self.cluster.add_brokers(topology);
         } else {
             *control = None;
         }
-        layout.ok()
+        topology.ok()
     }
 
     /// Delivers a route for every lookup whose leader is reachable, and returns the remaining
     /// lookups.
-    pub(crate) fn lead_home(
-        wishes: Vec<Wish>,
-        layout: &Layout,
-        mut hand_over: impl FnMut(usize, Home),
-    ) -> Vec<Wish> {
+    pub(crate) fn resolve(
+        lookups: Vec<Lookup>,
+        topology: &Topology,
+        mut deliver: impl FnMut(usize, Route),
+    ) -> Vec<Lookup> {
         let mut connected = BTreeSet::new();
-        let mut silent = BTreeSet::new();
-        let mut left = Vec::new();
-        for wish in wishes {
-            let Some(&node) = layout.leaders.get(&wish.place) else {
-                left.push(wish);
+        let mut unreachable = BTreeSet::new();
+        let mut remaining = Vec::new();
+        for lookup in lookups {
+            let Some(&node) = topology.leaders.get(&lookup.partition) else {
+                remaining.push(lookup);
                 continue;
             };
-            let is_connected = wish.connected.contains(&node)
-                || connected.contains(&(wish.thread, wish.producer, node));
+            let is_connected = lookup.connected.contains(&node)
+                || connected.contains(&(lookup.thread, lookup.producer, node));
             let mut connection = None;
             if !is_connected {
-                if !silent.contains(&node) {
-                    connection = Self::greet(&layout.nodes[&node]).ok();
+                if !unreachable.contains(&node) {
+                    connection = Self::connect(&topology.nodes[&node]).ok();
                 }
                 if connection.is_none() {
-                    silent.insert(node);
-                    left.push(wish);
+                    unreachable.insert(node);
+                    remaining.push(lookup);
                     continue;
                 }
-                connected.insert((wish.thread, wish.producer, node));
+                connected.insert((lookup.thread, lookup.producer, node));
             }
-            hand_over(
-                wish.thread,
-                Home {
-                    flow: wish.flow,
-                    producer: wish.producer,
+            deliver(
+                lookup.thread,
+                Route {
+                    flow: lookup.flow,
+                    producer: lookup.producer,
                     node,
                     connection,
                 },
             );
         }
-        left
+        remaining
     }
 
-    fn greet(address: &str) -> Result<Connection, Error> {
-        Connection::open_within(address, GREETING_WAIT)
+    fn connect(address: &str) -> Result<Connection, Error> {
+        Connection::open_with_timeout(address, HANDSHAKE_TIMEOUT)
     }
 }

@@ -6,15 +6,15 @@ use crate::args::LoadOptions;
 use crate::clock;
 use crate::error::Error;
 use crate::floor::{self, Floor};
-use crate::load::{self, Cluster, Job, Layout, Second};
-use crate::output::{Live, Row, RunResult};
-use crate::topic::{Topic, Wanted};
+use crate::load::{self, Cluster, Job, Second, Topology};
+use crate::output::{ProgressLine, Row, RunResult};
+use crate::topic::{Topic, TopicSpec};
 use crate::usage::Probe;
 use crate::workload::{self, Workload};
 
 /// A cluster on which the workload's topics are ready.
 #[derive(Debug)]
-pub(crate) struct Stage<'a> {
+pub(crate) struct Testbed<'a> {
     options: &'a LoadOptions,
     cluster: Cluster,
     topics: Vec<Topic>,
@@ -24,35 +24,35 @@ pub(crate) struct Stage<'a> {
 
 /// The source of a new topic's partition count and replication factor.
 #[derive(Clone, Copy, Debug)]
-enum Extent {
+enum TopicSize {
     Workload,
     /// The broker's defaults.
     Defaults,
 }
 
 /// A callback that receives the counts of each second during a run.
-pub(crate) type Told<'a> = &'a mut dyn FnMut(&Second) -> Result<(), Error>;
+pub(crate) type ProgressCallback<'a> = &'a mut dyn FnMut(&Second) -> Result<(), Error>;
 
-impl<'a> Stage<'a> {
+impl<'a> Testbed<'a> {
     /// Creates the workload's topics. Topics that already exist are reused.
-    pub(crate) fn set(options: &'a LoadOptions, workload: &Workload) -> Result<Self, Error> {
-        Self::set_as(options, workload, Extent::Workload)
+    pub(crate) fn create(options: &'a LoadOptions, workload: &Workload) -> Result<Self, Error> {
+        Self::create_with_size(options, workload, TopicSize::Workload)
     }
 
     /// Like [`Self::create`], but with the broker's default partition count and replication factor.
-    pub(crate) fn set_with_defaults(
+    pub(crate) fn create_with_defaults(
         options: &'a LoadOptions,
         workload: &Workload,
     ) -> Result<Self, Error> {
-        Self::set_as(options, workload, Extent::Defaults)
+        Self::create_with_size(options, workload, TopicSize::Defaults)
     }
 
-    fn set_as(
+    fn create_with_size(
         options: &'a LoadOptions,
         workload: &Workload,
-        extent: Extent,
+        size: TopicSize,
     ) -> Result<Self, Error> {
-        let floor = if floor::is_here(&options.broker) {
+        let floor = if floor::is_local(&options.broker) {
             Floor::find(options.floor.as_deref())?
         } else {
             None
@@ -70,21 +70,21 @@ impl<'a> Stage<'a> {
         };
         let names: Vec<String> = (0..count).map(name).collect();
         let configs: Vec<_> = workload.topic_config.clone().into_iter().collect();
-        let (partitions, replicas) = match extent {
-            Extent::Workload => (
+        let (partitions, replicas) = match size {
+            TopicSize::Workload => (
                 i32::try_from(workload.partitions.get()).unwrap_or(i32::MAX),
                 i16::try_from(workload.replication_factor.get()).unwrap_or(i16::MAX),
             ),
-            Extent::Defaults => (-1, -1),
+            TopicSize::Defaults => (-1, -1),
         };
-        let wanted = names.iter().map(|name| Wanted {
+        let specs = names.iter().map(|name| TopicSpec {
             name,
             partitions,
             replicas,
             configs: &configs,
         });
-        let wanted: Vec<_> = wanted.collect();
-        let (topics, _) = load::ensure(&mut connection, &wanted)?;
+        let specs: Vec<_> = specs.collect();
+        let (topics, _) = load::ensure(&mut connection, &specs)?;
         Ok(Self {
             options,
             cluster,
@@ -99,15 +99,15 @@ impl<'a> Stage<'a> {
         &self,
         workload: &Workload,
         records: Option<u64>,
-        told: Told<'_>,
+        on_second: ProgressCallback<'_>,
     ) -> Result<RunResult, Error> {
-        let layout = Layout::ask(&mut self.cluster.connect()?, &self.topics)?;
+        let topology = Topology::fetch(&mut self.cluster.connect()?, &self.topics)?;
         let job = Job {
             workload,
             records,
             cluster: &self.cluster,
             topics: &self.topics,
-            layout: &layout,
+            topology: &topology,
             probe: Probe {
                 brokers: &self.options.pid,
             },
@@ -115,7 +115,7 @@ impl<'a> Stage<'a> {
         // Only `producer-perf` sets `records`, and it prints its own progress lines.
         let live = records
             .is_none()
-            .then(|| Live::new(workload.warm_up.into(), workload.duration.get().into()));
+            .then(|| ProgressLine::new(workload.warm_up.into(), workload.duration.get().into()));
         let mut series = Vec::new();
         let outcome = job.run(|second| {
             let row = Row::of(second);
@@ -123,7 +123,7 @@ impl<'a> Stage<'a> {
                 live.show(&row);
             }
             series.push(row);
-            told(second)
+            on_second(second)
         })?;
         let label = self.options.label.as_ref();
         let mut result = RunResult::new(workload, label, &outcome, series);
@@ -136,7 +136,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Deletes the topics, unless `--topic` named them.
-    pub(crate) fn clear(self) -> Result<(), Error> {
+    pub(crate) fn clean_up(self) -> Result<(), Error> {
         if self.options.topic.is_none() {
             let mut connection = self.cluster.connect()?;
             for topic in &self.topics {
@@ -153,12 +153,12 @@ pub(crate) fn workload(path: &Path, options: &LoadOptions) -> Result<Workload, E
     for line in ignored {
         eprintln!("riverrun-bench: {line}");
     }
-    adjust(options, &mut workload);
+    apply_overrides(options, &mut workload);
     Ok(workload)
 }
 
 /// Applies the command-line overrides to a workload.
-pub(crate) fn adjust(options: &LoadOptions, workload: &mut Workload) {
+pub(crate) fn apply_overrides(options: &LoadOptions, workload: &mut Workload) {
     if let Some(rate) = options.rate {
         workload.rate = rate;
     }

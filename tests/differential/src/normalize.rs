@@ -11,7 +11,7 @@ use record::{BATCH_HEADER_SIZE, Batches, DECOMPRESSED_SIZE_MAX, LENGTH_END};
 use wire::api::ApiKey;
 
 use crate::allowed::{self, Rule};
-use crate::script::{NOBODYS_ID, RUN};
+use crate::script::{RUN, UNKNOWN_ID};
 use crate::tree::{Tree, replace_bytes};
 
 /// Timestamps above this value come from a broker's clock. Scripts only use earlier ones.
@@ -70,7 +70,7 @@ const SHARED_FEATURES: &[&str] = &["metadata.version"];
 
 /// Normalizes the responses of one run.
 #[derive(Debug)]
-pub(crate) struct Normaliser {
+pub(crate) struct Normalizer {
     run: String,
     names: BTreeMap<String, String>,
     /// The current step, and the number of symbols that it has introduced.
@@ -78,7 +78,7 @@ pub(crate) struct Normaliser {
     named: usize,
 }
 
-impl Normaliser {
+impl Normalizer {
     pub(crate) fn new(run: &str) -> Self {
         Self {
             run: run.to_owned(),
@@ -89,14 +89,14 @@ impl Normaliser {
     }
 
     /// Normalizes a response. It must be called in step order, because it assigns symbols.
-    pub(crate) fn normal(&mut self, step: usize, key: ApiKey, answer: &Tree) -> Tree {
+    pub(crate) fn normalize(&mut self, step: usize, key: ApiKey, response: &Tree) -> Tree {
         (self.step, self.named) = (step, 0);
-        let unnamed = self.ruled(key, answer, "");
+        let unnamed = self.apply_rules(key, response, "");
         unnamed.map(&mut |leaf| self.named(leaf))
     }
 
     /// Applies the rules. Values that will become symbols still hold the broker's own value.
-    fn ruled(&self, key: ApiKey, tree: &Tree, path: &str) -> Tree {
+    fn apply_rules(&self, key: ApiKey, tree: &Tree, path: &str) -> Tree {
         let tree = match tree {
             Tree::Fields(fields) => {
                 let fields = fields.iter().map(|(name, value)| {
@@ -105,14 +105,14 @@ impl Normaliser {
                     } else {
                         format!("{path}.{name}")
                     };
-                    (*name, self.ruled(key, value, &path))
+                    (*name, self.apply_rules(key, value, &path))
                 });
                 Tree::Fields(fields.collect())
             }
             Tree::List(elements) => Tree::List(
                 elements
                     .iter()
-                    .map(|element| self.ruled(key, element, path))
+                    .map(|element| self.apply_rules(key, element, path))
                     .collect(),
             ),
             Tree::Text(text) => Tree::Text(text.replace(&self.run, RUN)),
@@ -125,7 +125,7 @@ impl Normaliser {
         match allowed::rule(key, path) {
             None | Some(Rule::Decompressed | Rule::Instead(..) | Rule::Lower) => tree,
             Some(Rule::Ignored) => Tree::Symbol("any".to_owned()),
-            Some(Rule::There) => match tree {
+            Some(Rule::Presence) => match tree {
                 Tree::Text(_) => Tree::Symbol("text".to_owned()),
                 Tree::Int(1..) => Tree::Symbol("number".to_owned()),
                 other => other,
@@ -158,8 +158,8 @@ impl Normaliser {
 
     fn known(&self, leaf: &Tree) -> Tree {
         match leaf {
-            Tree::Uuid(id) if is_made(id) => self.known_name(&hex(id)),
-            Tree::Symbol(own) => self.known_name(own),
+            Tree::Uuid(id) if is_generated(id) => self.known_name(&hex(id)),
+            Tree::Symbol(value) => self.known_name(value),
             Tree::Text(text) => Tree::Text(replace_uuids(text, |uuid| {
                 self.names.get(uuid).cloned().unwrap_or_default()
             })),
@@ -167,16 +167,16 @@ impl Normaliser {
         }
     }
 
-    fn known_name(&self, own: &str) -> Tree {
-        Tree::Symbol(self.names.get(own).cloned().unwrap_or_default())
+    fn known_name(&self, value: &str) -> Tree {
+        Tree::Symbol(self.names.get(value).cloned().unwrap_or_default())
     }
 
     fn named(&mut self, leaf: &Tree) -> Tree {
         match leaf {
-            Tree::Uuid(id) if is_made(id) => Tree::Symbol(self.name("id", &hex(id))),
-            Tree::Symbol(own) if own.contains(' ') => {
-                let kind = own.split(' ').next().unwrap_or_default();
-                Tree::Symbol(self.name(kind, own))
+            Tree::Uuid(id) if is_generated(id) => Tree::Symbol(self.name("id", &hex(id))),
+            Tree::Symbol(value) if value.contains(' ') => {
+                let kind = value.split(' ').next().unwrap_or_default();
+                Tree::Symbol(self.name(kind, value))
             }
             Tree::Text(text) => Tree::Text(replace_uuids(text, |uuid| {
                 let name = self.name("uuid", uuid);
@@ -188,13 +188,13 @@ impl Normaliser {
 
     /// Returns the symbol for a value. Symbols are numbered per step, so that one difference does
     /// not cause others in later steps.
-    fn name(&mut self, kind: &str, own: &str) -> String {
-        if let Some(name) = self.names.get(own) {
+    fn name(&mut self, kind: &str, value: &str) -> String {
+        if let Some(name) = self.names.get(value) {
             return name.clone();
         }
         self.named += 1;
         let name = format!("{kind} {} of step {}", self.named, self.step);
-        self.names.insert(own.to_owned(), name.clone());
+        self.names.insert(value.to_owned(), name.clone());
         name
     }
 }
@@ -259,8 +259,8 @@ fn is_shared(element: &Tree) -> bool {
 
 /// Returns whether an ID was generated by a broker, meaning that it is neither zero nor made up by
 /// the script.
-fn is_made(id: &[u8; 16]) -> bool {
-    *id != [0; 16] && id.get(2..) != NOBODYS_ID.get(2..)
+fn is_generated(id: &[u8; 16]) -> bool {
+    *id != [0; 16] && id.get(2..) != UNKNOWN_ID.get(2..)
 }
 
 fn hex(id: &[u8; 16]) -> String {
@@ -307,22 +307,22 @@ mod tests {
     const B: &str = "d-66666666-7777-8888-9999-aaaaaaaaaaaa";
 
     #[test]
-    fn ids_are_named_by_their_first_appearance_whatever_they_are() {
-        let (mut left, mut right) = (Normaliser::new("r00000"), Normaliser::new("r11111"));
-        let one = left.normal(0, ApiKey::JoinGroup, &joined(A, &[A, B]));
+    fn ids_are_named_by_first_appearance() {
+        let (mut left, mut right) = (Normalizer::new("r00000"), Normalizer::new("r11111"));
+        let one = left.normalize(0, ApiKey::JoinGroup, &joined(A, &[A, B]));
         let x = "c-99999999-2222-3333-4444-555555555555";
-        let other = right.normal(0, ApiKey::JoinGroup, &joined(x, &[B, x]));
+        let other = right.normalize(0, ApiKey::JoinGroup, &joined(x, &[B, x]));
         assert_eq!(one, other);
         // A different leader is a real difference.
-        let third = Normaliser::new("r2").normal(0, ApiKey::JoinGroup, &joined(B, &[A, B]));
+        let third = Normalizer::new("r2").normalize(0, ApiKey::JoinGroup, &joined(B, &[A, B]));
         assert_ne!(one, third);
     }
 
     #[test]
-    fn the_name_of_the_run_is_the_same_for_all() {
-        let answer = |run: &str| body! { groups: vec![body! { group_id: format!("{run}-g") }, body! { group_id: "other" }] };
-        let left = Normaliser::new("r00000").normal(0, ApiKey::ListGroups, &answer("r00000"));
-        let right = Normaliser::new("rfffff").normal(0, ApiKey::ListGroups, &answer("rfffff"));
+    fn the_run_name_is_replaced_by_the_placeholder() {
+        let response = |run: &str| body! { groups: vec![body! { group_id: format!("{run}-g") }, body! { group_id: "other" }] };
+        let left = Normalizer::new("r00000").normalize(0, ApiKey::ListGroups, &response("r00000"));
+        let right = Normalizer::new("rfffff").normalize(0, ApiKey::ListGroups, &response("rfffff"));
         assert_eq!(left, right);
         assert_eq!(
             left,
@@ -331,15 +331,15 @@ mod tests {
     }
 
     #[test]
-    fn of_some_texts_only_their_presence_is_compared() {
-        let normal = |message: Option<&str>| {
-            Normaliser::new("r00000").normal(
+    fn only_the_presence_of_documentation_is_compared() {
+        let normalize = |message: Option<&str>| {
+            Normalizer::new("r00000").normalize(
                 0,
                 ApiKey::CreateAcls,
                 &body! { documentation: message },
             )
         };
-        assert_eq!(normal(Some("one")), normal(Some("two")));
-        assert_ne!(normal(Some("one")), normal(None));
+        assert_eq!(normalize(Some("one")), normalize(Some("two")));
+        assert_ne!(normalize(Some("one")), normalize(None));
     }
 }

@@ -1,7 +1,7 @@
 //! The generator's model of a consumer group.
 
-use crate::script::ADMIN_LINE;
-use crate::tree::{Earlier, Tree};
+use crate::script::ADMIN_CONNECTION;
+use crate::tree::{ResponseRef, Tree};
 
 /// A timeout that is longer than any run.
 pub(super) const TIMEOUT_MS: i32 = 600_000;
@@ -18,7 +18,7 @@ pub(super) struct Group {
 
 #[derive(Clone)]
 pub(super) struct Member {
-    pub(super) line: usize,
+    pub(super) connection: usize,
     /// The step whose response contains the member's ID and generation.
     pub(super) joined: usize,
     pub(super) instance: Option<String>,
@@ -28,15 +28,15 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn id(&self) -> Tree {
-        self.told("member_id")
+        self.join_field("member_id")
     }
 
     pub(super) fn generation(&self) -> Tree {
-        self.told("generation_id")
+        self.join_field("generation_id")
     }
 
-    pub(super) fn told(&self, field: &str) -> Tree {
-        Earlier {
+    pub(super) fn join_field(&self, field: &str) -> Tree {
+        ResponseRef {
             step: self.joined,
             path: field.to_owned(),
         }
@@ -68,7 +68,11 @@ impl Group {
     }
 
     /// Returns a connection that no member of the group uses.
-    pub(super) fn free_line(&self) -> Option<usize> {
-        (0..ADMIN_LINE).find(|line| self.members.iter().all(|member| member.line != *line))
+    pub(super) fn free_connection(&self) -> Option<usize> {
+        (0..ADMIN_CONNECTION).find(|connection| {
+            self.members
+                .iter()
+                .all(|member| member.connection != *connection)
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Chance for workloads: seeded, and independent of how tasks interleave.
+//! A seeded random number generator for workloads, independent of how tasks interleave.
 //!
 //! The simulated machine draws from a generator of its own. An actor that draws from its own too
 //! decides the same things whatever happens around it, so a small change of the system leaves most
@@ -6,11 +6,11 @@
 
 /// A seeded generator (splitmix64); equal seeds give equal sequences on every machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Chance {
+pub(crate) struct Rng {
     state: u64,
 }
 
-impl Chance {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self { state: mix(seed) }
     }
@@ -64,19 +64,19 @@ mod tests {
 
     #[test]
     fn draws_reach_both_ends_and_repeat_by_seed() {
-        let mut chance = Chance::new(5);
-        let drawn: Vec<u64> = (0..500).map(|_| chance.between(3, 6)).collect();
+        let mut rng = Rng::new(5);
+        let drawn: Vec<u64> = (0..500).map(|_| rng.between(3, 6)).collect();
         assert_eq!(drawn.iter().min(), Some(&3));
         assert_eq!(drawn.iter().max(), Some(&6));
-        let mut again = Chance::new(5);
+        let mut again = Rng::new(5);
         assert!(drawn.iter().all(|&number| number == again.between(3, 6)));
     }
 
     #[test]
     fn the_whole_range_can_be_drawn_from() {
-        let mut chance = Chance::new(1);
+        let mut rng = Rng::new(1);
         let large = (0..64)
-            .filter(|_| chance.between(0, u64::MAX) > u64::MAX / 2)
+            .filter(|_| rng.between(0, u64::MAX) > u64::MAX / 2)
             .count();
         assert!((10..54).contains(&large), "{large}");
     }

@@ -4,18 +4,18 @@
 //! generator's models stay valid. The other nodes receive some of the requests that any node can
 //! handle, and copies of requests that they must reject.
 
+use rng::Rng;
 use wire::api::ApiKey;
 use wire::messages::find_coordinator::KEY_TRANSACTION;
 
-use super::group::TIMEOUT_MS;
-use crate::chance::Chance;
-use crate::messages::Form;
-use crate::script::OTHER_LINES;
+use super::model::TIMEOUT_MS;
+use crate::messages::VersionedApi;
+use crate::script::OTHER_NODE_CONNECTIONS;
 use crate::tree::{Tree, body};
 
 /// The replicas for topics with one, two and three partitions. Node 3 has no replica of the stable
 /// topic.
-const PLACES: [&[i32]; 3] = [&[1, 2], &[1, 3, 2], &[1, 3]];
+const REPLICAS: [&[i32]; 3] = [&[1, 2], &[1, 3, 2], &[1, 3]];
 
 /// The first Fetch version that followers serve. Their high watermark lags behind the leader's.
 const FOLLOWERS_SERVE_FROM: i16 = 11;
@@ -32,18 +32,18 @@ pub(super) enum Route {
 
 /// Chooses the nodes that receive a request. `stable` is the name of the topic whose records are
 /// read.
-pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str) -> Route {
-    if chance.once_in(2) {
+pub(super) fn route(rng: &mut Rng, api: VersionedApi, request: &Tree, stable: &str) -> Route {
+    if rng.once_in(2) {
         return Route::First;
     }
-    let line = chance.of(&OTHER_LINES);
-    match form.key {
+    let connection = rng.choose(&OTHER_NODE_CONNECTIONS);
+    match api.key {
         ApiKey::CreateTopics
         | ApiKey::DeleteTopics
         | ApiKey::CreatePartitions
         | ApiKey::AlterPartitionReassignments
         | ApiKey::ElectLeaders
-        | ApiKey::AlterClientQuotas => Route::Instead(line),
+        | ApiKey::AlterClientQuotas => Route::Instead(connection),
         // These refer to node 1 or to values that only it returned. riverrun has no transaction
         // coordinator.
         ApiKey::AlterConfigs
@@ -54,10 +54,10 @@ pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str)
             Route::First
         }
         ApiKey::Fetch if request.int_at("session_epoch") != Some(-1) => Route::First,
-        ApiKey::Fetch if form.version >= FOLLOWERS_SERVE_FROM => {
-            let is_of_kept = request.at("topics.0.topic") == Some(&kept.into());
-            if is_of_kept && request.list_at("topics").len() == 1 {
-                Route::Also(OTHER_LINES[1])
+        ApiKey::Fetch if api.version >= FOLLOWERS_SERVE_FROM => {
+            let is_stable_topic = request.at("topics.0.topic") == Some(&stable.into());
+            if is_stable_topic && request.list_at("topics").len() == 1 {
+                Route::Also(OTHER_NODE_CONNECTIONS[1])
             } else {
                 Route::First
             }
@@ -67,23 +67,23 @@ pub(super) fn route(chance: &mut Chance, form: Form, request: &Tree, kept: &str)
             Route::First
         }
         _ if request.at("group_id") == Some(&"".into()) => Route::First,
-        _ => Route::Also(line),
+        _ => Route::Also(connection),
     }
 }
 
 /// Rewrites a request so that replica placement and commit timing do not depend on the cluster.
-pub(super) fn determine(key: ApiKey, request: &mut Tree) {
+pub(super) fn make_deterministic(key: ApiKey, request: &mut Tree) {
     let mut topics = request.list_at("topics").to_vec();
-    let is_only_checked = request.at("validate_only") == Some(&Tree::Bool(true));
+    let validate_only = request.at("validate_only") == Some(&Tree::Bool(true));
     match key {
         ApiKey::Produce => request.set("acks", -1),
-        ApiKey::CreateTopics if !is_only_checked => {
-            topics.iter_mut().for_each(place);
+        ApiKey::CreateTopics if !validate_only => {
+            topics.iter_mut().for_each(assign_replicas);
             request.set("topics", topics);
         }
         ApiKey::CreatePartitions => {
-            let is_unplaced = |topic: &Tree| topic.at("assignments") == Some(&Tree::Null);
-            if topics.iter().any(is_unplaced) {
+            let is_unassigned = |topic: &Tree| topic.at("assignments") == Some(&Tree::Null);
+            if topics.iter().any(is_unassigned) {
                 request.set("validate_only", true);
             }
         }
@@ -92,7 +92,7 @@ pub(super) fn determine(key: ApiKey, request: &mut Tree) {
 }
 
 /// Gives a new topic an explicit replica assignment if the cluster would otherwise choose one.
-fn place(topic: &mut Tree) {
+fn assign_replicas(topic: &mut Tree) {
     let count = match topic.int_at("num_partitions") {
         Some(-1) => 1,
         Some(count @ 1..) => count,
@@ -102,9 +102,12 @@ fn place(topic: &mut Tree) {
     if !is_possible || topic.at("assignments.0").is_some() {
         return;
     }
-    let replicas = PLACES[usize::try_from(count - 1).unwrap_or(0) % PLACES.len()];
-    let place = |index| body! { partition_index: index, broker_ids: replicas.to_vec() };
-    topic.set("assignments", (0..count).map(place).collect::<Vec<_>>());
+    let replicas = REPLICAS[usize::try_from(count - 1).unwrap_or(0) % REPLICAS.len()];
+    let assignment = |index| body! { partition_index: index, broker_ids: replicas.to_vec() };
+    topic.set(
+        "assignments",
+        (0..count).map(assignment).collect::<Vec<_>>(),
+    );
     topic.set("num_partitions", -1);
     topic.set("replication_factor", -1);
 }

@@ -19,7 +19,7 @@ use crate::units;
 
 /// The schedule indexes of the batches that one producer sends to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rhythm {
+pub(crate) struct FlowSchedule {
     /// The index of the first record of the first batch.
     first: u64,
     /// The distance between the first records of consecutive batches.
@@ -28,7 +28,7 @@ pub(crate) struct Rhythm {
 
 /// The batching parameters that all flows of a run share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Beat {
+pub(crate) struct Batching {
     pub(crate) schedule: Schedule,
     /// The total number of records.
     pub(crate) count: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Beat {
 
 /// The distribution of records over producers and partitions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dealing {
+pub(crate) struct Partitioning {
     /// The total number of producers, across all topics.
     pub(crate) producers: usize,
     /// The number of partitions that each producer writes to.
@@ -52,43 +52,48 @@ pub(crate) struct Dealing {
     pub(crate) keyed: bool,
 }
 
-impl Dealing {
+impl Partitioning {
     /// Returns the number of batches that fill concurrently, across all producers.
     fn record_step(self) -> u64 {
-        let side_by_side = if self.keyed { self.partitions } else { 1 };
-        units::count(self.producers * side_by_side)
+        let open_batches = if self.keyed { self.partitions } else { 1 };
+        units::count(self.producers * open_batches)
     }
 
     /// Returns the schedule of one producer for one partition.
     ///
     /// Producers start at different partitions, so that they do not all write to the same one at
     /// once.
-    pub(crate) fn rhythm(self, producer: usize, partition: usize, batch_records: u64) -> Rhythm {
+    pub(crate) fn flow_schedule(
+        self,
+        producer: usize,
+        partition: usize,
+        batch_records: u64,
+    ) -> FlowSchedule {
         let round = units::count(self.producers * self.partitions);
-        let turn = (partition + self.partitions - producer % self.partitions) % self.partitions;
-        let turn = units::count(turn * self.producers);
-        let turn = if self.keyed {
-            turn
+        let position = (partition + self.partitions - producer % self.partitions) % self.partitions;
+        let position = units::count(position * self.producers);
+        let position = if self.keyed {
+            position
         } else {
-            turn * batch_records
+            position * batch_records
         };
-        Rhythm {
-            first: units::count(producer) + turn,
+        FlowSchedule {
+            first: units::count(producer) + position,
             batch_step: round * batch_records,
         }
     }
 }
 
-impl Beat {
+impl Batching {
     /// Sizes each batch to the records that are due within `linger`, up to `full` records.
     pub(crate) fn new(
         schedule: Schedule,
         count: u64,
-        dealing: Dealing,
+        partitioning: Partitioning,
         full: u64,
         linger: Duration,
     ) -> Self {
-        let record_step = dealing.record_step();
+        let record_step = partitioning.record_step();
         let within = schedule.count_within(linger) / record_step;
         let is_full = within >= full;
         Self {
@@ -101,8 +106,8 @@ impl Beat {
     }
 
     /// Returns a batch's send time, or `None` if the batch starts after the end of the schedule.
-    pub(crate) fn send_at(&self, rhythm: Rhythm, batch: u64) -> Option<Monotonic> {
-        let first = rhythm.place(batch);
+    pub(crate) fn send_at(&self, flow_schedule: FlowSchedule, batch: u64) -> Option<Monotonic> {
+        let first = flow_schedule.first_index(batch);
         if first >= self.count {
             return None;
         }
@@ -113,8 +118,8 @@ impl Beat {
     }
 
     /// Returns the number of records in a batch. Only a flow's last batch can be short.
-    pub(crate) fn records(&self, rhythm: Rhythm, batch: u64) -> u64 {
-        let left = self.count.saturating_sub(rhythm.place(batch));
+    pub(crate) fn records(&self, flow_schedule: FlowSchedule, batch: u64) -> u64 {
+        let left = self.count.saturating_sub(flow_schedule.first_index(batch));
         left.div_ceil(self.record_step).min(self.batch_records)
     }
 
@@ -125,9 +130,9 @@ impl Beat {
     }
 }
 
-impl Rhythm {
+impl FlowSchedule {
     /// Returns the schedule index of a batch's first record.
-    pub(crate) fn place(self, batch: u64) -> u64 {
+    pub(crate) fn first_index(self, batch: u64) -> u64 {
         self.first + batch * self.batch_step
     }
 }
@@ -138,17 +143,17 @@ mod tests {
 
     use super::*;
 
-    fn beat(rate: u32, dealing: Dealing, full: u64, linger_ms: u64) -> Beat {
+    fn batching(rate: u32, partitioning: Partitioning, full: u64, linger_ms: u64) -> Batching {
         let schedule = Schedule {
             start: Monotonic::ZERO,
             rate_per_second: NonZeroU32::new(rate).unwrap(),
         };
         let linger = Duration::from_millis(linger_ms);
-        Beat::new(schedule, 1200, dealing, full, linger)
+        Batching::new(schedule, 1200, partitioning, full, linger)
     }
 
     #[test]
-    fn the_batches_of_all_producers_and_partitions_are_the_schedule() {
+    fn every_record_is_in_exactly_one_batch() {
         for (producers, partitions, keyed, full) in [
             (1, 1, false, 1),
             (3, 4, false, 10),
@@ -156,50 +161,56 @@ mod tests {
             (5, 2, true, 1),
             (2, 1, false, 7),
         ] {
-            let dealing = Dealing {
+            let partitioning = Partitioning {
                 producers,
                 partitions,
                 keyed,
             };
-            let beat = beat(1000, dealing, full, 10_000);
-            assert_eq!(beat.batch_records, full);
-            let mut places = Vec::new();
+            let batching = batching(1000, partitioning, full, 10_000);
+            assert_eq!(batching.batch_records, full);
+            let mut indexes = Vec::new();
             for producer in 0..producers {
                 for partition in 0..partitions {
-                    let rhythm = dealing.rhythm(producer, partition, full);
-                    let batches = (0..).take_while(|&it| beat.send_at(rhythm, it).is_some());
+                    let flow_schedule = partitioning.flow_schedule(producer, partition, full);
+                    let batches =
+                        (0..).take_while(|&it| batching.send_at(flow_schedule, it).is_some());
                     for batch in batches {
-                        let first = rhythm.place(batch);
-                        let records = 0..beat.records(rhythm, batch);
-                        places.extend(records.map(|it| first + it * beat.record_step));
+                        let first = flow_schedule.first_index(batch);
+                        let records = 0..batching.records(flow_schedule, batch);
+                        indexes.extend(records.map(|it| first + it * batching.record_step));
                     }
                 }
             }
-            places.sort_unstable();
-            assert_eq!(places, (0..beat.count).collect::<Vec<_>>(), "{dealing:?}");
+            indexes.sort_unstable();
+            assert_eq!(
+                indexes,
+                (0..batching.count).collect::<Vec<_>>(),
+                "{partitioning:?}"
+            );
         }
     }
 
     #[test]
     fn a_batch_is_sent_when_it_is_full_or_has_waited_long_enough() {
-        let dealing = Dealing {
+        let partitioning = Partitioning {
             producers: 2,
             partitions: 1,
             keyed: false,
         };
-        let rhythm = |beat: &Beat| dealing.rhythm(0, 0, beat.batch_records);
+        let flow_schedule =
+            |batching: &Batching| partitioning.flow_schedule(0, 0, batching.batch_records);
         let at = |millis| Some(Monotonic::from_start(Duration::from_millis(millis)));
         // Each producer gets a record every 2 ms.
-        let single = beat(1000, dealing, 10, 0);
+        let single = batching(1000, partitioning, 10, 0);
         assert_eq!(single.batch_records, 1);
-        assert_eq!(single.send_at(rhythm(&single), 1), at(2));
-        let lingering = beat(1000, dealing, 10, 8);
+        assert_eq!(single.send_at(flow_schedule(&single), 1), at(2));
+        let lingering = batching(1000, partitioning, 10, 8);
         assert_eq!(lingering.batch_records, 4);
-        assert_eq!(lingering.send_at(rhythm(&lingering), 0), at(8));
-        assert_eq!(lingering.send_at(rhythm(&lingering), 1), at(16));
-        let full = beat(1000, dealing, 3, 8);
+        assert_eq!(lingering.send_at(flow_schedule(&lingering), 0), at(8));
+        assert_eq!(lingering.send_at(flow_schedule(&lingering), 1), at(16));
+        let full = batching(1000, partitioning, 3, 8);
         assert_eq!(full.batch_records, 3);
-        assert_eq!(full.send_at(rhythm(&full), 0), at(4));
+        assert_eq!(full.send_at(flow_schedule(&full), 0), at(4));
         assert_eq!(full.due(0, 2), at(4).unwrap());
     }
 }

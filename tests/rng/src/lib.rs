@@ -6,15 +6,20 @@ use std::ops::Range;
 
 /// A SplitMix64 generator.
 #[derive(Clone, Debug)]
-pub struct Chance {
+pub struct Rng {
     state: u64,
 }
 
-impl Chance {
+impl Rng {
     pub fn new(seed: u64) -> Self {
         Self {
             state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         }
+    }
+
+    /// Starts from the raw SplitMix64 state, which gives a different sequence than [`Self::new`].
+    pub fn from_state(state: u64) -> Self {
+        Self { state }
     }
 
     pub fn bits(&mut self) -> u64 {
@@ -34,8 +39,8 @@ impl Chance {
 
     /// Returns a number below `count`, which must not be 0.
     pub fn below(&mut self, count: usize) -> usize {
-        let count = u64::try_from(count).expect("memory is addressed with 64 bits");
-        usize::try_from(self.within(0..count)).expect("it is below the count")
+        let count = u64::try_from(count).expect("usize fits in u64");
+        usize::try_from(self.within(0..count)).expect("the result is below `count`")
     }
 
     /// Returns `true` with a probability of `percent` in 100.
@@ -46,6 +51,16 @@ impl Chance {
     /// Returns `true` with a probability of `permille` in 1,000.
     pub fn permille(&mut self, permille: u64) -> bool {
         self.within(0..1_000) < permille
+    }
+
+    /// Returns `true` with a probability of one in `times`.
+    pub fn once_in(&mut self, times: usize) -> bool {
+        self.below(times) == 0
+    }
+
+    /// Returns a clone of a random item. Panics if `items` is empty.
+    pub fn choose<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
     }
 
     /// Returns a random item, or `None` if `items` is empty.
@@ -89,13 +104,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_what_it_always_gave() {
-        let mut chance = Chance::new(5);
-        assert_eq!(
-            chance.bits(),
-            mix(6_u64.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-        );
-        let drawn: Vec<u64> = (0..500).map(|_| chance.between(3, 6)).collect();
+    fn the_sequence_for_a_seed_is_stable() {
+        let mut rng = Rng::new(5);
+        assert_eq!(rng.bits(), mix(6_u64.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+        let drawn: Vec<u64> = (0..500).map(|_| rng.between(3, 6)).collect();
         assert_eq!(drawn.iter().min(), Some(&3));
         assert_eq!(drawn.iter().max(), Some(&6));
     }

@@ -38,20 +38,20 @@ pub(crate) struct RecordShape {
 
 /// A batch whose stamp, keys and timestamps are overwritten before each send.
 #[derive(Clone, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct BatchTemplate {
     shape: RecordShape,
     bytes: Vec<u8>,
     /// The number of records.
     pub(crate) records: u64,
     stamp_at: usize,
     keys_at: Vec<usize>,
-    constant: Constant,
+    suffix_crc: SuffixCrc,
 }
 
 /// The precomputed checksum of the part of a batch that never changes. Without keys, only the
 /// header and the start of the first record need to be checksummed for each send.
 #[derive(Clone, Debug)]
-struct Constant {
+struct SuffixCrc {
     start: usize,
     crc: u32,
     /// The effect of each bit of the prefix checksum on the total. These can be combined with XOR,
@@ -59,7 +59,7 @@ struct Constant {
     shifted: [u32; 32],
 }
 
-impl Constant {
+impl SuffixCrc {
     fn new(bytes: &[u8], start: usize) -> Self {
         let rest = &bytes[start..];
         Self {
@@ -77,14 +77,14 @@ impl Constant {
     }
 }
 
-impl Parcel {
+impl BatchTemplate {
     /// Returns the number of records that fit in `batch_size` bytes, or 1 if none fits.
     pub(crate) fn records_within(shape: RecordShape, batch_size: usize) -> Result<u64, Error> {
         let mut builder = BatchBuilder::new(Compression::None);
         let value = vec![0; shape.value_size];
         loop {
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
-            if builder.plain_size() > batch_size {
+            if builder.uncompressed_size() > batch_size {
                 return Ok(u64::from(builder.record_count()).saturating_sub(1).max(1));
             }
         }
@@ -98,7 +98,7 @@ impl Parcel {
     /// Builds a batch of random values, which neither a codec nor a file system can compress.
     pub(crate) fn new(shape: RecordShape, records: u64) -> Result<Self, Error> {
         if shape.value_size < STAMP_SIZE {
-            return Err(Error::Usage("records have 8 bytes at least"));
+            return Err(Error::Usage("the record size must be at least 8 bytes"));
         }
         let mut random = Random(1);
         let mut value = vec![0; shape.value_size];
@@ -111,7 +111,7 @@ impl Parcel {
             }
             push(&mut builder, &value, shape.keyed.then_some(&[0; KEY_SIZE]))?;
             // A record ends with its value and a one-byte header count.
-            let value_at = builder.plain_size() - 1 - value.len();
+            let value_at = builder.uncompressed_size() - 1 - value.len();
             if index == 0 {
                 stamp_at = value_at;
             }
@@ -127,7 +127,7 @@ impl Parcel {
         };
         Ok(Self {
             shape,
-            constant: Constant::new(&bytes, changed),
+            suffix_crc: SuffixCrc::new(&bytes, changed),
             bytes,
             records,
             stamp_at,
@@ -149,8 +149,8 @@ impl Parcel {
         for (&at, key) in self.keys_at.iter().zip(keys) {
             bytes[at..at + KEY_SIZE].copy_from_slice(key);
         }
-        let changed = crc32c::crc32c(&bytes[CRC_AT.end..self.constant.start]);
-        let crc = self.constant.append_to(changed);
+        let changed = crc32c::crc32c(&bytes[CRC_AT.end..self.suffix_crc.start]);
+        let crc = self.suffix_crc.append_to(changed);
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     }
 
@@ -177,7 +177,7 @@ fn push(builder: &mut BatchBuilder, value: &[u8], key: Option<&Key>) -> Result<(
 /// seven bits.
 fn varint_size(length: usize) -> usize {
     let bits = usize::BITS - (length * 2).leading_zeros();
-    usize::try_from(bits.div_ceil(7).max(1)).expect("a few bytes")
+    usize::try_from(bits.div_ceil(7).max(1)).expect("a varint is short")
 }
 
 /// Generates `count` keys and groups them by the partition that Kafka's default partitioner
@@ -188,11 +188,11 @@ pub(crate) fn keys_by_partition(count: u32, partitions: usize) -> Vec<Vec<Key>> 
         let mut key = [b'0'; KEY_SIZE];
         let mut rest = number;
         for digit in key.iter_mut().rev() {
-            *digit = b'0' + u8::try_from(rest % 10).expect("a digit");
+            *digit = b'0' + u8::try_from(rest % 10).expect("a digit fits in a byte");
             rest /= 10;
         }
         let hash = client::murmur2(&key) & 0x7fff_ffff;
-        let hash = usize::try_from(hash).expect("31 bits");
+        let hash = usize::try_from(hash).expect("31 bits fit in usize");
         keys[hash % partitions].push(key);
     }
     keys
@@ -211,7 +211,7 @@ impl Envelope {
     pub(crate) fn new(
         topic: &crate::topic::Topic,
         partition: i32,
-        parcel: &Parcel,
+        template: &BatchTemplate,
         acks: Acks,
         version: i16,
     ) -> Result<Self, Error> {
@@ -223,7 +223,7 @@ impl Envelope {
                 topic_id: topic.id,
                 partition_data: vec![produce::PartitionData {
                     index: partition,
-                    records: Some(Bytes::copy_from_slice(&parcel.bytes)),
+                    records: Some(Bytes::copy_from_slice(&template.bytes)),
                 }],
             }],
             ..Default::default()
@@ -236,14 +236,14 @@ impl Envelope {
         // Only empty tagged field sections follow the batch.
         let end = (0..TAIL_SIZE_MAX)
             .filter_map(|tail| head.len().checked_sub(tail))
-            .find(|&end| head[..end].ends_with(&parcel.bytes))
-            .expect("a request holds its batch near its end");
+            .find(|&end| head[..end].ends_with(&template.bytes))
+            .expect("the batch is near the end of the request");
         let tail = head.split_off(end);
-        head.truncate(end - parcel.bytes.len());
+        head.truncate(end - template.bytes.len());
         Ok(Self { head, tail })
     }
 
-    pub(crate) fn number(&mut self, correlation_id: i32) {
+    pub(crate) fn set_correlation_id(&mut self, correlation_id: i32) {
         self.head[CORRELATION_AT].copy_from_slice(&correlation_id.to_be_bytes());
     }
 }
@@ -262,20 +262,20 @@ mod tests {
     use crate::units;
 
     #[test]
-    fn a_stamped_batch_is_whole_and_carries_stamp_time_and_keys() {
+    fn a_stamped_batch_is_valid_and_has_the_stamp_timestamp_and_keys() {
         for (value_size, keyed, records) in [(8, true, 200), (1000, true, 3), (100, false, 1)] {
             let shape = RecordShape { value_size, keyed };
-            let mut parcel = Parcel::new(shape, records).unwrap();
+            let mut template = BatchTemplate::new(shape, records).unwrap();
             let keys: Vec<Key> = (0..=9).map(|it| [b'a' + it; KEY_SIZE]).collect();
-            parcel.stamp(77, TimestampMs(123_456), keys.iter().cycle());
-            let batch = record::Batch::parse(parcel.bytes()).unwrap();
+            template.stamp(77, TimestampMs(123_456), keys.iter().cycle());
+            let batch = record::Batch::parse(template.bytes()).unwrap();
             batch.check_crc().unwrap();
             assert_eq!(batch.header().base_timestamp(), TimestampMs(123_456));
             let read: Vec<_> = record::Records::new(batch.header(), batch.body())
                 .map(Result::unwrap)
                 .collect();
             assert_eq!(units::count(read.len()), records);
-            assert_eq!(Parcel::read_stamp(read[0].value.unwrap()), Some(77));
+            assert_eq!(BatchTemplate::read_stamp(read[0].value.unwrap()), Some(77));
             for (record, key) in read.iter().zip(keys.iter().cycle()) {
                 assert_eq!(record.key, keyed.then_some(&key[..]));
                 assert_eq!(record.value.unwrap().len(), value_size);
@@ -284,21 +284,21 @@ mod tests {
     }
 
     #[test]
-    fn batches_fill_their_size_without_passing_it() {
+    fn batches_fill_up_to_the_size_limit() {
         let shape = RecordShape {
             value_size: 100,
             keyed: true,
         };
         for batch_size in [300, 16_384, 1 << 20] {
-            let records = Parcel::records_within(shape, batch_size).unwrap();
-            let size = |records| Parcel::new(shape, records).unwrap().bytes().len();
+            let records = BatchTemplate::records_within(shape, batch_size).unwrap();
+            let size = |records| BatchTemplate::new(shape, records).unwrap().bytes().len();
             assert!(size(records) <= batch_size && size(records + 1) > batch_size);
         }
-        assert_eq!(Parcel::records_within(shape, 0).unwrap(), 1);
+        assert_eq!(BatchTemplate::records_within(shape, 0).unwrap(), 1);
     }
 
     #[test]
-    fn an_envelope_around_a_batch_is_the_request() {
+    fn an_envelope_and_a_batch_form_a_valid_request() {
         let topic = Topic {
             name: "t".to_owned(),
             id: TopicId::ZERO,
@@ -308,12 +308,12 @@ mod tests {
             value_size: 50,
             keyed: false,
         };
-        let mut parcel = Parcel::new(shape, 2).unwrap();
+        let mut template = BatchTemplate::new(shape, 2).unwrap();
         for version in [3, 8, 9, 13] {
-            let mut envelope = Envelope::new(&topic, 7, &parcel, Acks::All, version).unwrap();
-            parcel.stamp(5, TimestampMs(1), [].iter());
-            envelope.number(99);
-            let frame = [&envelope.head, parcel.bytes(), &envelope.tail].concat();
+            let mut envelope = Envelope::new(&topic, 7, &template, Acks::All, version).unwrap();
+            template.stamp(5, TimestampMs(1), [].iter());
+            envelope.set_correlation_id(99);
+            let frame = [&envelope.head, template.bytes(), &envelope.tail].concat();
             let (length, frame) = frame.split_at(4);
             let length = i32::from_be_bytes(length.try_into().unwrap());
             assert_eq!(usize::try_from(length), Ok(frame.len()));
@@ -323,12 +323,12 @@ mod tests {
             let request = produce::Request::decode(&body, version).unwrap();
             let data = &request.topic_data[0].partition_data[0];
             assert_eq!(data.index, 7);
-            assert_eq!(data.records.as_deref(), Some(parcel.bytes()));
+            assert_eq!(data.records.as_deref(), Some(template.bytes()));
         }
     }
 
     #[test]
-    fn every_key_is_at_the_partition_that_kafkas_clients_choose() {
+    fn keys_are_partitioned_like_kafkas_clients() {
         let keys = keys_by_partition(1000, 3);
         assert_eq!(keys.iter().map(Vec::len).sum::<usize>(), 1000);
         for (partition, keys) in keys.iter().enumerate() {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use wire::{Malformed, Unencodable};
 
-use crate::messages::{ANSWER_SIZE_MAX, Form};
+use crate::messages::{RESPONSE_SIZE_MAX, VersionedApi};
 use crate::tree::Tree;
 
 /// The time after which a response counts as missing. Normal responses take less than 1% of it.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     address: SocketAddr,
     stream: TcpStream,
     client_id: String,
@@ -23,35 +23,35 @@ pub(crate) struct Line {
 
 /// The reason that a request got no usable response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unanswered {
+pub(crate) enum CallError {
     #[error("the connection was closed")]
     Closed,
-    #[error("no answer came")]
-    Missing,
-    #[error("the answer cannot be read: {0}")]
+    #[error("the request timed out")]
+    Timeout,
+    #[error("cannot decode the response: {0}")]
     Malformed(#[from] Malformed),
     /// The response has the wrong correlation ID or exceeds the size limit.
-    #[error("the answer is that to another request")]
-    OtherAnswer,
-    #[error("the request cannot be written: {0}")]
+    #[error("the response does not match the request")]
+    Mismatch,
+    #[error("cannot encode the request: {0}")]
     Unencodable(#[from] Unencodable),
 }
 
-impl From<io::Error> for Unanswered {
+impl From<io::Error> for CallError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::Missing,
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::Timeout,
             _ => Self::Closed,
         }
     }
 }
 
-impl Line {
+impl Connection {
     pub(crate) fn open(address: SocketAddr, client_id: String) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?;
+        let stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(Self {
             address,
             stream,
@@ -65,31 +65,31 @@ impl Line {
         Self::open(self.address, self.client_id.clone())
     }
 
-    pub(crate) fn send(&mut self, form: Form, body: &Tree) -> Result<(), Unanswered> {
+    pub(crate) fn send(&mut self, api: VersionedApi, body: &Tree) -> Result<(), CallError> {
         self.correlation_next += 1;
-        let frame = form.request(self.correlation_next, &self.client_id, body)?;
+        let frame = api.request(self.correlation_next, &self.client_id, body)?;
         Ok(self.stream.write_all(&frame)?)
     }
 
     /// Waits for the response to the most recent request.
-    pub(crate) fn answer(&mut self, form: Form) -> Result<Tree, Unanswered> {
+    pub(crate) fn receive(&mut self, api: VersionedApi) -> Result<Tree, CallError> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let length = u64::from(u32::from_be_bytes(length));
-        if length > ANSWER_SIZE_MAX.0 {
-            return Err(Unanswered::OtherAnswer);
+        if length > RESPONSE_SIZE_MAX.0 {
+            return Err(CallError::Mismatch);
         }
         let mut frame = Vec::new();
         (&mut self.stream).take(length).read_to_end(&mut frame)?;
-        let (correlation_id, tree) = form.response(&Bytes::from(frame))?;
+        let (correlation_id, tree) = api.response(&Bytes::from(frame))?;
         if correlation_id != self.correlation_next {
-            return Err(Unanswered::OtherAnswer);
+            return Err(CallError::Mismatch);
         }
         Ok(tree)
     }
 
     /// Returns whether the socket is readable, without blocking.
-    pub(crate) fn has_answer(&self) -> bool {
+    pub(crate) fn has_response(&self) -> bool {
         let waiting = self.stream.set_nonblocking(true);
         let peeked = waiting.and_then(|()| self.stream.peek(&mut [0]));
         // Restoring blocking mode cannot fail if enabling non-blocking mode succeeded.
@@ -97,8 +97,8 @@ impl Line {
     }
 
     /// Sends a request and waits for the response.
-    pub(crate) fn call(&mut self, form: Form, body: &Tree) -> Result<Tree, Unanswered> {
-        self.send(form, body)?;
-        self.answer(form)
+    pub(crate) fn call(&mut self, api: VersionedApi, body: &Tree) -> Result<Tree, CallError> {
+        self.send(api, body)?;
+        self.receive(api)
     }
 }
