@@ -17,10 +17,10 @@ const INTRODUCTION: &str = "\
 Generated from `src/metrics/families.rs`; a test compares them (`UPDATE_DOCS=1 cargo test metrics` writes this file).
 
 With `admin.listen` set, or `dev --admin HOST:PORT`, a node serves metrics in the Prometheus text format at `/metrics`.
-[operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, on the same port, and has a dashboard and
-alerts.
+[operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, which use the same port, and links to a
+dashboard and alerts.
 
-The last column says when to alert. The other metrics help to find the cause of a problem.
+The last column gives the condition for an alert. The other metrics help with diagnosis.
 
 | metric | type | labels | meaning | alert if it |
 |---|---|---|---|---|
@@ -39,27 +39,27 @@ before. [cli.md](cli.md#lag) explains how lag is measured.
 | `api` | the API of the Kafka protocol, such as `Produce` |
 | `quota` | the kind of quota, such as `producer_byte_rate` |
 | `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
-| `reason` | why a connection ended, below |
+| `reason` | the reason that a connection ended; see the next table |
 
 | `reason` | the connection ended because |
 |---|---|
 | `idle` | there was no request for `connections.idle.ms` |
 | `io` | the connection failed, for example by a reset |
-| `half_closed` | the client stopped sending, and its last responses were not ready in time |
+| `half_closed` | the client closed its side, and its last responses were not ready in time or other requests were waiting for memory |
 | `slow_writer`, `slow_reader` | the client stopped in the middle of a request, or does not read its responses |
 | `frame_length`, `header` | the client sent an invalid frame length or request header |
 | `unknown_key`, `unknown_version` | the client sent an API or a version that riverrun does not support |
 | `refused` | the client sent an invalid request |
 | `shutdown` | the node stopped before the client had read its responses |
 
-If the client caused the end, the log has a warning with its address, its client ID and the request.
+If the client was at fault, the node logs a warning with the client's address, its ID and the request.
 ";
 
 const NAMES_OF_KAFKA: &str = "
 ## Names of Kafka's metrics
 
-Dashboards and alerts that were made for Kafka find their metrics at `/metrics/kafka`: those of kafka_exporter and of
-Kafka Lag Exporter, and the most common ones of Kafka's JMX metrics. Let Prometheus read the page of every node:
+For existing Kafka dashboards and alerts, `/metrics/kafka` serves the metrics of kafka_exporter and Kafka Lag Exporter,
+and the most common of Kafka's JMX metrics. Configure Prometheus to scrape every node:
 
 ```yaml
 scrape_configs:
@@ -69,7 +69,7 @@ scrape_configs:
       - targets: [\"node-1:9180\", \"node-2:9180\", \"node-3:9180\"]
 ```
 
-Each partition and each group is told by one node, so sums over all nodes are right.
+Each partition and each group is reported by exactly one node, so values can be summed across nodes.
 
 | metric | labels | meaning |
 |---|---|---|

@@ -36,19 +36,19 @@ const NOTES: &str = "
 ## Invalid requests
 
 An ApiVersions request in an unsupported version gets a response in version 0, with error 35
-(`UNSUPPORTED_VERSION`) and only the versions of ApiVersions (KIP-511). These requests close the
-connection:
+(`UNSUPPORTED_VERSION`) and the supported range of ApiVersions itself (KIP-511). The broker closes
+the connection after any of these:
 
 - any other API in an unsupported version
 - a frame above the size limit
-- a request that Kafka could not read either, for example with null where its version does not allow it
+- a request that Kafka would also fail to parse, such as one with null in a non-nullable field
 
-Otherwise, requests are read as leniently as in Kafka:
+Otherwise, requests are parsed as leniently as in Kafka:
 
 | input | read as |
 |---|---|
 | bytes after the end of a request | ignored |
-| invalid UTF-8 in a text | U+FFFD |
+| invalid UTF-8 in a string | U+FFFD |
 | a negative length | null |
 | a boolean other than 0 | true |
 | tagged fields in any order | accepted |
