@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use riverrun::cli::{Args, run};
+use cli::{Args, run};
 
 /// A request is some sixteen small allocations: see docs/decisions/0017-allocator.md.
 #[global_allocator]

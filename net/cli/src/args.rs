@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 /// How to reach a cluster.
 #[derive(Debug, clap::Args)]
-pub struct Bootstrap {
+pub(crate) struct Bootstrap {
     /// A broker of the cluster; several, separated by commas, are tried in turn
     #[arg(
         short = 'b',
@@ -17,12 +17,12 @@ pub struct Bootstrap {
         value_delimiter = ',',
         global = true
     )]
-    pub addresses: Vec<String>,
+    pub(crate) addresses: Vec<String>,
 }
 
 /// How answers are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum OutputFormat {
+pub(crate) enum OutputFormat {
     /// Text for people
     Text,
     /// JSON for programs
@@ -31,17 +31,17 @@ pub enum OutputFormat {
 
 /// A name and what it is set to, typed as `KEY=VALUE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// What stands before the first `=`; not empty.
-    pub key: String,
+    pub(crate) key: String,
     /// What stands behind it; may be empty.
-    pub value: String,
+    pub(crate) value: String,
 }
 
 /// A setting without a name or without `=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected KEY=VALUE")]
-pub struct InvalidSetting;
+pub(crate) struct InvalidSetting;
 
 impl FromStr for Setting {
     type Err = InvalidSetting;
@@ -59,17 +59,17 @@ impl FromStr for Setting {
 
 /// A quota and what it is set to, typed as `QUOTA=NUMBER`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rate {
+pub(crate) struct Rate {
     /// Which quota; not empty.
-    pub key: String,
+    pub(crate) key: String,
     /// How much.
-    pub value: f64,
+    pub(crate) value: f64,
 }
 
 /// A quota without a name or without a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected QUOTA=NUMBER")]
-pub struct InvalidRate;
+pub(crate) struct InvalidRate;
 
 impl FromStr for Rate {
     type Err = InvalidRate;
@@ -81,8 +81,18 @@ impl FromStr for Rate {
     }
 }
 
+/// How records are written and printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RecordFormat {
+    /// One value per line
+    Lines,
+    /// One JSON object per line
+    Json,
+}
+
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

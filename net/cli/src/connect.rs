@@ -1,25 +1,24 @@
 //! Reaching a cluster and its topics, and what to say when it fails.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
+use broker::causes::with_causes;
 use client::Error;
 use client::admin::Place;
 use client::blocking::{Admin, Cluster, ClusterOptions, Peer};
 use types::{ErrorCode, NodeId};
 
-use super::args::Bootstrap;
-use super::failure::{Failure, complain};
-use crate::causes::with_causes;
+use crate::args::Bootstrap;
+use crate::failure::{Failure, complain};
 
 /// How long the first answer may take until something is said about it.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
 /// Connects to the first broker that answers.
-pub(super) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
+pub(crate) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
     let addresses: Vec<&str> = bootstrap.addresses.iter().map(String::as_str).collect();
     let (answered, waiting) = mpsc::channel::<()>();
     let asked = addresses.join(", ");
@@ -52,7 +51,7 @@ pub(super) fn connect(bootstrap: &Bootstrap) -> Result<Cluster, Failure> {
 }
 
 /// Says in one line what is wrong with the cluster.
-pub(super) fn trouble(error: &Error) -> String {
+pub(crate) fn trouble(error: &Error) -> String {
     let Error::Unreachable { address, source } = error else {
         return with_causes(error);
     };
@@ -77,7 +76,7 @@ fn way_out(error: &Error) -> &'static str {
 }
 
 /// Makes sure that a topic is there, whether its partitions have leaders or not.
-pub(super) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
+pub(crate) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
     cluster.refresh(Some(&[name]), false)?;
     let metadata = cluster.metadata();
     if metadata.topics.contains_key(name) {
@@ -92,7 +91,7 @@ pub(super) fn find_topic(cluster: &mut Cluster, name: &str) -> Result<(), Failur
 ///
 /// Without this a cluster that advertises an address which only it can reach looks like one that
 /// is slow.
-pub(super) fn reach_topic(
+pub(crate) fn reach_topic(
     cluster: &mut Cluster,
     name: &str,
     may_create: bool,
@@ -109,7 +108,7 @@ pub(super) fn reach_topic(
 }
 
 /// Makes sure that the leaders which a topic has now can be reached; there may be none.
-pub(super) fn reach_leaders(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
+pub(crate) fn reach_leaders(cluster: &mut Cluster, name: &str) -> Result<(), Failure> {
     reach(cluster, name, |cluster| {
         cluster.refresh(Some(&[name]), false)
     })
@@ -151,7 +150,7 @@ fn reach(
 /// What is wrong with a partition, in the words of the broker that keeps it.
 #[derive(Debug, thiserror::Error)]
 #[error("{topic} partition {partition}: {reason}")]
-pub(super) struct Faulty {
+pub(crate) struct Faulty {
     topic: String,
     partition: i32,
     reason: String,
@@ -160,7 +159,7 @@ pub(super) struct Faulty {
 /// Asks the brokers that keep partitions whether something is wrong with them.
 ///
 /// *Errors*: the first of which they say so.
-pub(super) fn check_faults(cluster: &mut Cluster, places: &[Place]) -> Result<(), Faulty> {
+pub(crate) fn check_faults(cluster: &mut Cluster, places: &[Place]) -> Result<(), Faulty> {
     let faults = Admin::new(cluster).partition_faults(places);
     match faults.into_iter().next() {
         Some(((topic, partition), reason)) => Err(Faulty {
@@ -173,7 +172,7 @@ pub(super) fn check_faults(cluster: &mut Cluster, places: &[Place]) -> Result<()
 }
 
 /// Says which file it is and why, if a broker could not read a partition and tells.
-pub(super) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
+pub(crate) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) -> Failure {
     let is_unreadable = match failure.downcast_ref() {
         Some(Error::Refused { refusal, .. }) => matches!(
             refusal.known(),
@@ -192,7 +191,7 @@ pub(super) fn explained(cluster: &mut Cluster, topic: &str, failure: Failure) ->
 }
 
 /// Says that a topic is not there.
-pub(super) fn missing(name: &str, error: Error) -> Failure {
+pub(crate) fn missing(name: &str, error: Error) -> Failure {
     match &error {
         Error::Refused { refusal, .. }
             if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) =>
@@ -204,7 +203,7 @@ pub(super) fn missing(name: &str, error: Error) -> Failure {
 }
 
 /// Returns the partitions of a topic, as far as the metadata is known.
-pub(super) fn places_of(cluster: &Cluster, topic: &str) -> Vec<Place> {
+pub(crate) fn places_of(cluster: &Cluster, topic: &str) -> Vec<Place> {
     let known = cluster.metadata().topics.get(topic);
     let partitions = known.into_iter().flat_map(|topic| &topic.partitions);
     partitions

@@ -1,18 +1,50 @@
-//! The command: what is asked, and under which names the answers are kept.
+//! `riverrun debug bundle`: what somebody needs to find a fault from afar, in one file.
+//!
+//! Nothing of it is secret by itself: keys are told, the files that they name are not read, and no records.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
+use broker::causes::with_causes;
+use broker::http::ConsoleQuery;
+use clap::Subcommand;
 use client::blocking::{Cluster, wall_clock};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
-use super::archive::Archive;
-use super::{machine, nodes};
-use crate::cli::args::Bundle;
-use crate::cli::config_file::load;
-use crate::cli::connect::connect;
-use crate::cli::failure::{Failure, complain};
-use crate::cli::stdout::Stdout;
-use crate::cli::web;
-use crate::listeners::admin::Question;
+use crate::args::Bootstrap;
+use crate::config::load;
+use crate::connect::connect;
+use crate::failure::{Failure, complain};
+use crate::output::Stdout;
+use crate::top::admin_addresses;
+use crate::{http, port_owner, web};
+
+/// `riverrun debug`
+#[derive(Debug, Subcommand)]
+pub(crate) enum Debug {
+    /// Gather what helps to find a fault into one file: configuration, metrics, logs, limits, checks
+    Bundle(Bundle),
+}
+
+/// `riverrun debug bundle`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Bundle {
+    /// The file to write [default: riverrun-debug-TIME.tar.gz]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) out: Option<PathBuf>,
+    /// The configuration file of the node on this machine
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The systemd unit whose log is included
+    #[arg(long, value_name = "NAME", default_value = "riverrun")]
+    pub(crate) unit: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+}
 
 const ABOUT: &str = "\
 This was written by `riverrun debug bundle`.
@@ -26,7 +58,7 @@ machine/                                                the machine on which the
 ";
 
 /// Gathers everything that can be found out.
-pub(in crate::cli) fn run(command: &Bundle) -> Result<(), Failure> {
+pub(crate) fn run(command: &Bundle) -> Result<(), Failure> {
     let path = command.out.clone();
     let path = path.unwrap_or_else(|| {
         PathBuf::from(format!("riverrun-debug-{}.tar.gz", wall_clock().0 / 1000))
@@ -40,10 +72,10 @@ pub(in crate::cli) fn run(command: &Bundle) -> Result<(), Failure> {
     }
     complain("asking the cluster");
     for (name, question) in [
-        ("cluster.json", Question::Cluster),
-        ("configs.json", Question::Configs),
-        ("topics.json", Question::Topics),
-        ("groups.json", Question::Groups),
+        ("cluster.json", ConsoleQuery::Cluster),
+        ("configs.json", ConsoleQuery::Configs),
+        ("topics.json", ConsoleQuery::Topics),
+        ("groups.json", ConsoleQuery::Groups),
     ] {
         let cluster = connect(&command.bootstrap);
         archive.add_found(
@@ -52,11 +84,11 @@ pub(in crate::cli) fn run(command: &Bundle) -> Result<(), Failure> {
         )?;
     }
     match connect(&command.bootstrap) {
-        Ok(mut cluster) => nodes::add(&mut archive, &mut cluster)?,
+        Ok(mut cluster) => add_nodes(&mut archive, &mut cluster)?,
         Err(error) => archive.add_found("nodes", Err::<&[u8], _>(error))?,
     }
     complain("looking at this machine");
-    machine::add(&mut archive, command)?;
+    add_machine(&mut archive, command)?;
     let missing = archive.finish()?;
     let mut stdout = Stdout::open()?;
     if !missing.is_empty() {
@@ -66,7 +98,7 @@ pub(in crate::cli) fn run(command: &Bundle) -> Result<(), Failure> {
     Ok(stdout.flush()?)
 }
 
-fn document(cluster: Cluster, question: &Question) -> Result<String, Failure> {
+fn document(cluster: Cluster, question: &ConsoleQuery) -> Result<String, Failure> {
     let document = web::find_out(cluster, question)?;
     Ok(serde_json::to_string_pretty(&document)?)
 }
@@ -78,4 +110,157 @@ fn given(path: &Path) -> Result<String, Failure> {
         .all_given()
         .map(|(key, value)| [key, " = ", value, "\n"].concat());
     Ok(lines.collect())
+}
+
+/// A file in the making.
+struct Archive {
+    tar: tar::Builder<GzEncoder<File>>,
+    missing: String,
+}
+
+impl Archive {
+    /// Makes a file that is not there yet.
+    pub(crate) fn create(path: &Path) -> std::io::Result<Self> {
+        let file = GzEncoder::new(File::create_new(path)?, Compression::default());
+        Ok(Self {
+            tar: tar::Builder::new(file),
+            missing: String::new(),
+        })
+    }
+
+    /// Ends the file; returns what is missing from it, a line each.
+    pub(crate) fn finish(mut self) -> std::io::Result<String> {
+        let missing = std::mem::take(&mut self.missing);
+        self.add("missing.txt", missing.as_bytes())?;
+        self.tar.into_inner()?.finish()?.sync_all()?;
+        Ok(missing)
+    }
+
+    pub(crate) fn add(&mut self, name: &str, content: &[u8]) -> std::io::Result<()> {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(u64::try_from(content.len()).map_err(std::io::Error::other)?);
+        header.set_mode(0o644);
+        header.set_mtime(wall_clock().0.unsigned_abs() / 1000);
+        self.tar
+            .append_data(&mut header, format!("riverrun-debug/{name}"), content)
+    }
+
+    /// Adds what was found out, or notes why it was not.
+    pub(crate) fn add_found(
+        &mut self,
+        name: &str,
+        found: Result<impl AsRef<[u8]>, Failure>,
+    ) -> std::io::Result<()> {
+        match found {
+            Ok(content) => self.add(name, content.as_ref()),
+            Err(error) => {
+                self.missing += &[name, ": ", &with_causes(error.as_ref()), "\n"].concat();
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Files that the kernel makes: name here, path there. *Source*: proc(5).
+const FILES: &[(&str, &str)] = &[
+    ("kernel", "/proc/version"),
+    ("processors", "/proc/cpuinfo"),
+    ("memory", "/proc/meminfo"),
+    ("load", "/proc/loadavg"),
+    ("mounts", "/proc/mounts"),
+    ("disks", "/proc/diskstats"),
+    ("pressure-cpu", "/proc/pressure/cpu"),
+    ("pressure-io", "/proc/pressure/io"),
+    ("pressure-memory", "/proc/pressure/memory"),
+    ("sockets", "/proc/net/sockstat"),
+    ("io-uring", "/proc/sys/kernel/io_uring_disabled"),
+    ("open-files", "/proc/sys/fs/file-nr"),
+];
+
+/// How many lines of the service's log are taken.
+const LOG_LINES: &str = "20000";
+
+/// Adds what can be found out.
+fn add_machine(archive: &mut Archive, command: &Bundle) -> std::io::Result<()> {
+    for (name, path) in FILES {
+        let found = std::fs::read(path).map_err(|error| format!("{path}: {error}").into());
+        archive.add_found(&format!("machine/{name}.txt"), found)?;
+    }
+    for file in ["limits", "status", "cgroup"] {
+        let found = running(command).and_then(|pid| {
+            let path = format!("/proc/{pid}/{file}");
+            std::fs::read(&path).map_err(|error| format!("{path}: {error}").into())
+        });
+        archive.add_found(&format!("machine/process-{file}.txt"), found)?;
+    }
+    let log = ["--unit", &command.unit, "--no-pager", "--lines", LOG_LINES];
+    archive.add_found("machine/log.txt", output("journalctl", &log))?;
+    let mut doctor = vec![
+        "doctor".to_owned(),
+        "--output".to_owned(),
+        "json".to_owned(),
+    ];
+    if let Some(config) = &command.config {
+        doctor.extend(["--config".to_owned(), config.display().to_string()]);
+    }
+    let this = std::env::current_exe()?;
+    archive.add_found(
+        "machine/doctor.json",
+        output(&this.to_string_lossy(), &doctor),
+    )
+}
+
+/// Finds the process of the node on this machine.
+fn running(command: &Bundle) -> Result<u32, Failure> {
+    let address = command.bootstrap.addresses.first();
+    let port = address.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
+    let owner = port.and_then(port_owner::of);
+    let owner =
+        owner.ok_or("no process of this machine listens there, or this user may not see it")?;
+    Ok(owner.pid)
+}
+
+/// Runs a program and returns what it printed, whatever it thinks of its success.
+fn output(program: &str, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Result<Vec<u8>, Failure> {
+    let output = Command::new(program).args(arguments).output();
+    let output = output.map_err(|error| format!("{program}: {error}"))?;
+    if output.stdout.is_empty() {
+        let error = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program}: {}", error.trim()).into());
+    }
+    Ok(output.stdout)
+}
+
+/// The time between two looks at the metrics, from which rates can be computed.
+const BETWEEN: Duration = Duration::from_secs(5);
+
+/// Adds the metrics and the health of all nodes.
+fn add_nodes(archive: &mut Archive, cluster: &mut Cluster) -> std::io::Result<()> {
+    let nodes = match admin_addresses(cluster) {
+        Ok(nodes) => nodes,
+        Err(error) => return archive.add_found("nodes", Err::<&[u8], _>(error)),
+    };
+    let mut add = |pages: &[(&str, &str)]| -> std::io::Result<()> {
+        for (node, address) in &nodes {
+            for (page, name) in pages {
+                let found = match address {
+                    Some(address) => http::get(address, page),
+                    None => Err("the node has no admin.listen".into()),
+                };
+                archive.add_found(&format!("nodes/{node}-{name}.txt"), found)?;
+            }
+        }
+        Ok(())
+    };
+    add(&[
+        ("/metrics", "metrics"),
+        ("/healthz", "healthz"),
+        ("/readyz", "readyz"),
+    ])?;
+    let later = cluster.now().after(BETWEEN);
+    while cluster.now() < later {
+        // Nothing is under way: this only waits.
+        let _nothing = cluster.receive(BETWEEN);
+    }
+    add(&[("/metrics", "metrics-later")])
 }

@@ -1,26 +1,51 @@
 //! `riverrun doctor`: can this machine run a node, and how fast are its disk and its loopback?
 
-mod nodes;
-
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
+use broker::causes::with_causes;
+use broker::config::NodeConfig;
+use broker::controller::{clocks_differ, own_status};
+use broker::http::unknown_logs_notice;
+use broker::node::descriptors;
+use broker::rpc::{CallError, Calls, ClusterSettings, Dialer};
+use controller::Image;
+use peer::Identity;
 use runtime::{
     AlignedBuffer, Check, Chunk, ConnectionLimits, File, LaunchOptions, Listener, Mesh, OpenMode,
     Outcome, Queue,
 };
-use types::{BLOCK_SIZE, ByteCount};
+use types::{BLOCK_SIZE, ByteCount, NodeId};
+use wire::cluster::calls::NodeStatus;
 
-use super::args::{Doctor, OutputFormat};
-use super::config_file::load;
-use super::failure::{Failure, OutputFailed};
-use super::stdout::Stdout;
-use super::visit::Visit;
-use crate::causes::with_causes;
-use crate::config::NodeConfig;
-use crate::node::{descriptors, unknown_logs};
+use crate::args::OutputFormat;
+use crate::config::load;
+use crate::failure::{Failure, OutputFailed};
+use crate::output::Stdout;
+
+/// `riverrun doctor`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Doctor {
+    /// The configuration of a node to check, with its data directories and the other nodes of its cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    pub(crate) config: Option<PathBuf>,
+    /// The data directories to check, separated by commas
+    #[arg(
+        long,
+        value_name = "DIR",
+        value_delimiter = ',',
+        default_value = "./riverrun-data"
+    )]
+    pub(crate) data: Vec<PathBuf>,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
 
 /// How often each thing is measured.
 const SAMPLES: usize = 500;
@@ -64,7 +89,7 @@ struct Unfit;
 
 /// Checks and measures what can be, prints it all, and leaves the data directories as they were;
 /// fails if a check failed.
-pub(super) fn run(command: &Doctor) -> Result<(), Failure> {
+pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
     let config = if let Some(path) = &command.config {
         load(Some(path), &[])?.config
     } else {
@@ -78,7 +103,7 @@ pub(super) fn run(command: &Doctor) -> Result<(), Failure> {
     let mut visits = Vec::new();
     let mut usable = Vec::new();
     for path in &config.data_dirs {
-        let check = match Visit::begin(path) {
+        let check = match ScratchDirectory::begin(path) {
             Ok(visit) => {
                 visits.push(visit);
                 runtime::check_data_dir(path)
@@ -90,13 +115,13 @@ pub(super) fn run(command: &Doctor) -> Result<(), Failure> {
             checks.push(owners(path));
         }
         checks.push(check);
-        checks.extend(unknown_logs::notice(path).map(|detail| Check {
+        checks.extend(unknown_logs_notice(path).map(|detail| Check {
             name: "unknown logs",
             outcome: Outcome::Ok { detail },
         }));
     }
     if can_start {
-        checks.extend(nodes::check(&config)?);
+        checks.extend(check_nodes(&config)?);
     }
     let measured = if can_start {
         measure(&usable).unwrap_or_else(|error| {
@@ -122,7 +147,7 @@ fn open_files(config: &NodeConfig) -> Result<Check, Failure> {
     Ok(descriptors::check(config, shards))
 }
 
-fn unmade(path: &Path, error: &std::io::Error) -> Check {
+fn unmade(path: &Path, error: &io::Error) -> Check {
     let what = format!("cannot create {}: {error}", path.display());
     let fix = "give this user write permission, or choose another data directory";
     failed("data directory", what, fix)
@@ -183,7 +208,7 @@ fn measure(directories: &[PathBuf]) -> Result<Vec<Measured>, Failure> {
     Ok(measured.expect("the shard has ended")?)
 }
 
-async fn measure_here(directories: &[PathBuf]) -> std::io::Result<Vec<Measured>> {
+async fn measure_here(directories: &[PathBuf]) -> io::Result<Vec<Measured>> {
     let mut measured = Vec::new();
     for directory in directories {
         let name = format!("{}doctor-{}", runtime::TRIAL_PREFIX, std::process::id());
@@ -199,7 +224,7 @@ async fn measure_here(directories: &[PathBuf]) -> std::io::Result<Vec<Measured>>
 }
 
 /// One block written and synced at a time, over blocks that were written before.
-async fn syncs(path: &Path) -> std::io::Result<Vec<Duration>> {
+async fn syncs(path: &Path) -> io::Result<Vec<Duration>> {
     const BLOCKS: u64 = 256;
     let block = ByteCount(BLOCK_SIZE).as_usize();
     let file = File::open(path, OpenMode::Create).await?;
@@ -219,7 +244,7 @@ async fn syncs(path: &Path) -> std::io::Result<Vec<Duration>> {
 }
 
 /// One small frame to ourselves and back at a time.
-async fn round_trips() -> std::io::Result<Vec<Duration>> {
+async fn round_trips() -> io::Result<Vec<Duration>> {
     let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
     let address = listener.local_addr();
     let echo = runtime::spawn(Queue::Latency, async move {
@@ -241,10 +266,7 @@ async fn round_trips() -> std::io::Result<Vec<Duration>> {
         writer.flush().await?;
         let mut received = 0;
         while received < 64 {
-            let bytes = reader
-                .bytes()
-                .await?
-                .ok_or(std::io::ErrorKind::UnexpectedEof)?;
+            let bytes = reader.bytes().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
             received += bytes.len();
         }
         times.push(runtime::now().since(started));
@@ -302,4 +324,129 @@ fn document(checks: &[Check], measured: &[Measured]) -> serde_json::Value {
         })
         .collect();
     serde_json::json!({ "checks": checks, "measured": measured })
+}
+
+/// How long a node may take to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Asks every voter that the configuration lists, but for this node.
+fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
+    let Some(settings) = ClusterSettings::read(config)? else {
+        return Ok(Vec::new());
+    };
+    let (settings, own) = (Arc::new(settings), config.node_id);
+    let heard = Arc::new(Mutex::new(Vec::new()));
+    let shared = Arc::clone(&heard);
+    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
+        let (settings, shared) = (Arc::clone(&settings), Arc::clone(&shared));
+        async move {
+            let checks = ask_all(settings, own).await;
+            *shared.lock().unwrap_or_else(PoisonError::into_inner) = checks;
+        }
+    })?;
+    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(std::mem::take(&mut *heard))
+}
+
+async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
+    let identity = Identity {
+        node: own,
+        cluster: None,
+        shards: 1,
+    };
+    let image = Rc::new(RefCell::new(Image::empty()));
+    let calls = Calls::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));
+    let others = settings.voters.iter().filter(|voter| voter.node != own);
+    let asked = others.map(async |voter| {
+        let answer = calls.ask(voter.node, &own_status(), PATIENCE).await;
+        let place = format!("node {} at {}", voter.node, voter.address);
+        Check {
+            name: "other nodes",
+            outcome: judged(&place, answer),
+        }
+    });
+    runtime::join_all(asked.collect()).await
+}
+
+fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
+    match answer {
+        Ok(NodeStatus { clock, release }) => match clocks_differ(clock) {
+            None => Outcome::Ok {
+                detail: format!("{place} runs release {release}, and its clock is right"),
+            },
+            Some(difference) => Outcome::Failed {
+                what: format!("{place}: {difference}"),
+                fix: "synchronise the clocks of all nodes, with chrony for instance".to_owned(),
+            },
+        },
+        Err(error) => {
+            let fix = match &error {
+                CallError::Unreachable(peer::Error::Io(_)) | CallError::TimedOut => {
+                    "start that node, or open its port in the firewall"
+                }
+                _ => "compare the configurations of both nodes",
+            };
+            Outcome::Failed {
+                what: format!("{place}: {}", with_causes(&error)),
+                fix: fix.to_owned(),
+            }
+        }
+    }
+}
+
+/// A directory that is there as long as this is.
+#[derive(Debug)]
+struct ScratchDirectory {
+    /// What was made, the outermost first.
+    made: Vec<PathBuf>,
+}
+
+impl ScratchDirectory {
+    /// Makes the directory, and those above it, unless they are there.
+    ///
+    /// *Errors*: what cannot be made; what was made until then is removed.
+    pub(crate) fn begin(path: &Path) -> io::Result<Self> {
+        let named = path.ancestors().filter(|it| !it.as_os_str().is_empty());
+        let missing: Vec<&Path> = named.take_while(|it| !it.exists()).collect();
+        let mut visit = Self { made: Vec::new() };
+        for path in missing.into_iter().rev() {
+            match fs::create_dir(path) {
+                Ok(()) => visit.made.push(path.to_path_buf()),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(visit)
+    }
+}
+
+impl Drop for ScratchDirectory {
+    fn drop(&mut self) {
+        for path in self.made.iter().rev() {
+            // A directory that somebody else uses since stays.
+            let _in_use = fs::remove_dir(path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_visit_made_is_removed() {
+        let root = std::env::temp_dir().join(format!("riverrun-visit-{}", std::process::id()));
+        fs::create_dir(&root).unwrap();
+        let deep = root.join("a/b");
+        let visit = ScratchDirectory::begin(&deep).unwrap();
+        assert!(deep.is_dir());
+        drop(ScratchDirectory::begin(&deep).unwrap());
+        assert!(deep.is_dir(), "it was there before");
+        drop(visit);
+        assert!(root.is_dir() && !root.join("a").exists());
+        fs::write(root.join("file"), "").unwrap();
+        assert!(ScratchDirectory::begin(&root.join("file/c")).is_err());
+        fs::remove_dir_all(&root).unwrap();
+    }
 }

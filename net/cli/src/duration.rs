@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config;
+use broker::config;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
@@ -11,17 +11,17 @@ const DAY: u64 = 24 * HOUR;
 /// A duration that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a duration such as 90s, 15m, 1h30m, 2d, or PT1H30M")]
-pub(super) struct NoDuration;
+pub(crate) struct NoDuration;
 
 /// Reads what was typed.
 ///
 /// *Errors*: [`NoDuration`].
-pub(super) fn parse(text: &str) -> Result<Duration, NoDuration> {
+pub(crate) fn parse(text: &str) -> Result<Duration, NoDuration> {
     config::duration(text).ok_or(NoDuration)
 }
 
 /// Writes a duration, rounded down to its two largest units: `3d 4h`, `12m 5s`, `0s`.
-pub(super) fn written(duration: Duration) -> String {
+pub(crate) fn written(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (days, hours) = (seconds / DAY, seconds % DAY / HOUR);
     let (minutes, rest) = (seconds % HOUR / MINUTE, seconds % MINUTE);
@@ -35,6 +35,7 @@ pub(super) fn written(duration: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::table::plain;
+use crate::table::plain;
 
 /// How long who reads standard error may let a command wait.
 const UNREAD_TIME_MAX: Timespec = Timespec {
@@ -18,21 +18,21 @@ const UNREAD_TIME_MAX: Timespec = Timespec {
 /// *Source*: pipe(7), `PIPE_BUF`.
 const PIECE_SIZE: usize = 4096;
 
-/// Why a command failed; [`crate::causes::with_causes`] makes it readable.
-pub(super) type Failure = Box<dyn Error>;
+/// Why a command failed; [`broker::causes::with_causes`] makes it readable.
+pub(crate) type Failure = Box<dyn Error>;
 
 /// Standard output does not take what is written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to standard output")]
-pub(super) struct OutputFailed(#[from] io::Error);
+pub(crate) struct OutputFailed(#[from] io::Error);
 
 /// Says something on standard error. If nobody reads that either, there is nobody to tell.
-pub(super) fn complain(text: &str) {
+pub(crate) fn complain(text: &str) {
     let _unread = write_in_time(complaint(text).as_bytes());
 }
 
 /// Writes down what is said on standard error, with its newline.
-pub(super) fn complaint(text: &str) -> String {
+pub(crate) fn complaint(text: &str) -> String {
     let lines: Vec<_> = text.lines().map(plain).collect();
     format!("riverrun: {}\n", lines.join("\n"))
 }
@@ -51,7 +51,7 @@ fn write_in_time(text: &[u8]) -> io::Result<()> {
 
 /// Returns whether the command ended because nobody reads its output any more, as in
 /// `riverrun consume t | head`: the reader has what it wanted.
-pub(super) fn is_output_unwanted(error: &(dyn Error + 'static)) -> bool {
+pub(crate) fn is_output_unwanted(error: &(dyn Error + 'static)) -> bool {
     error
         .downcast_ref::<OutputFailed>()
         .is_some_and(|OutputFailed(cause)| cause.kind() == io::ErrorKind::BrokenPipe)
@@ -59,6 +59,7 @@ pub(super) fn is_output_unwanted(error: &(dyn Error + 'static)) -> bool {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -1,27 +1,27 @@
 //! `riverrun generate`: completions and manual pages, from the definitions that the command line is parsed by.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::{Command, CommandFactory as _};
+use clap::Command;
+use clap_complete::Shell;
 use clap_mangen::Man;
 
-use super::args::{Args, Generate};
-use super::failure::Failure;
-use super::stdout::Stdout;
+use crate::failure::Failure;
+use crate::output::Stdout;
 
 /// Generates one of them.
-pub(super) fn run(command: &Generate) -> Result<(), Failure> {
+pub(crate) fn run(command: &Generate, root: Command) -> Result<(), Failure> {
     match command {
         Generate::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut shown(), "riverrun", &mut script);
+            clap_complete::generate(*shell, &mut shown(&root), "riverrun", &mut script);
             let mut stdout = Stdout::open()?;
             stdout.write(&script)?;
             stdout.flush()?;
         }
         Generate::Man { folder } => {
             std::fs::create_dir_all(folder)?;
-            let mut command = Args::command().disable_help_subcommand(true);
+            let mut command = root.disable_help_subcommand(true);
             command.build();
             write_pages(&command, folder)?;
         }
@@ -30,8 +30,7 @@ pub(super) fn run(command: &Generate) -> Result<(), Failure> {
 }
 
 /// Returns the command line without hidden subcommands, which completions would offer.
-fn shown() -> Command {
-    let all = Args::command();
+fn shown(all: &Command) -> Command {
     let shown = all.get_subcommands().filter(|it| !it.is_hide_set());
     Command::new("riverrun")
         .version(env!("CARGO_PKG_VERSION"))
@@ -50,4 +49,21 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<()> {
         write_pages(subcommand, folder)?;
     }
     Ok(())
+}
+
+/// `riverrun generate`
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Generate {
+    /// Print the completions for a shell
+    Completions {
+        /// The shell
+        #[arg(value_enum)]
+        shell: Shell,
+    },
+    /// Write a manual page for each subcommand
+    Man {
+        /// The folder to write them to
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
 }

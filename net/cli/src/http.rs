@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-use super::failure::Failure;
+use crate::failure::Failure;
 
 /// How long a node may take for a part of its answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const SIZE_MAX: u64 = 512 << 20;
 
 /// Reads a page; its status need not be that of success.
-pub(super) fn get(address: &str, path: &str) -> Result<String, Failure> {
+pub(crate) fn get(address: &str, path: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let mut read = || -> std::io::Result<()> {
         let mut stream = connect(address)?;

@@ -1,17 +1,16 @@
 //! Ctrl-C at a client command: the first asks it to end, the second ends it, and so does time.
 
-use std::fmt;
 use std::io::{self, Read as _};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
+use std::{fmt, thread};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
-use super::failure::complain;
+use crate::failure::complain;
 
 /// What is added to a signal's number for the exit code of a process that it ended.
 const EXIT_CODE_BASE: u8 = 128;
@@ -26,10 +25,10 @@ type LastWords = Box<dyn Fn() -> String + Send + Sync>;
 /// The user wants no more.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
-pub(super) struct Stopped;
+pub(crate) struct Stopped;
 
 /// Whether somebody asked the process to end.
-pub(super) struct Interrupt {
+pub(crate) struct Interrupt {
     /// The latest signal; 0 before the first.
     signal: Arc<AtomicUsize>,
     last_words: Arc<OnceLock<LastWords>>,
@@ -44,14 +43,14 @@ impl fmt::Debug for Interrupt {
 /// A signal ended a command before it was done.
 #[derive(Debug, thiserror::Error)]
 #[error("{told}")]
-pub(super) struct Interrupted {
+pub(crate) struct Interrupted {
     told: String,
     signal: u8,
 }
 
 impl Interrupted {
     /// Returns the exit code that a shell gives to a process ended by the signal.
-    pub(super) fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         EXIT_CODE_BASE.saturating_add(self.signal)
     }
 }
@@ -59,7 +58,7 @@ impl Interrupted {
 impl Interrupt {
     /// Listens for SIGINT and SIGTERM from here on; a second one ends the process at once, with
     /// the exit code that a shell gives to a process ended by that signal.
-    pub(super) fn listen() -> io::Result<Self> {
+    pub(crate) fn listen() -> io::Result<Self> {
         let asked = Arc::new(AtomicBool::new(false));
         let interrupt = Self {
             signal: Arc::new(AtomicUsize::new(0)),
@@ -85,20 +84,20 @@ impl Interrupt {
     }
 
     /// Returns whether a signal came.
-    pub(super) fn is_asked(&self) -> bool {
+    pub(crate) fn is_asked(&self) -> bool {
         self.signal.load(Ordering::Relaxed) != 0
     }
 
     /// Sets what is said of a command that does not end by itself.
     ///
     /// *Panics*: if it was set before.
-    pub(super) fn set_last_words(&self, words: impl Fn() -> String + Send + Sync + 'static) {
+    pub(crate) fn set_last_words(&self, words: impl Fn() -> String + Send + Sync + 'static) {
         let set = self.last_words.set(Box::new(words));
         assert!(set.is_ok(), "a command has its last words once");
     }
 
     /// Says what was left undone when a signal came.
-    pub(super) fn ended(&self, told: String) -> Interrupted {
+    pub(crate) fn ended(&self, told: String) -> Interrupted {
         let signal = u8::try_from(self.signal.load(Ordering::Relaxed)).unwrap_or(0);
         Interrupted { told, signal }
     }

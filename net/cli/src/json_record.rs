@@ -11,13 +11,14 @@
 
 use std::ops::Range;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use client::consumer::ConsumedRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use types::TimestampMs;
 
-use super::{base64, rfc3339};
+use crate::rfc3339;
 
 /// Times typed as numbers: from 1973 to 5138. Seconds, microseconds and nanoseconds of our days lie
 /// outside, taken for milliseconds.
@@ -30,7 +31,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const KEY: [&str; 2] = ["key", "key_base64"];
 const VALUE: [&str; 2] = ["value", "value_base64"];
 
-pub(super) struct Printed<'a>(pub(super) &'a ConsumedRecord);
+pub(crate) struct Printed<'a>(pub(super) &'a ConsumedRecord);
 
 impl Serialize for Printed<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -77,26 +78,26 @@ fn entry<S: Serializer>(
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => object.serialize_entry(as_text, &()),
         Some((Ok(text), _)) => object.serialize_entry(as_text, text),
-        Some((Err(_), bytes)) => object.serialize_entry(as_base64, &base64::encode(bytes)),
+        Some((Err(_), bytes)) => object.serialize_entry(as_base64, &BASE64_STANDARD.encode(bytes)),
     }
 }
 
 /// A record as it is taken in.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Typed {
+pub(crate) struct Typed {
     /// The key; `None` is null.
-    pub(super) key: Option<Vec<u8>>,
+    pub(crate) key: Option<Vec<u8>>,
     /// The value; `None` is null.
-    pub(super) value: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
     /// The headers, in order: key, and value or null.
-    pub(super) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Its time in milliseconds since 1970; now without.
-    pub(super) timestamp: Option<i64>,
+    pub(crate) timestamp: Option<i64>,
 }
 
 /// A line that is not a record.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotARecord {
+pub(crate) enum NotARecord {
     /// It is not JSON, or not of the right form.
     #[error("{}", without_line(.0))]
     Json(serde_json::Error),
@@ -218,7 +219,7 @@ struct HeaderObject {
 /// Reads one line; `None` if it is blank.
 ///
 /// *Errors*: [`NotARecord`].
-pub(super) fn parse(line: &[u8]) -> Result<Option<Typed>, NotARecord> {
+pub(crate) fn parse(line: &[u8]) -> Result<Option<Typed>, NotARecord> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
         return Err(NotARecord::Utf16);
     }
@@ -258,7 +259,7 @@ fn bytes(
         (Some(_), Some(_)) => Err(NotARecord::Twice(as_text)),
         (Some(text), None) => Ok(Some(text.into_bytes())),
         (None, Some(encoded)) => {
-            let decoded = base64::decode(&encoded);
+            let decoded = BASE64_STANDARD.decode(encoded).ok();
             decoded.map(Some).ok_or(NotARecord::NotBase64(as_base64))
         }
         (None, None) => Ok(None),
@@ -267,9 +268,10 @@ fn bytes(
 
 #[cfg(test)]
 mod tests {
+
     use bytes::Bytes;
     use proptest::prelude::*;
-    use types::{Offset, TimestampMs};
+    use types::Offset;
 
     use super::*;
 

@@ -1,57 +1,38 @@
-//! The command line: one binary, one subcommand a task, a clear message and exit code on failure.
+//! The command line of `riverrun`. Each subcommand has one module, with its arguments.
 //!
-//! Exit codes: 0 done, 1 it failed, 2 the command line was wrong. A reader of standard output that
-//! goes away has what it wanted: the command ends with 0.
-//!
-//! ```text
-//! run ─► start, doctor, generate             this machine
-//!    ├─► topic, group, config, cluster, quota ─► connect, offsets, table, answer ─► client
-//!    └─► produce, consume ─► connect, stdout, progress, interrupt ─► client
-//! ```
+//! Exit codes: 0 for success, 1 for a failure, 2 for invalid arguments. A command exits with 0 if the reader of its
+//! standard output goes away.
 
-mod answer;
-pub mod args;
-mod base64;
+mod args;
 mod cluster;
 mod config;
-mod config_changes;
-mod config_file;
-mod config_keys;
 mod connect;
-mod console;
 mod consume;
 mod debug;
 mod doctor;
 mod duration;
 mod failure;
 mod generate;
-mod greeting;
 mod group;
 mod http;
 mod interrupt;
 mod json_record;
-mod logging;
-mod mounts;
 mod moves;
-mod nodes;
 mod offsets;
+mod output;
 mod placement;
 mod port_owner;
 mod produce;
 mod progress;
-mod quorum_recovery;
 mod quota;
-mod ready;
+mod recover_quorum;
 mod rfc3339;
 mod run;
 mod start;
 mod start_at;
-mod stdout;
 mod table;
 mod top;
 mod topic;
-mod visit;
 mod web;
 
-pub use args::Args;
-pub use run::run;
+pub use run::{Args, run};

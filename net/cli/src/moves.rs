@@ -10,17 +10,17 @@ use serde_json::{Value, json};
 use types::limits::REQUEST_PARTITIONS_MAX;
 use types::{ErrorCode, NodeId};
 
-use super::answer::Answer;
-use super::failure::Failure;
-use super::interrupt::Interrupt;
-use super::placement::Replicas;
-use super::progress::{Progress, Unit};
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::output::Answer;
+use crate::placement::Replicas;
+use crate::progress::{Progress, Unit};
 
 /// How often the replicas are read while reassignments start and complete.
 const READS_MAX: usize = 10;
 
 /// Returns the brokers that are up, each with its rack.
-pub(super) fn brokers_up(
+pub(crate) fn brokers_up(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
     let described = Admin::new(cluster).describe_cluster()?;
@@ -29,13 +29,13 @@ pub(super) fn brokers_up(
 }
 
 /// Returns whether a broker is kept free of new replicas.
-pub(super) fn is_drained(cluster: &mut Cluster, node: NodeId) -> Result<bool, client::Error> {
+pub(crate) fn is_drained(cluster: &mut Cluster, node: NodeId) -> Result<bool, client::Error> {
     let value = Admin::new(cluster).broker_config(node, DRAINED)?;
     Ok(value.is_some_and(|value| value == "true"))
 }
 
 /// Leaves those out that are kept free of new replicas.
-pub(super) fn without_drained(
+pub(crate) fn without_drained(
     cluster: &mut Cluster,
     mut brokers: BTreeMap<NodeId, Option<String>>,
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
@@ -50,7 +50,7 @@ pub(super) fn without_drained(
 
 /// Returns the replicas of all partitions of these topics; without names of all topics. Of a partition that is
 /// being reassigned, these are the target replicas.
-pub(super) fn replicas_of(
+pub(crate) fn replicas_of(
     cluster: &mut Cluster,
     names: Option<&[&str]>,
 ) -> Result<Replicas, Failure> {
@@ -89,7 +89,7 @@ fn note_targets(
 }
 
 /// Returns the brokers that have a replica of each partition now.
-pub(super) fn current_replicas(
+pub(crate) fn current_replicas(
     cluster: &mut Cluster,
     names: Option<&[&str]>,
 ) -> Result<Replicas, Failure> {
@@ -109,7 +109,7 @@ pub(super) fn current_replicas(
 
 /// Starts the moves that make `before` into `after`. If `is_awaited`, waits for them, and for earlier moves
 /// that `is_related` selects.
-pub(super) fn carry_out(
+pub(crate) fn carry_out(
     cluster: &mut Cluster,
     before: &Replicas,
     after: &Replicas,
@@ -169,7 +169,7 @@ pub(super) fn carry_out(
 }
 
 /// Gives up all moves of these partitions.
-pub(super) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
+pub(crate) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
     let moves = Admin::new(cluster).reassignments()?;
     let moving = moves.into_iter().map(|it| it.place);
     let targets: Targets = moving
@@ -270,6 +270,7 @@ fn numbers(nodes: &[NodeId]) -> Vec<i32> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn nodes(ids: &[i32]) -> Vec<NodeId> {

@@ -8,8 +8,8 @@ use client::admin::{OffsetQuery, Place, PlaceResults};
 use client::blocking::{Admin, Cluster};
 use types::{ErrorCode, Offset, OffsetRange};
 
-use super::connect::missing;
-use super::failure::Failure;
+use crate::connect::missing;
+use crate::failure::Failure;
 
 /// How long leaders that move are looked for.
 const LEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ struct Unknown {
 /// *Units*: offsets; the end is the high watermark.
 ///
 /// *Errors*: that of a partition whose leader does not tell.
-pub(super) fn log_ends(
+pub(crate) fn log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
@@ -43,7 +43,7 @@ pub(super) fn log_ends(
 }
 
 /// As [`log_ends`], but leaves out partitions whose leader does not know its high watermark.
-pub(super) fn known_log_ends(
+pub(crate) fn known_log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<BTreeMap<i32, OffsetRange>, Failure> {
@@ -63,7 +63,7 @@ fn by_partition(ends: PlaceResults<OffsetRange>) -> Result<BTreeMap<i32, OffsetR
 /// Tells where logs begin and end.
 ///
 /// *Units*: as [`log_ends`].
-pub(super) fn all_log_ends(
+pub(crate) fn all_log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<PlaceResults<OffsetRange>, Failure> {
@@ -71,7 +71,7 @@ pub(super) fn all_log_ends(
 }
 
 /// As [`all_log_ends`], for what only shows them: it is needed most while a partition is in trouble.
-pub(super) fn reported_log_ends(
+pub(crate) fn reported_log_ends(
     cluster: &mut Cluster,
     places: &[Place],
 ) -> Result<PlaceResults<OffsetRange>, Failure> {
@@ -102,7 +102,7 @@ fn ranges(
 }
 
 /// Asks the leaders, until all have answered, for an offset of each of their partitions.
-pub(super) fn offsets(
+pub(crate) fn offsets(
     cluster: &mut Cluster,
     places: &[Place],
     query: OffsetQuery,
@@ -159,12 +159,12 @@ fn is_not_known_yet(refusal: &BrokerError) -> bool {
 }
 
 /// Returns whether a topic will not come back by itself.
-pub(super) fn is_final(refusal: &BrokerError) -> bool {
+pub(crate) fn is_final(refusal: &BrokerError) -> bool {
     refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) || !refusal.is_retriable()
 }
 
 /// Says why the offsets of a partition are not known.
-pub(super) fn unknown((topic, partition): Place, refusal: BrokerError) -> Failure {
+pub(crate) fn unknown((topic, partition): Place, refusal: BrokerError) -> Failure {
     if refusal.known() == Some(ErrorCode::UnknownTopicOrPartition) {
         let subject = topic.clone();
         return missing(&topic, client::Error::Refused { subject, refusal });

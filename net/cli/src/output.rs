@@ -1,4 +1,4 @@
-//! Standard output with a large buffer; who writes must flush.
+//! Buffered standard output, and results in text or JSON form. The writer must flush.
 
 use std::fmt;
 use std::fs::File;
@@ -6,8 +6,10 @@ use std::io::{self, BufWriter, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use serde_json::Value;
 
-use super::failure::OutputFailed;
+use crate::args::OutputFormat;
+use crate::failure::OutputFailed;
 
 /// Large enough that a stream of short records costs few system calls.
 const BUFFER_SIZE: usize = 256 * 1024;
@@ -16,11 +18,11 @@ const BUFFER_SIZE: usize = 256 * 1024;
 ///
 /// *Errors* of its methods: [`OutputFailed`].
 #[derive(Debug)]
-pub(super) struct Stdout(BufWriter<File>);
+pub(crate) struct Stdout(BufWriter<File>);
 
 impl Stdout {
     /// Opens it, past the buffer of the standard library, which looks for the end of each line.
-    pub(super) fn open() -> Result<Self, OutputFailed> {
+    pub(crate) fn open() -> Result<Self, OutputFailed> {
         let descriptor = io::stdout().as_fd().try_clone_to_owned()?;
         Ok(Self(BufWriter::with_capacity(
             BUFFER_SIZE,
@@ -28,29 +30,29 @@ impl Stdout {
         )))
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), OutputFailed> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), OutputFailed> {
         Ok(self.0.write_all(bytes)?)
     }
 
     /// Writes text and a newline.
-    pub(super) fn line(&mut self, text: impl fmt::Display) -> Result<(), OutputFailed> {
+    pub(crate) fn line(&mut self, text: impl fmt::Display) -> Result<(), OutputFailed> {
         Ok(writeln!(self.0, "{text}")?)
     }
 
     /// Writes a value as JSON.
-    pub(super) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputFailed> {
+    pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<(), OutputFailed> {
         Ok(serde_json::to_writer(&mut self.0, value).map_err(io::Error::from)?)
     }
 
     /// Makes sure that somebody may still read: only who writes to a pipe learns otherwise.
     ///
     /// *Errors*: as a write to a pipe without a reader.
-    pub(super) fn check_reader(&self) -> Result<(), OutputFailed> {
+    pub(crate) fn check_reader(&self) -> Result<(), OutputFailed> {
         Ok(check_reader(self.0.get_ref().as_fd())?)
     }
 
     /// Hands over everything that was written.
-    pub(super) fn flush(&mut self) -> Result<(), OutputFailed> {
+    pub(crate) fn flush(&mut self) -> Result<(), OutputFailed> {
         Ok(self.0.flush()?)
     }
 }
@@ -67,8 +69,30 @@ fn check_reader(descriptor: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
+/// What is printed, in both forms.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    /// Whole lines.
+    pub(crate) text: String,
+    /// One document.
+    pub(crate) json: Value,
+}
+
+impl Answer {
+    /// Prints one of the forms.
+    pub(crate) fn print(&self, format: OutputFormat) -> Result<(), OutputFailed> {
+        let mut stdout = Stdout::open()?;
+        match format {
+            OutputFormat::Text => stdout.write(self.text.as_bytes())?,
+            OutputFormat::Json => stdout.line(&self.json)?,
+        }
+        stdout.flush()
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -6,11 +6,11 @@ use client::admin::Place;
 use types::NodeId;
 
 /// The replicas of partitions, the preferred leader first.
-pub(super) type Replicas = BTreeMap<Place, Vec<NodeId>>;
+pub(crate) type Replicas = BTreeMap<Place, Vec<NodeId>>;
 
 /// Brokers, and what they hold.
 #[derive(Clone, Debug)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     /// The brokers that may get replicas, each with its rack.
     brokers: BTreeMap<NodeId, Option<String>>,
     replicas: Replicas,
@@ -19,7 +19,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn new(brokers: BTreeMap<NodeId, Option<String>>, replicas: Replicas) -> Self {
+    pub(crate) fn new(brokers: BTreeMap<NodeId, Option<String>>, replicas: Replicas) -> Self {
         let counts = brokers.keys().map(|&node| (node, 0)).collect();
         let mut placement = Self {
             brokers,
@@ -33,14 +33,14 @@ impl Placement {
     }
 
     /// Returns where replicas are to be.
-    pub(super) fn replicas(&self) -> &Replicas {
+    pub(crate) fn replicas(&self) -> &Replicas {
         &self.replicas
     }
 
     /// Gives a partition so many replicas, all on the nodes of `allowed`. Those that are there stay, even on
     /// a broker that is down, and a new one takes the place of one that goes. Returns `false`, and changes
     /// nothing, if the brokers are too few.
-    pub(super) fn place(
+    pub(crate) fn place(
         &mut self,
         place: &Place,
         allowed: &BTreeSet<NodeId>,
@@ -96,7 +96,7 @@ impl Placement {
     }
 
     /// Evens out replicas, then preferred leaders, with few moves.
-    pub(super) fn balance(&mut self) {
+    pub(crate) fn balance(&mut self) {
         self.balance_replicas();
         self.balance_leaders();
     }
@@ -174,6 +174,7 @@ impl Placement {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn nodes(ids: &[i32]) -> Vec<NodeId> {

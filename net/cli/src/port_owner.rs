@@ -6,15 +6,15 @@ use std::fs;
 
 /// A process that holds a port.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(crate) struct Owner {
     /// Its id.
-    pub(super) pid: u32,
+    pub(crate) pid: u32,
     /// What it is called.
-    pub(super) command: String,
+    pub(crate) command: String,
 }
 
 /// Finds the process that listens on `port`.
-pub(super) fn of(port: u16) -> Option<Owner> {
+pub(crate) fn of(port: u16) -> Option<Owner> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
     let inode = tables
         .iter()
@@ -59,6 +59,7 @@ fn listening_inode(table: &str, port: u16) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -7,14 +7,14 @@ use std::time::Duration;
 use indicatif::{HumanFloatCount, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use types::Monotonic;
 
-use super::failure::complain;
+use crate::failure::complain;
 
 /// Work that is done sooner shows no bar.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Bytes,
     Partitions,
     Records,
@@ -22,7 +22,7 @@ pub(super) enum Unit {
 
 /// How far long work has come. Dropping it wipes the bar.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     started: Monotonic,
     done: u64,
     /// Counts from the start, so that its rates are right, and is shown later.
@@ -33,7 +33,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Starts to count, towards a total if it is known; silent unless standard error is a terminal.
-    pub(super) fn start(unit: Unit, total: Option<u64>, now: Monotonic) -> Self {
+    pub(crate) fn start(unit: Unit, total: Option<u64>, now: Monotonic) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden());
         bar.set_style(style(unit, total));
         Self {
@@ -46,14 +46,14 @@ impl Progress {
     }
 
     /// Shows nothing, whoever watches.
-    pub(super) fn silent(now: Monotonic) -> Self {
+    pub(crate) fn silent(now: Monotonic) -> Self {
         let mut progress = Self::start(Unit::Records, None, now);
         progress.is_watched = false;
         progress
     }
 
     /// Counts further work.
-    pub(super) fn advance(&mut self, now: Monotonic, count: u64) {
+    pub(crate) fn advance(&mut self, now: Monotonic, count: u64) {
         self.done += count;
         if !self.is_watched {
             return;
@@ -66,7 +66,7 @@ impl Progress {
     }
 
     /// Says something on standard error, above the bar if there is one.
-    pub(super) fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         self.bar.suspend(|| complain(text));
     }
 }
@@ -98,6 +98,7 @@ fn style(unit: Unit, total: Option<u64>) -> ProgressStyle {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn watched(unit: Unit, total: Option<u64>) -> Progress {

@@ -4,20 +4,31 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use broker::config::{NodeConfig, Voter};
+use broker::node::recover_quorum;
 use runtime::{LaunchOptions, Mesh};
 
-use super::args::RecoverQuorum;
-use super::config_file::load;
-use super::failure::Failure;
-use super::stdout::Stdout;
-use crate::config::{NodeConfig, Voter};
-use crate::node::recover_quorum;
+use crate::config::load;
+use crate::failure::Failure;
+use crate::output::Stdout;
+use crate::start::Serve;
+
+/// `riverrun recover-quorum`
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecoverQuorum {
+    /// The configuration of the node.
+    #[command(flatten)]
+    pub(crate) node: Serve,
+    /// Confirm that the other voters are lost, with all metadata that only they had
+    #[arg(long, required = true)]
+    pub(crate) accept_data_loss: bool,
+}
 
 /// How long a voter may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Makes a node that does not run the only voter, and says so.
-pub(super) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
+pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
     let config = Arc::new(load(args.node.config.as_deref(), &args.node.set)?.config);
     let running: Vec<String> = running_voters(&config);
     if running.len() * 2 > config.quorum_voters.len() {

@@ -9,7 +9,7 @@ const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
 /// Reads a time; `None` if it is not one. Digits beyond the millisecond are cut off.
-pub(super) fn parse(text: &str) -> Option<TimestampMs> {
+pub(crate) fn parse(text: &str) -> Option<TimestampMs> {
     let mut reader = Reader(text.as_bytes());
     let year = reader.number(4)?;
     reader.mark(b"-")?;
@@ -111,6 +111,7 @@ fn days_of(year: i64, month: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;

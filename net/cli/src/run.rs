@@ -1,22 +1,33 @@
-//! The subcommands.
+//! The subcommands, and the exit code of a run.
 
-use clap::{Parser, Subcommand};
+use std::process::ExitCode;
 
-use super::cluster::Cluster;
-use super::config::Config;
-use super::generate::Generate;
-use super::group::Group;
-use super::node::{Debug, Dev, Doctor, RecoverQuorum, Serve, Top};
-use super::quota::Quota;
-use super::records::{Consume, Produce};
-use super::topic::Topic;
+use broker::causes::with_causes;
+use clap::{CommandFactory as _, Parser, Subcommand};
+
+use crate::cluster::{self, Cluster};
+use crate::config::{self, Config};
+use crate::consume::{self, Consume};
+use crate::debug::{self, Debug};
+use crate::doctor::{self, Doctor};
+use crate::failure::{self, Failure};
+use crate::generate::{self, Generate};
+use crate::group::{self, Group};
+use crate::interrupt::Interrupted;
+use crate::output::Stdout;
+use crate::produce::{self, Produce};
+use crate::quota::{self, Quota};
+use crate::recover_quorum::{self, RecoverQuorum};
+use crate::start::{Dev, Serve, command};
+use crate::top::{self, Top};
+use crate::topic::{self, Topic};
 
 /// A Kafka-compatible log broker on io_uring: acknowledged means on disk.
 #[derive(Debug, Parser)]
 #[command(
     name = "riverrun",
     version,
-    about,
+    about = "A Kafka-wire-compatible log broker on io_uring: acknowledged means on disk",
     arg_required_else_help = true,
     max_term_width = 100,
     after_help = "Get started:\n  \
@@ -27,12 +38,12 @@ use super::topic::Topic;
 pub struct Args {
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub(crate) command: Command,
 }
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run one node for development: no format step, no configuration file
     Dev(Dev),
     /// Run a node from a configuration file
@@ -67,4 +78,41 @@ pub enum Command {
     /// Write what packages of riverrun contain besides the program
     #[command(subcommand, hide = true)]
     Generate(Generate),
+}
+
+/// Runs what was typed.
+pub fn run(args: Args) -> ExitCode {
+    let done = match args.command {
+        Command::Dev(dev) => command::dev(&dev),
+        Command::Serve(serve) => command::serve(&serve),
+        Command::RecoverQuorum(serve) => recover_quorum::run(&serve),
+        Command::Topic(command) => topic::run(&command),
+        Command::Quota(command) => quota::run(&command),
+        Command::Produce(command) => produce::run(&command),
+        Command::Consume(command) => consume::run(&command),
+        Command::Group(command) => group::run(&command),
+        Command::Cluster(command) => cluster::run(&command),
+        Command::Config(command) => config::run(&command),
+        Command::Top(command) => top::run(&command),
+        Command::Doctor(command) => doctor::run(&command),
+        Command::Debug(Debug::Bundle(command)) => debug::run(&command),
+        Command::Version => version(),
+        Command::Generate(command) => generate::run(&command, Args::command()),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) if failure::is_output_unwanted(error.as_ref()) => ExitCode::SUCCESS,
+        Err(error) => {
+            failure::complain(&with_causes(error.as_ref()));
+            let interrupted = error.downcast_ref::<Interrupted>();
+            interrupted.map_or(ExitCode::FAILURE, |it| it.exit_code().into())
+        }
+    }
+}
+
+/// Prints the same as `--version`.
+fn version() -> Result<(), Failure> {
+    let mut stdout = Stdout::open()?;
+    stdout.write(Args::command().render_version().as_bytes())?;
+    Ok(stdout.flush()?)
 }

@@ -3,19 +3,19 @@
 use client::consumer::Start;
 use types::{Offset, TimestampMs};
 
-use super::rfc3339;
+use crate::rfc3339;
 
 /// A place that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected beginning, end, an offset, a time such as 2026-01-31T12:00:00Z, or @MILLISECONDS"
 )]
-pub(super) struct NoPlace;
+pub(crate) struct NoPlace;
 
 /// Reads what was typed.
 ///
 /// *Errors*: [`NoPlace`].
-pub(super) fn parse(text: &str) -> Result<Start, NoPlace> {
+pub(crate) fn parse(text: &str) -> Result<Start, NoPlace> {
     match text {
         "beginning" => return Ok(Start::Beginning),
         "end" => return Ok(Start::End),
@@ -32,13 +32,14 @@ pub(super) fn parse(text: &str) -> Result<Start, NoPlace> {
 }
 
 /// Reads decimal digits and nothing else: no sign, no blank.
-pub(super) fn digits(text: &str) -> Option<i64> {
+pub(crate) fn digits(text: &str) -> Option<i64> {
     let plain = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| plain)
 }
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 
 /// To which side the cells of a column lean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(crate) enum Side {
     /// Words.
     Left,
     /// Numbers.
@@ -14,14 +14,14 @@ pub(super) enum Side {
 
 /// A table of `N` columns, each as wide as its widest cell.
 #[derive(Debug)]
-pub(super) struct Table<const N: usize> {
+pub(crate) struct Table<const N: usize> {
     sides: [Side; N],
     rows: Vec<[String; N]>,
 }
 
 impl<const N: usize> Table<N> {
     /// Makes a table of nothing but its heads.
-    pub(super) fn new(columns: [(&str, Side); N]) -> Self {
+    pub(crate) fn new(columns: [(&str, Side); N]) -> Self {
         Self {
             sides: columns.map(|(_, side)| side),
             rows: vec![columns.map(|(head, _)| head.to_owned())],
@@ -29,7 +29,7 @@ impl<const N: usize> Table<N> {
     }
 
     /// Adds a row; what would steer a terminal is shown as [`plain`] shows it.
-    pub(super) fn row(&mut self, cells: [String; N]) {
+    pub(crate) fn row(&mut self, cells: [String; N]) {
         self.rows.push(cells.map(|cell| match plain(&cell) {
             Cow::Borrowed(_) => cell,
             Cow::Owned(plain) => plain,
@@ -63,7 +63,7 @@ impl<const N: usize> fmt::Display for Table<N> {
 
 /// Writes text so that it steers no terminal: control characters, and those that turn the direction
 /// of writing, as Rust escapes them.
-pub(super) fn plain(text: &str) -> Cow<'_, str> {
+pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     let steers = |it: char| {
         it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -105,12 +105,13 @@ fn columns(text: &str) -> usize {
 }
 
 /// Writes a value, or a dash where there is none.
-pub(super) fn or_dash(value: Option<impl ToString>) -> String {
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

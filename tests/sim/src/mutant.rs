@@ -1,10 +1,10 @@
 //! Rules of the product that are broken on purpose: a simulator that does not notice is too weak.
 
+use broker::mutants::Mutant as Broker;
 use controller::mutants::Mutant as Controller;
 use coordinator::mutants::Mutant as Group;
 use quorum::mutants::Mutant as Quorum;
 use replica::mutants::Mutant as Replica;
-use riverrun::mutants::Mutant as Broker;
 use storage::mutants::Mutant as Storage;
 
 use crate::life::Kind;
@@ -231,7 +231,7 @@ pub(crate) fn choose(mutant: Chosen, is_on: bool) -> bool {
         Chosen::Replica(mutant) => replica::mutants::choose(is_on.then_some(mutant)),
         Chosen::Controller(mutant) => controller::mutants::choose(is_on.then_some(mutant)),
         Chosen::Quorum(mutant) => quorum::mutants::choose(is_on.then_some(mutant)),
-        Chosen::Broker(mutant) => riverrun::mutants::choose(is_on.then_some(mutant)),
+        Chosen::Broker(mutant) => broker::mutants::choose(is_on.then_some(mutant)),
     }
     true
 }

@@ -10,19 +10,19 @@ use types::ErrorCode;
 use types::limits::REQUEST_PARTITIONS_MAX;
 use wire::messages::create_topics;
 
-use crate::config::OFFSETS_TOPIC;
-use crate::drivers::coordinator::new_offsets_topic;
-use crate::handlers::{forwarding, topics};
+use super::topics;
+use crate::config::{NodeConfig, OFFSETS_TOPIC};
+use crate::controller::forwarding;
 use crate::shard::Shard;
 
 /// Long enough for an election of the controller.
 const TIMEOUT_MS: u16 = 2_000;
 
 /// The error code and message for each topic that was not created.
-pub(super) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
+pub(crate) type Failures = BTreeMap<String, (ErrorCode, Option<String>)>;
 
 /// Creates topics with the default settings. A topic that another request has just created is no failure.
-pub(super) async fn create(shard: &Shard, names: &[&str]) -> Failures {
+pub(crate) async fn create(shard: &Shard, names: &[&str]) -> Failures {
     let deadline = runtime::now().after(Duration::from_millis(TIMEOUT_MS.into()));
     let (offsets, others): (Vec<&str>, Vec<&str>) =
         names.iter().partition(|&&name| name == OFFSETS_TOPIC);
@@ -63,5 +63,34 @@ fn new_topic(shard: &Shard, name: &str) -> create_topics::Topic {
         replication_factor: -1,
         assignments: Vec::new(),
         configs: Vec::new(),
+    }
+}
+
+/// What the topic is created with. Clients may alter it: neither retention nor durability follows
+/// ([`crate::config::TopicConfig`]). Small segments, since the last one is not compacted.
+const OFFSETS_TOPIC_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "4194304"),
+    ("max.message.bytes", "3145728"),
+    ("compression.type", "producer"),
+    ("durability", "group"),
+];
+
+/// Returns the topic as it is to be created.
+fn new_offsets_topic(config: &NodeConfig, is_clustered: bool) -> create_topics::Topic {
+    let owned = |&(name, value): &(&str, &str)| create_topics::Config {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    create_topics::Topic {
+        name: OFFSETS_TOPIC.to_owned(),
+        num_partitions: i32::try_from(config.offsets_partitions).unwrap_or(i32::MAX),
+        replication_factor: if is_clustered {
+            i16::try_from(config.offsets_replication_factor).unwrap_or(i16::MAX)
+        } else {
+            1
+        },
+        assignments: Vec::new(),
+        configs: OFFSETS_TOPIC_CONFIGS.iter().map(owned).collect(),
     }
 }

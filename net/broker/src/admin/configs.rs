@@ -1,33 +1,41 @@
-//! Telling configurations.
+//! DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources (74).
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use controller::image::Configs;
-use controller::request::ConfigResource;
-use server::{Reply, Request};
-use types::ErrorCode;
+use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
+use controller::{DecideError, Reply as Controlled, Request as Control};
+use server::Request;
+use types::{ErrorCode, NodeId};
 use wire::messages::describe_configs::{
     ConfigResult, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
     RESOURCE_TOPIC, Request as Body, Resource, ResourceResult, Response, Synonym,
 };
-use wire::messages::{create_topics, list_config_resources};
+use wire::messages::incremental_alter_configs::{
+    OPERATION_APPEND, OPERATION_DELETE, OPERATION_SET, OPERATION_SUBTRACT,
+};
+use wire::messages::{
+    alter_configs as replace, create_topics, incremental_alter_configs as edit,
+    list_config_resources,
+};
 
+use crate::api::{
+    HandlerResult, RequestContext, decode, error_text, outcome, respond, seldom_repeated,
+};
 use crate::config::{
     ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
 };
-use crate::handlers::bounds::seldom_repeated;
-use crate::handlers::message::{answer, decode, outcome};
+use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
-
-use super::resource::{self, Refused};
 
 /// ListConfigResources of version 0 asks for this type alone (KIP-1142).
 const LIST_ALL_TYPES_VERSION: i16 = 1;
 
 /// Answers the configurations of resources.
-pub fn describe_configs(shard: &Shard, request: &Request) -> Reply {
-    let mut body: Body = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_configs(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let shard = context.shard;
+    let mut body: Body = decode(request)?;
     let named = std::mem::take(&mut body.resources);
     let resources = seldom_repeated(named, |it| (it.resource_type, it.resource_name.clone()));
     let results: Vec<ResourceResult> = resources
@@ -39,7 +47,7 @@ pub fn describe_configs(shard: &Shard, request: &Request) -> Reply {
         results,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 fn describe(shard: &Shard, body: &Body, asked: &Resource) -> ResourceResult {
@@ -82,7 +90,7 @@ fn entries(shard: &Shard, kind: i8, name: &str) -> Result<Vec<ConfigEntry>, Refu
         RESOURCE_BROKER_LOGGER if name == shard.node().to_string() => {
             return Ok(describe_loggers(&shard.config));
         }
-        _ => resource::find(shard, kind, name)?,
+        _ => find(shard, kind, name)?,
     };
     Ok(match resource {
         ConfigResource::Topic(name) => match image.topic_named(name.as_str()) {
@@ -122,7 +130,7 @@ fn config(entry: ConfigEntry, body: &Body) -> ConfigResult {
 }
 
 /// Returns the configurations of a topic that was just created, or would be, with some of them set.
-pub fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topics::ConfigResult> {
+pub(super) fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topics::ConfigResult> {
     describe_topic(&shard.config, &shard.image(), set)
         .into_iter()
         .map(|entry| create_topics::ConfigResult {
@@ -136,11 +144,12 @@ pub fn of_created_topic(shard: &Shard, set: &Configs) -> Vec<create_topics::Conf
 }
 
 /// Answers which resources have configurations.
-pub fn list_config_resources(shard: &Shard, request: &Request) -> Reply {
-    let body: list_config_resources::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn list_config_resources(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: list_config_resources::Request = decode(request)?;
     let wanted = if request.version < LIST_ALL_TYPES_VERSION {
         vec![RESOURCE_CLIENT_METRICS]
     } else if body.resource_types.is_empty() {
@@ -176,5 +185,283 @@ pub fn list_config_resources(shard: &Shard, request: &Request) -> Reply {
         }
     }
     let codes = outcome([response.error_code]);
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
+}
+
+/// Replaces all configurations of resources.
+pub(crate) async fn alter_configs(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: replace::Request = decode(request)?;
+    let twice = repeated(&body.resources, |asked| {
+        (asked.resource_type, &asked.resource_name)
+    });
+    let plan = |asked: &replace::Resource| {
+        once(&twice, asked.resource_type, &asked.resource_name)?;
+        distinct(asked.configs.iter().map(|config| config.name.as_str()))?;
+        let mut configs = Vec::with_capacity(asked.configs.len());
+        for config in &asked.configs {
+            configs.push((
+                config.name.clone(),
+                value(&config.name, config.value.as_ref())?,
+            ));
+        }
+        Ok(ConfigAlteration {
+            resource: alterable(shard, asked.resource_type, &asked.resource_name)?,
+            change: ConfigChanges::Replace(configs),
+        })
+    };
+    let planned = body.resources.iter().map(plan).collect();
+    let results = execute(shard, request, planned, body.validate_only).await;
+    let responses: Vec<replace::ResourceResult> = body
+        .resources
+        .into_iter()
+        .zip(results)
+        .map(|(asked, result)| {
+            let (error_code, error_message) = told(result);
+            replace::ResourceResult {
+                error_code,
+                error_message,
+                resource_type: asked.resource_type,
+                resource_name: asked.resource_name,
+            }
+        })
+        .collect();
+    let codes = outcome(responses.iter().map(|response| response.error_code));
+    let response = replace::Response {
+        responses,
+        ..Default::default()
+    };
+    respond(&response, request.version, codes)
+}
+
+/// Changes single configurations of resources.
+pub(crate) async fn incremental_alter_configs(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: edit::Request = decode(request)?;
+    let twice = repeated(&body.resources, |asked| {
+        (asked.resource_type, &asked.resource_name)
+    });
+    let plan = |asked: &edit::Resource| {
+        once(&twice, asked.resource_type, &asked.resource_name)?;
+        distinct(asked.configs.iter().map(|change| change.name.as_str()))?;
+        let mut changes = Vec::with_capacity(asked.configs.len());
+        for change in &asked.configs {
+            changes.push((change.name.clone(), operation(change)?));
+        }
+        Ok(ConfigAlteration {
+            resource: alterable(shard, asked.resource_type, &asked.resource_name)?,
+            change: ConfigChanges::Edit(changes),
+        })
+    };
+    let planned = body.resources.iter().map(plan).collect();
+    let results = execute(shard, request, planned, body.validate_only).await;
+    let responses: Vec<edit::ResourceResult> = body
+        .resources
+        .into_iter()
+        .zip(results)
+        .map(|(asked, result)| {
+            let (error_code, error_message) = told(result);
+            edit::ResourceResult {
+                error_code,
+                error_message,
+                resource_type: asked.resource_type,
+                resource_name: asked.resource_name,
+            }
+        })
+        .collect();
+    let codes = outcome(responses.iter().map(|response| response.error_code));
+    let response = edit::Response {
+        responses,
+        ..Default::default()
+    };
+    respond(&response, request.version, codes)
+}
+
+/// What a request names more than once: types and names of resources.
+type Repeated<'a> = BTreeSet<(i8, &'a String)>;
+
+fn repeated<T>(resources: &[T], name: impl Fn(&T) -> (i8, &String)) -> Repeated<'_> {
+    let mut seen = BTreeSet::new();
+    resources
+        .iter()
+        .map(name)
+        .filter(|&name| !seen.insert(name))
+        .collect()
+}
+
+fn once(twice: &Repeated<'_>, kind: i8, name: &String) -> Result<(), Refused> {
+    if twice.contains(&(kind, name)) {
+        let text = "appears more than once in the request".to_owned();
+        return Err((ErrorCode::InvalidRequest, text));
+    }
+    Ok(())
+}
+
+/// Returns the resource that is to be changed. There are no configs of all topics.
+fn alterable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+    if kind == RESOURCE_TOPIC && name.is_empty() {
+        let text = "the topic name is empty".to_owned();
+        return Err((ErrorCode::InvalidRequest, text));
+    }
+    changeable(shard, kind, name)
+}
+
+fn operation(change: &edit::Change) -> Result<ConfigOperation, Refused> {
+    let value = || value(&change.name, change.value.as_ref());
+    match change.config_operation {
+        OPERATION_SET => value().map(ConfigOperation::Set),
+        OPERATION_DELETE => Ok(ConfigOperation::Delete),
+        OPERATION_APPEND => value().map(ConfigOperation::Append),
+        OPERATION_SUBTRACT => value().map(ConfigOperation::Subtract),
+        other => Err((
+            ErrorCode::InvalidRequest,
+            format!("unknown operation {other}"),
+        )),
+    }
+}
+
+/// Refuses a request that names a config twice, before it is asked whose.
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Refused> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        if !seen.insert(name) {
+            let text = format!("config '{name}' appears twice");
+            return Err((ErrorCode::InvalidRequest, text));
+        }
+    }
+    Ok(())
+}
+
+fn value(name: &str, value: Option<&String>) -> Result<String, Refused> {
+    let missing = || {
+        (
+            ErrorCode::InvalidRequest,
+            format!("config '{name}' has no value"),
+        )
+    };
+    value.cloned().ok_or_else(missing)
+}
+
+/// Sends what could be planned to the controller; results in the order asked.
+async fn execute(
+    shard: &Rc<Shard>,
+    request: &Request,
+    planned: Vec<Result<ConfigAlteration, Refused>>,
+    validate_only: bool,
+) -> Vec<Result<(), Refused>> {
+    let resources: Vec<ConfigAlteration> = planned
+        .iter()
+        .filter_map(|planned| planned.as_ref().ok())
+        .cloned()
+        .collect();
+    let mode = if validate_only {
+        Mode::ValidateOnly
+    } else {
+        Mode::Commit
+    };
+    let alter = Control::AlterConfigs { resources, mode };
+    let whole = match control_until(&shard.mesh, alter, default_deadline(request)).await {
+        Ok(Controlled::AlterConfigs(results)) => Ok(results),
+        Ok(_) => Err((ErrorCode::UnknownServerError, String::new())),
+        Err(error) => Err((control_code(&error), error_text(&error))),
+    };
+    let mut results = whole
+        .as_ref()
+        .map(|results| results.iter())
+        .map_err(Clone::clone);
+    planned
+        .into_iter()
+        .map(|planned| {
+            let resource = planned?.resource;
+            match &mut results {
+                Ok(results) => match results.next() {
+                    Some(Ok(())) => Ok(()),
+                    Some(Err(error)) => Err((code(&resource, error), error_text(error))),
+                    None => Err((ErrorCode::UnknownServerError, String::new())),
+                },
+                Err(refused) => Err(refused.clone()),
+            }
+        })
+        .collect()
+}
+
+/// Returns the code of what was refused. Of a broker's value, Kafka does not say that it is the config
+/// that is wrong.
+fn code(resource: &ConfigResource, error: &DecideError) -> ErrorCode {
+    match (resource, error) {
+        (
+            ConfigResource::Broker(_) | ConfigResource::AllBrokers,
+            DecideError::ConfigRefused { .. },
+        ) => ErrorCode::InvalidRequest,
+        _ => decide_code(error),
+    }
+}
+
+fn told(result: Result<(), Refused>) -> (i16, Option<String>) {
+    match result {
+        Ok(()) => (ErrorCode::None.code(), None),
+        Err((code, text)) => (code.code(), Some(text)),
+    }
+}
+
+/// Why a resource has no configurations here: a code, and the reason in words.
+type Refused = (ErrorCode, String);
+
+/// Finds the resource of a type and name, which there must be.
+fn find(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+    let resource = named(shard, kind, name)?;
+    if kind == RESOURCE_TOPIC && shard.image().topic_named(name).is_none() {
+        let text = format!("there is no topic '{name}'");
+        return Err((ErrorCode::UnknownTopicOrPartition, text));
+    }
+    Ok(resource)
+}
+
+/// Returns the resource whose configurations are to be changed: the controller keeps those of all brokers.
+fn changeable(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+    let node = name.parse().map(NodeId).ok();
+    let broker = node.filter(|&node| shard.image().broker(node).is_some());
+    match broker {
+        Some(broker) if kind == RESOURCE_BROKER => Ok(ConfigResource::Broker(broker)),
+        _ => named(shard, kind, name),
+    }
+}
+
+/// Returns the resource of a type and name, whether there is such a topic or not.
+fn named(shard: &Shard, kind: i8, name: &str) -> Result<ConfigResource, Refused> {
+    match kind {
+        RESOURCE_TOPIC => {
+            let topic = name.parse().map_err(|error: types::InvalidTopicName| {
+                (ErrorCode::InvalidTopic, error.to_string())
+            })?;
+            Ok(ConfigResource::Topic(topic))
+        }
+        RESOURCE_BROKER if name.is_empty() => Ok(ConfigResource::AllBrokers),
+        RESOURCE_BROKER => match name.parse().map(NodeId) {
+            Ok(node) if node == shard.node() => Ok(ConfigResource::Broker(node)),
+            _ => Err((
+                ErrorCode::InvalidRequest,
+                format!("this is broker {}, not '{name}'", shard.node()),
+            )),
+        },
+        RESOURCE_GROUP => Err((
+            ErrorCode::InvalidConfig,
+            "groups have no configs: riverrun supports only the classic group protocol".to_owned(),
+        )),
+        RESOURCE_BROKER_LOGGER => Err((
+            ErrorCode::InvalidConfig,
+            "the log level can only be set in the configuration file (logging.level), which takes effect at a restart"
+                .to_owned(),
+        )),
+        other => Err((
+            ErrorCode::InvalidRequest,
+            format!("resource type {other} has no configs"),
+        )),
+    }
 }

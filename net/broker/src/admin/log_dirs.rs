@@ -4,30 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use server::{Reply, Request};
+use server::Request;
 use types::{ByteCount, ErrorCode, PartitionIndex, TopicPartition};
 use wire::messages::alter_replica_log_dirs as alter;
 use wire::messages::describe_log_dirs::{
     LogDir, PartitionResult, Request as Body, Response, Topic, TopicResult,
 };
 
-use crate::handlers::bounds::{Allowance, drop_repeated};
-use crate::handlers::inquire::inquire;
-use crate::handlers::message::{answer, decode, outcome};
-use crate::partition::{Finding, Inquiry};
+use crate::api::{
+    Budget, HandlerResult, RequestContext, decode, drop_repeated, execute_all, outcome, respond,
+};
+use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
 
 /// Answers every data directory with the partitions that it serves.
 ///
 /// One that is out of service has an error, and its partitions are nowhere.
-pub(super) async fn describe_log_dirs(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let mut body: Body = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn describe_log_dirs(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let mut body: Body = decode(request)?;
     let named = body.topics.iter_mut().flatten();
     let lists = named.map(|it| (it.topic.clone(), &mut it.partitions));
-    drop_repeated(lists, &mut Allowance::for_repeats());
+    drop_repeated(lists, &mut Budget::for_repeats());
     let mut topics = sizes(shard, body.topics.as_deref()).await;
     let offline = offline(shard).await;
     let mut results = Vec::new();
@@ -60,7 +61,7 @@ pub(super) async fn describe_log_dirs(shard: &Rc<Shard>, request: &Request) -> R
         results,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// The partitions of one directory, by topic.
@@ -71,13 +72,13 @@ async fn sizes(shard: &Rc<Shard>, topics: Option<&[Topic]>) -> BTreeMap<PathBuf,
     let asked = asked(shard, topics);
     let planned = asked
         .iter()
-        .map(|(_, partition)| Ok((*partition, Inquiry::Size)))
+        .map(|(_, partition)| Ok((*partition, PartitionOp::Size)))
         .collect();
-    let findings = inquire(shard, planned).await;
+    let op_results = execute_all(shard, planned).await;
     let mut sizes: BTreeMap<PathBuf, Topics> = BTreeMap::new();
-    for ((name, partition), finding) in asked.into_iter().zip(findings) {
+    for ((name, partition), op_result) in asked.into_iter().zip(op_results) {
         // A partition that vanished meanwhile takes nothing, nor does one out of service.
-        let Ok(Finding::Size { directory, size }) = finding else {
+        let Ok(PartitionOpResult::Size { directory, size }) = op_result else {
             continue;
         };
         let topics = sizes.entry(directory).or_default();
@@ -147,19 +148,23 @@ fn absolute(path: &Path) -> PathBuf {
 /// refused as POLICY_VIOLATION.
 ///
 /// *Layout*: a partition that is named twice goes to the directory that names it last.
-pub(super) async fn alter_replica_log_dirs(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: alter::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn alter_replica_log_dirs(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: alter::Request = decode(request)?;
     let moves = moves(shard, &body, &offline(shard).await);
-    let inquiry = |it: &Move| it.clone().map(|(partition, _)| (partition, Inquiry::Size));
-    let findings = inquire(shard, moves.values().map(inquiry).collect()).await;
+    let op = |it: &Move| {
+        it.clone()
+            .map(|(partition, _)| (partition, PartitionOp::Size))
+    };
+    let op_results = execute_all(shard, moves.values().map(op).collect()).await;
     let mut topics: BTreeMap<String, Vec<alter::PartitionResult>> = BTreeMap::new();
-    for (((topic, partition_index), wanted), finding) in moves.into_iter().zip(findings) {
-        let code = match (wanted, finding) {
+    for (((topic, partition_index), wanted), op_result) in moves.into_iter().zip(op_results) {
+        let code = match (wanted, op_result) {
             (Err(code), _) | (Ok(_), Err(code)) => code,
-            (Ok((_, to)), Ok(Finding::Size { directory, .. })) if directory == to => {
+            (Ok((_, to)), Ok(PartitionOpResult::Size { directory, .. })) if directory == to => {
                 ErrorCode::None
             }
             (Ok(_), Ok(_)) => ErrorCode::PolicyViolation,
@@ -185,7 +190,7 @@ pub(super) async fn alter_replica_log_dirs(shard: &Rc<Shard>, request: &Request)
         results: results.collect(),
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// A partition and the directory that it is to be in; else why that cannot be.

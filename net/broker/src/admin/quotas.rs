@@ -1,28 +1,26 @@
 //! DescribeClientQuotas (48), AlterClientQuotas (49): the image tells, the controller decides.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use controller::quota::{EntityParts, FilterComponent, FilterRefusal, QuotaEntity, QuotaFilter};
 use controller::request::{Mode, QuotaAlteration};
 use controller::{Reply as Controlled, Request as Control};
-use server::{Outcome, Reply, Request};
+use server::{Outcome, Request};
 use types::ErrorCode;
 use wire::messages::{alter_client_quotas, describe_client_quotas};
 use wire::primitive::Float64;
 
-use crate::drivers::controller::control_until;
-use crate::handlers::failure;
-use crate::handlers::forwarding::default_deadline;
-use crate::handlers::message::{answer, decode, outcome};
+use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::controller::{control_code, control_until, decide_code, default_deadline};
 use crate::shard::Shard;
 
 /// Tells the quotas of the entities that are asked for.
-pub(super) fn describe_client_quotas(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: describe_client_quotas::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_client_quotas(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: describe_client_quotas::Request = decode(request)?;
     let components = body.components.into_iter();
     let components: Vec<_> = components
         .map(|component| FilterComponent {
@@ -39,7 +37,7 @@ pub(super) fn describe_client_quotas(shard: &Rc<Shard>, request: &Request) -> Re
             (response, outcome)
         }
     };
-    answer(&response, request.version, outcome)
+    respond(&response, request.version, outcome)
 }
 
 fn described(shard: &Shard, filter: &QuotaFilter) -> describe_client_quotas::Response {
@@ -74,19 +72,20 @@ fn parts(entity: &QuotaEntity) -> impl Iterator<Item = describe_client_quotas::E
 
 fn filter_refused(refusal: &FilterRefusal) -> describe_client_quotas::Response {
     describe_client_quotas::Response {
-        error_code: failure::filter_code(refusal).code(),
-        error_message: Some(failure::text(refusal)),
+        error_code: filter_code(refusal).code(),
+        error_message: Some(error_text(refusal)),
         ..Default::default()
     }
 }
 
 /// Changes quotas. As in Kafka, an entity that occurs again is answered once, with its last result,
 /// and of two parts of one kind the later counts.
-pub(super) async fn alter_client_quotas(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: alter_client_quotas::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn alter_client_quotas(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: alter_client_quotas::Request = decode(request)?;
     let alterations: Vec<QuotaAlteration> = body.entries.into_iter().map(alteration).collect();
     let entities: Vec<EntityParts> = alterations
         .iter()
@@ -106,7 +105,7 @@ pub(super) async fn alter_client_quotas(shard: &Rc<Shard>, request: &Request) ->
             .collect(),
         Ok(_) => vec![Some((ErrorCode::UnknownServerError, String::new())); entities.len()],
         Err(error) => {
-            let refused = (failure::control_code(&error), failure::text(&error));
+            let refused = (control_code(&error), error_text(&error));
             vec![Some(refused); entities.len()]
         }
     };
@@ -117,14 +116,14 @@ pub(super) async fn alter_client_quotas(shard: &Rc<Shard>, request: &Request) ->
         entries,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Why an entity's quotas were not changed, if so.
 type Refused = Option<(ErrorCode, String)>;
 
 fn refused(error: &controller::DecideError) -> (ErrorCode, String) {
-    (failure::decide_code(error), failure::text(error))
+    (decide_code(error), error_text(error))
 }
 
 fn alteration(entry: alter_client_quotas::Entry) -> QuotaAlteration {
@@ -153,5 +152,19 @@ fn entry_result(result: (EntityParts, Refused)) -> alter_client_quotas::EntryRes
         error_code: code.code(),
         error_message: message,
         entity: parts.into_iter().map(part).collect(),
+    }
+}
+
+/// Returns the code of a filter of quotas that cannot be.
+fn filter_code(refusal: &FilterRefusal) -> ErrorCode {
+    match refusal {
+        FilterRefusal::UnknownKind { .. } => ErrorCode::UnsupportedVersion,
+        FilterRefusal::KindEmpty
+        | FilterRefusal::Duplicate { .. }
+        | FilterRefusal::NameMissing
+        | FilterRefusal::NameBesideDefault
+        | FilterRefusal::NameBesideAny
+        | FilterRefusal::UnknownMatchType { .. }
+        | FilterRefusal::IpCombined => ErrorCode::InvalidRequest,
     }
 }

@@ -1,20 +1,17 @@
 //! CreateTopics (19), DeleteTopics (20), CreatePartitions (37): the controller decides.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use controller::request::{CreatedTopic, Mode, MorePartitions, NewTopic, TopicReference};
 use controller::{Reply as Controlled, Request as Control};
-use server::{Reply, Request};
+use server::Request;
 use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
 use wire::messages::{create_partitions, create_topics, delete_topics};
 
+use super::configs;
+use crate::api::{HandlerResult, RequestContext, decode, distinct, error_text, outcome, respond};
 use crate::config::OFFSETS_TOPIC;
-use crate::drivers::controller::{control_until, fresh_topic_id};
-use crate::handlers::bounds::distinct;
-use crate::handlers::forwarding::deadline;
-use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::{configs, failure};
+use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
 use crate::shard::Shard;
 
 /// An item that was not carried out: its code and the reason in words.
@@ -44,11 +41,11 @@ fn each<T, E>(
 }
 
 fn refused(error: &controller::DecideError) -> Failure {
-    (failure::decide_code(error), Some(failure::text(error)))
+    (decide_code(error), Some(error_text(error)))
 }
 
 /// Carries out a request and picks the one kind of reply that answers it.
-async fn carry_out<T>(
+async fn execute<T>(
     shard: &Shard,
     request: Control,
     deadline: Monotonic,
@@ -56,7 +53,7 @@ async fn carry_out<T>(
 ) -> Result<T, Failure> {
     match control_until(&shard.mesh, request, deadline).await {
         Ok(reply) => pick(reply).ok_or((ErrorCode::UnknownServerError, None)),
-        Err(error) => Err((failure::control_code(&error), Some(failure::text(&error)))),
+        Err(error) => Err((control_code(&error), Some(error_text(&error)))),
     }
 }
 
@@ -84,14 +81,15 @@ fn spare_offsets(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) async fn create_topics(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: create_topics::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn create_topics(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: create_topics::Request = decode(request)?;
     let response = create(shard, &body, deadline(request, body.timeout_ms)).await;
     let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Has this node's controller create topics.
@@ -121,7 +119,7 @@ pub(super) async fn create(
         Controlled::CreateTopics(results) => Some(results),
         _ => None,
     };
-    let whole = carry_out(shard, control, deadline, pick).await;
+    let whole = execute(shard, control, deadline, pick).await;
     let mut results = each(whole, count, refused).into_iter();
     let topics: Vec<create_topics::TopicResult> = body
         .topics
@@ -171,7 +169,7 @@ fn new_topic(topic: &create_topics::Topic) -> Result<NewTopic, Failure> {
 
 fn parse_name(name: &str) -> Result<TopicName, Failure> {
     name.parse().map_err(|error: types::InvalidTopicName| {
-        (ErrorCode::InvalidTopic, Some(failure::text(&error)))
+        (ErrorCode::InvalidTopic, Some(error_text(&error)))
     })
 }
 
@@ -200,11 +198,12 @@ fn created(
     }
 }
 
-pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: delete_topics::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn delete_topics(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: delete_topics::Request = decode(request)?;
     let deadline = deadline(request, body.timeout_ms);
     let asked = to_delete(body);
     let twice = repeated(asked.iter().map(key));
@@ -233,7 +232,7 @@ pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         Controlled::DeleteTopics(results) => Some(results),
         _ => None,
     };
-    let whole = carry_out(shard, Control::DeleteTopics(references), deadline, pick).await;
+    let whole = execute(shard, Control::DeleteTopics(references), deadline, pick).await;
     let mut results = each(whole, count, refused).into_iter();
     let responses: Vec<delete_topics::TopicResult> = asked
         .into_iter()
@@ -261,7 +260,7 @@ pub(super) async fn delete_topics(shard: &Rc<Shard>, request: &Request) -> Reply
         responses,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Returns the topics of a request of any version.
@@ -296,11 +295,12 @@ fn reference(topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
 }
 
 /// Adds partitions to topics.
-pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: create_partitions::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn create_partitions(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: create_partitions::Request = decode(request)?;
     let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
     let parse = |topic: &create_partitions::Topic| {
         once(&twice, &topic.name.as_str())?;
@@ -325,7 +325,7 @@ pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> R
         topics,
         mode: mode(body.validate_only),
     };
-    let whole = carry_out(shard, control, deadline(request, body.timeout_ms), pick).await;
+    let whole = execute(shard, control, deadline(request, body.timeout_ms), pick).await;
     let mut results = each(whole, count, refused).into_iter();
     let results: Vec<create_partitions::TopicResult> = body
         .topics
@@ -347,7 +347,7 @@ pub(super) async fn create_partitions(shard: &Rc<Shard>, request: &Request) -> R
         results,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 fn more_partitions(topic: &create_partitions::Topic) -> Result<MorePartitions, Failure> {

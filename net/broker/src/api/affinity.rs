@@ -9,7 +9,7 @@
 use server::{Request, Session};
 use types::ShardId;
 
-use crate::drivers::coordinator::Asked;
+use super::context::RequestContext;
 use crate::shard::Shard;
 
 /// Requests in a row for one other shard after which a connection moves for the first time; each move
@@ -20,7 +20,7 @@ const DRAWN_MIN: u32 = 32;
 const DOUBLINGS_MAX: u32 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asker {
+pub(crate) enum Requester {
     /// A member of the group that it asks for, by the generation that it names.
     Member,
     /// Anybody else.
@@ -31,26 +31,24 @@ pub(super) enum Asker {
 ///
 /// Only if nothing else of the connection is under way: a member that waits for a rebalance may wait for
 /// minutes, and what it sends meanwhile (that it leaves) is to be read.
-pub(super) fn note_group(
-    shard: &Shard,
-    session: &Session,
+pub(crate) fn note_group(
+    context: &RequestContext<'_>,
     request: &Request,
-    asker: Asker,
-    asked: &Asked,
+    requester: Requester,
+    owner: Option<ShardId>,
 ) {
-    let owner = match asked {
-        Asked::Here(_) => shard.id(),
-        Asked::There(owner, _) => *owner,
-        Asked::Refused(_) => return,
+    let RequestContext { shard, session, .. } = *context;
+    let Some(owner) = owner else {
+        return;
     };
     if !request.alone {
         return;
     }
-    if let Some(owner) = attraction(shard.id(), session, asker, std::iter::once(owner)) {
-        let admitted = match asker {
+    if let Some(owner) = attraction(shard.id(), session, requester, std::iter::once(owner)) {
+        let admitted = match requester {
             // It costs little more there than it does already.
-            Asker::Member => shard.mesh.has_time(owner),
-            Asker::Other => shard.mesh.admits(owner),
+            Requester::Member => shard.mesh.has_time(owner),
+            Requester::Other => shard.mesh.admits(owner),
         };
         if admitted {
             session.move_to(owner);
@@ -59,8 +57,8 @@ pub(super) fn note_group(
 }
 
 /// Notes which shards serve a request.
-pub(super) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item = ShardId>) {
-    if let Some(owner) = attraction(shard.id(), session, Asker::Other, owners)
+pub(crate) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item = ShardId>) {
+    if let Some(owner) = attraction(shard.id(), session, Requester::Other, owners)
         && shard.mesh.admits(owner)
     {
         session.move_to(owner);
@@ -71,7 +69,7 @@ pub(super) fn note(shard: &Shard, session: &Session, owners: impl Iterator<Item 
 fn attraction(
     own: ShardId,
     session: &Session,
-    asker: Asker,
+    requester: Requester,
     mut owners: impl Iterator<Item = ShardId>,
 ) -> Option<ShardId> {
     let owner = owners.next()?;
@@ -79,7 +77,7 @@ fn attraction(
         session.settled();
         return None;
     }
-    let enough = if asker == Asker::Member && !session.has_settled() {
+    let enough = if requester == Requester::Member && !session.has_settled() {
         1
     } else {
         DRAWN_MIN << session.moves().min(DOUBLINGS_MAX)
@@ -106,13 +104,13 @@ mod tests {
 
     /// Asks so often for these owners; returns whether the last time was enough.
     fn ask(session: &Session, times: u32, owners: &[ShardId]) -> Option<ShardId> {
-        let ask = |_| attraction(OWN, session, Asker::Other, owners.iter().copied());
+        let ask = |_| attraction(OWN, session, Requester::Other, owners.iter().copied());
         (0..times).map(ask).last().flatten()
     }
 
     /// Lets a member ask once.
     fn ask_as_member(session: &Session, owner: ShardId) -> Option<ShardId> {
-        attraction(OWN, session, Asker::Member, std::iter::once(owner))
+        attraction(OWN, session, Requester::Member, std::iter::once(owner))
     }
 
     #[test]

@@ -11,15 +11,15 @@ const REPEATS_MAX: usize = 16;
 const TEXTS_MAX: usize = 1_000;
 
 /// Drops what has the key of something before it.
-pub(super) fn distinct<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+pub(crate) fn distinct<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
     named.retain(|one| seen.insert(key(one)));
     named
 }
 
 /// Drops what has the key of something before it, but for a few.
-pub(super) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
-    let mut repeats = Allowance::for_repeats();
+pub(crate) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
     named.retain(|one| seen.insert(key(one)) || repeats.take());
     named
@@ -28,12 +28,12 @@ pub(super) fn seldom_repeated<T, K: Ord>(mut named: Vec<T>, key: impl Fn(&T) -> 
 /// Drops partitions that a topic has above, in the same list or in another of that topic, but for a few.
 ///
 /// Drops those beyond the number that a cluster can have, too.
-pub(super) fn drop_repeated<'a, K: Ord>(
+pub(crate) fn drop_repeated<'a, K: Ord>(
     topics: impl Iterator<Item = (K, &'a mut Vec<i32>)>,
-    repeats: &mut Allowance,
+    repeats: &mut Budget,
 ) {
     let mut seen: BTreeMap<K, BTreeSet<i32>> = BTreeMap::new();
-    let mut left = Allowance(CLUSTER_PARTITIONS_MAX);
+    let mut left = Budget(CLUSTER_PARTITIONS_MAX);
     for (topic, partitions) in topics {
         let seen = seen.entry(topic).or_default();
         partitions.retain(|&partition| {
@@ -47,21 +47,21 @@ pub(super) fn drop_repeated<'a, K: Ord>(
 }
 
 /// What a request may still have of something.
-pub(super) struct Allowance(usize);
+pub(crate) struct Budget(usize);
 
-impl Allowance {
+impl Budget {
     /// The repetitions that one request has.
-    pub(super) fn for_repeats() -> Self {
+    pub(crate) fn for_repeats() -> Self {
         Self(REPEATS_MAX)
     }
 
     /// The texts that one answer has.
-    pub(super) fn for_texts() -> Self {
+    pub(crate) fn for_texts() -> Self {
         Self(TEXTS_MAX)
     }
 
     /// Takes one, if there is one left.
-    pub(super) fn take(&mut self) -> bool {
+    pub(crate) fn take(&mut self) -> bool {
         let left = self.0.checked_sub(1);
         self.0 = left.unwrap_or(0);
         left.is_some()
@@ -70,6 +70,7 @@ impl Allowance {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
@@ -91,7 +92,7 @@ mod tests {
     fn few_repeated_partitions_stay() {
         let mut topics = [("a", vec![0; 1_000]), ("b", vec![0, 1]), ("a", vec![0, 1])];
         let lists = topics.iter_mut().map(|(topic, list)| (*topic, list));
-        drop_repeated(lists, &mut Allowance::for_repeats());
+        drop_repeated(lists, &mut Budget::for_repeats());
         let [first, second, third] = topics.map(|(_, list)| list);
         assert_eq!(first.len(), 1 + REPEATS_MAX);
         assert_eq!((second, third), (vec![0, 1], vec![1]));

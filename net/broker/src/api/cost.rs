@@ -24,7 +24,7 @@ const ENTRY_SIZE: usize = 256;
 const STATE_SIZE: usize = 192 << 10;
 
 /// Waits until there is memory to serve a request.
-pub(super) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2] {
+pub(crate) async fn reserve(shard: &Shard, request: &Request) -> [Reservation; 2] {
     let work = decoded_size(request);
     let work = (work + described_size(shard, request)).min(WORK_SIZE_MAX);
     let reserved = request.room.for_work(ByteCount::from(work)).await;

@@ -4,25 +4,23 @@ use server::{Answer, Outcome, Refusal, Reply, Request, Response};
 use types::ErrorCode;
 use wire::{Call, Message};
 
+use super::context::HandlerResult;
+
 /// Reads a request's body, or says how to refuse it.
-pub(super) fn decode<C: Call>(request: &Request) -> Result<C, Reply> {
-    C::decode(&request.body, request.version)
-        .map_err(|malformed| Reply::Close(Refusal::Malformed(malformed)))
+pub(crate) fn decode<C: Call>(request: &Request) -> Result<C, Refusal> {
+    C::decode(&request.body, request.version).map_err(Refusal::Malformed)
 }
 
 /// Writes an answer.
 ///
 /// An answer that its version cannot say is a mistake of the handler, but a client chose the version:
 /// it costs that client its connection, not everybody the process.
-pub(super) fn answer<M: Message>(message: &M, version: i16, outcome: Outcome) -> Reply {
-    match written(message, version, outcome) {
-        Ok(response) => Reply::Now(response),
-        Err(refusal) => Reply::Close(refusal),
-    }
+pub(crate) fn respond<M: Message>(message: &M, version: i16, outcome: Outcome) -> HandlerResult {
+    written(message, version, outcome).map(Reply::Now)
 }
 
-/// Writes an answer that comes later, as [`answer`] does.
-pub(super) fn answer_later<M: Message>(message: &M, version: i16, outcome: Outcome) -> Answer {
+/// Writes an answer that comes later, as [`respond`] does.
+pub(crate) fn respond_later<M: Message>(message: &M, version: i16, outcome: Outcome) -> Answer {
     match written(message, version, outcome) {
         Ok(response) => Answer::Response(response),
         Err(refusal) => Answer::Close(refusal),
@@ -47,7 +45,7 @@ fn written<M: Message>(message: &M, version: i16, outcome: Outcome) -> Result<Re
 }
 
 /// Says whether an answer counts as failed, by its error codes.
-pub(super) fn outcome(codes: impl IntoIterator<Item = i16>) -> Outcome {
+pub(crate) fn outcome(codes: impl IntoIterator<Item = i16>) -> Outcome {
     let failed = codes.into_iter().find(|&code| code != 0);
     failed.map_or(Outcome::Served, Outcome::Failed)
 }

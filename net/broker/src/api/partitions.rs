@@ -1,32 +1,35 @@
-//! Asking many partitions at their owners: one request to each, answers in the order asked.
+//! Resolves the partitions that a request names, and executes operations on the shards that own them.
 
 use std::rc::Rc;
 
-use types::{ErrorCode, TopicPartition};
+use controller::Image;
+use controller::image::{Partition, Topic};
+use types::{ErrorCode, NodeId, ShardId, TopicPartition};
+use wire::messages::topic::TopicRef;
 
-use crate::handlers::by_owner::{ByOwner, Group};
-use crate::handlers::failure;
-use crate::partition::{Finding, Inquiry};
-use crate::shard::{Shard, ShardRequest, ShardResponse, inquire_each};
+use super::error::partition_error_code;
+use crate::partition::{PartitionError, PartitionOp, PartitionOpResult};
+use crate::shard::{Shard, ShardRequest, ShardResponse, execute_each};
 
 /// One inquiry, or why it cannot be made.
-pub(super) type Planned = Result<(TopicPartition, Inquiry), ErrorCode>;
+pub(crate) type Planned = Result<(TopicPartition, PartitionOp), ErrorCode>;
 
 /// Makes every inquiry and returns the findings in the order asked.
-pub(super) async fn inquire(
+pub(crate) async fn execute_all(
     shard: &Rc<Shard>,
     planned: Vec<Planned>,
-) -> Vec<Result<Finding, ErrorCode>> {
+) -> Vec<Result<PartitionOpResult, ErrorCode>> {
     let mut sorted = ByOwner::new();
-    let mut findings: Vec<Result<Finding, ErrorCode>> = Vec::with_capacity(planned.len());
+    let mut op_results: Vec<Result<PartitionOpResult, ErrorCode>> =
+        Vec::with_capacity(planned.len());
     for (slot, planned) in planned.into_iter().enumerate() {
         // Overwritten below unless the plan itself failed, or the owner is stopping.
-        findings.push(Err(ErrorCode::NotLeaderOrFollower));
+        op_results.push(Err(ErrorCode::NotLeaderOrFollower));
         match planned {
-            Ok((partition, inquiry)) => {
-                sorted.push(shard.router.owner(partition), slot, (partition, inquiry));
+            Ok((partition, op)) => {
+                sorted.push(shard.router.owner(partition), slot, (partition, op));
             }
-            Err(code) => findings[slot] = Err(code),
+            Err(code) => op_results[slot] = Err(code),
         }
     }
     let mut replies = Vec::new();
@@ -37,8 +40,8 @@ pub(super) async fn inquire(
     } in sorted.into_groups()
     {
         if owner == shard.id() {
-            let results = inquire_each(shard, &parts).await;
-            fill(&mut findings, &slots, results);
+            let results = execute_each(shard, &parts).await;
+            fill(&mut op_results, &slots, results);
         } else {
             replies.push((
                 slots,
@@ -48,18 +51,129 @@ pub(super) async fn inquire(
     }
     for (slots, reply) in replies {
         if let Ok(ShardResponse::Found(results)) = reply.await {
-            fill(&mut findings, &slots, results);
+            fill(&mut op_results, &slots, results);
         }
     }
-    findings
+    op_results
 }
 
 fn fill(
-    findings: &mut [Result<Finding, ErrorCode>],
+    op_results: &mut [Result<PartitionOpResult, ErrorCode>],
     slots: &[usize],
-    results: Vec<Result<Finding, crate::partition::PartitionError>>,
+    results: Vec<Result<PartitionOpResult, PartitionError>>,
 ) {
     for (&slot, result) in slots.iter().zip(results) {
-        findings[slot] = result.map_err(|error| failure::partition_error_code(&error));
+        op_results[slot] = result.map_err(|error| partition_error_code(&error));
+    }
+}
+
+/// Finds a topic, or says which code its absence has.
+///
+/// *Errors*: 3 for an unknown name, 100 for an unknown id (KIP-516).
+pub(crate) fn resolve<'a>(image: &'a Image, topic: &TopicRef<'_>) -> Result<&'a Topic, ErrorCode> {
+    match topic {
+        TopicRef::Name(name) => image
+            .topic_named(name)
+            .ok_or(ErrorCode::UnknownTopicOrPartition),
+        TopicRef::Id(id) => image.topic(*id).ok_or(ErrorCode::UnknownTopicId),
+    }
+}
+
+/// Checks that this node leads a partition, in the epoch that a client names beside it.
+///
+/// *Errors*: 74 or 75 as [`check_epoch`] from a replica, else 6.
+pub(crate) fn check_leader(
+    partition: &Partition,
+    node: NodeId,
+    claimed: i32,
+) -> Result<(), ErrorCode> {
+    if partition.replica(node).is_some() {
+        check_epoch(partition.leader_epoch, claimed)?;
+    }
+    if partition.leader == Some(node) {
+        Ok(())
+    } else {
+        Err(ErrorCode::NotLeaderOrFollower)
+    }
+}
+
+/// Checks the leader epoch that a client names beside a partition.
+///
+/// *Errors*: 74 for an older one, 75 for a newer one; -1 is not checked (KIP-320).
+pub(crate) fn check_epoch(known: types::LeaderEpoch, claimed: i32) -> Result<(), ErrorCode> {
+    match claimed {
+        -1 => Ok(()),
+        claimed if claimed < known.get() => Err(ErrorCode::FencedLeaderEpoch),
+        claimed if claimed > known.get() => Err(ErrorCode::UnknownLeaderEpoch),
+        _ => Ok(()),
+    }
+}
+
+/// The parts that one shard owns.
+#[derive(Debug)]
+pub(crate) struct Group<T> {
+    pub(crate) owner: ShardId,
+    /// For each part, its place among all parts of the request.
+    pub(crate) slots: Vec<usize>,
+    /// The parts, in the request's order.
+    pub(crate) parts: Vec<T>,
+}
+
+/// Parts by owner, owners in the order of their first part.
+#[derive(Debug)]
+pub(crate) struct ByOwner<T> {
+    groups: Vec<Group<T>>,
+}
+
+impl<T> ByOwner<T> {
+    /// Makes an empty sorting.
+    pub(crate) fn new() -> Self {
+        Self { groups: Vec::new() }
+    }
+
+    /// Adds the part at a place of the request.
+    pub(crate) fn push(&mut self, owner: ShardId, slot: usize, part: T) {
+        // A node has few shards, and a request mostly one owner or two.
+        if let Some(group) = self.groups.iter_mut().find(|group| group.owner == owner) {
+            group.slots.push(slot);
+            group.parts.push(part);
+        } else {
+            self.groups.push(Group {
+                owner,
+                slots: vec![slot],
+                parts: vec![part],
+            });
+        }
+    }
+
+    pub(crate) fn groups(&self) -> &[Group<T>] {
+        &self.groups
+    }
+
+    /// Takes the groups.
+    pub(crate) fn into_groups(self) -> Vec<Group<T>> {
+        self.groups
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn parts_keep_their_places_and_order() {
+        let mut sorted = ByOwner::new();
+        for (slot, owner) in [1, 0, 1].into_iter().enumerate() {
+            sorted.push(ShardId(owner), slot, slot * 10);
+        }
+        let groups = sorted.into_groups();
+        assert_eq!(groups.len(), 2);
+        assert_eq!(
+            (groups[0].owner, &groups[0].slots),
+            (ShardId(1), &vec![0, 2])
+        );
+        assert_eq!(groups[0].parts, [0, 20]);
+        assert_eq!((groups[1].owner, &groups[1].parts), (ShardId(0), &vec![10]));
     }
 }

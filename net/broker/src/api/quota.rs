@@ -13,32 +13,33 @@
 //! of a client without a quota crosses to nobody, and while no quota is set at all it costs one
 //! comparison.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use controller::quota::{Allowance, QuotaKind};
-use server::quota::WINDOW;
+use controller::quota::{Allowance, QuotaEntity, QuotaKind};
+use server::quota::{Buckets, WINDOW};
 use server::{Answer, Reply, Response, Session};
-use types::ByteCount;
-use types::limits::QUOTA_NAME_LENGTH_MAX;
+use types::limits::{QUOTA_BUCKETS_MAX, QUOTA_NAME_LENGTH_MAX};
+use types::{ByteCount, Latencies};
 
-use super::usage::Charge;
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::{Charge, Shard, ShardRequest, ShardResponse};
 
 /// Who everybody is without security.
 const ANONYMOUS: &str = "ANONYMOUS";
 
 /// Measures what one request uses; nothing if its client has no quota.
 #[derive(Clone)]
-pub struct Meter(Option<Rc<Metered>>);
+pub(crate) struct Meter(Option<Rc<Metered>>);
 
 struct Metered {
     shard: Rc<Shard>,
     session: Rc<Session>,
+    usage: Rc<Usage>,
     produced: Option<Allowance>,
     fetched: Option<Allowance>,
     time: Option<Allowance>,
@@ -50,7 +51,7 @@ impl Meter {
     /// Finds the quotas of whoever sent the latest request of a session.
     ///
     /// *Cost*: one comparison while no quota is set at all.
-    pub fn of(shard: &Rc<Shard>, session: &Rc<Session>) -> Self {
+    pub(crate) fn of(shard: &Rc<Shard>, session: &Rc<Session>, usage: &Rc<Usage>) -> Self {
         let image = shard.image();
         if image.quotas().is_empty() {
             return Self(None);
@@ -67,6 +68,7 @@ impl Meter {
         Self(Some(Rc::new(Metered {
             shard: Rc::clone(shard),
             session: Rc::clone(session),
+            usage: Rc::clone(usage),
             produced,
             fetched,
             time,
@@ -75,12 +77,12 @@ impl Meter {
     }
 
     /// Returns whether the client has no quota at all.
-    pub fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         self.0.is_none()
     }
 
     /// Charges a produce request and returns how long the client must wait.
-    pub async fn produced(&self, size: ByteCount) -> Duration {
+    pub(crate) async fn produced(&self, size: ByteCount) -> Duration {
         match &self.0 {
             Some(metered) => metered.charge(metered.produced.as_ref(), units(size)).await,
             None => Duration::ZERO,
@@ -88,7 +90,7 @@ impl Meter {
     }
 
     /// Charges what a fetch found and returns how long the client must wait.
-    pub async fn fetched(&self, size: ByteCount) -> Duration {
+    pub(crate) async fn fetched(&self, size: ByteCount) -> Duration {
         match &self.0 {
             Some(metered) => metered.charge(metered.fetched.as_ref(), units(size)).await,
             None => Duration::ZERO,
@@ -98,7 +100,7 @@ impl Meter {
     /// Returns how much one fetch may find at most, so that nobody waits for hours afterwards.
     ///
     /// *Source*: Kafka's `ClientQuotaManager.maxValueInQuotaWindow`.
-    pub fn fetch_size_max(&self) -> Option<ByteCount> {
+    pub(crate) fn fetch_size_max(&self) -> Option<ByteCount> {
         let allowance = self.0.as_ref()?.fetched.as_ref()?;
         let bytes = allowance.value.get() * WINDOW.as_secs_f64();
         #[expect(
@@ -112,7 +114,7 @@ impl Meter {
 
     /// Charges the time that the request has taken since it was charged last, and returns how long
     /// the client must wait.
-    pub async fn time(&self) -> Duration {
+    pub(crate) async fn time(&self) -> Duration {
         match &self.0 {
             Some(metered) if metered.time.is_some() => {
                 let busy = metered.busy.take().as_secs_f64();
@@ -123,7 +125,7 @@ impl Meter {
     }
 
     /// Measures how long the shard works on a future; waiting is not work.
-    pub async fn timed<F: Future>(&self, future: F) -> F::Output {
+    pub(crate) async fn timed<F: Future>(&self, future: F) -> F::Output {
         let Some(metered) = self.0.as_ref().filter(|metered| metered.time.is_some()) else {
             return future.await;
         };
@@ -140,7 +142,7 @@ impl Meter {
 
     /// Charges the time of a request whose reply is made, and of an answer that comes later; tells
     /// the client how long to wait if the answer has not told yet.
-    pub async fn settle(&self, reply: Reply) -> Reply {
+    pub(crate) async fn settle(&self, reply: Reply) -> Reply {
         let meter = self.clone();
         match reply {
             Reply::Later(answer) => Reply::later(async move {
@@ -181,7 +183,7 @@ impl Metered {
         };
         let keeper = self.shard.router.keeper(&charge.holder);
         let wait = if keeper == self.shard.id() {
-            self.shard.usage.charge(charge)
+            self.usage.charge(charge)
         } else {
             let reply = self
                 .shard
@@ -215,7 +217,47 @@ fn units(size: ByteCount) -> f64 {
 }
 
 /// Returns a time to wait as answers tell it, never shorter.
-pub fn throttle_ms(wait: Duration) -> i32 {
+pub(crate) fn throttle_ms(wait: Duration) -> i32 {
     let ms = wait.as_nanos().div_ceil(1_000_000);
     i32::try_from(ms).unwrap_or(i32::MAX)
+}
+
+/// What the holders that one shard counts for have used.
+pub(crate) struct Usage {
+    buckets: RefCell<Buckets<(QuotaKind, QuotaEntity)>>,
+    waits: RefCell<BTreeMap<QuotaKind, Latencies>>,
+}
+
+impl Default for Usage {
+    fn default() -> Self {
+        Self {
+            buckets: RefCell::new(Buckets::new(QUOTA_BUCKETS_MAX)),
+            waits: RefCell::new(BTreeMap::new()),
+        }
+    }
+}
+
+impl Usage {
+    /// Counts what was used and returns how long its holder must wait.
+    pub(crate) fn charge(&self, charge: Charge) -> Duration {
+        let Charge {
+            kind,
+            holder,
+            rate,
+            amount,
+        } = charge;
+        let now = runtime::now();
+        let mut buckets = self.buckets.borrow_mut();
+        let wait = buckets.charge(now, (kind, holder), rate, amount);
+        if wait > Duration::ZERO {
+            let mut waits = self.waits.borrow_mut();
+            waits.entry(kind).or_default().record(wait);
+        }
+        wait
+    }
+
+    /// Returns how long clients were told to wait, by the kind of quota.
+    pub(crate) fn waits(&self) -> BTreeMap<QuotaKind, Latencies> {
+        self.waits.borrow().clone()
+    }
 }

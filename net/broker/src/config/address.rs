@@ -87,7 +87,7 @@ impl Address {
     }
 
     /// Returns whether it stands for every address of the machine.
-    pub fn is_any(&self) -> bool {
+    pub(super) fn is_any(&self) -> bool {
         is_any(&self.host)
     }
 }
@@ -123,6 +123,7 @@ impl fmt::Display for Address {
 
 #[cfg(test)]
 mod tests {
+
     use super::AddressUse::{Listen, Tell};
     use super::*;
 

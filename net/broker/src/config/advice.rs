@@ -1,7 +1,7 @@
 //! What to write instead of a key that there is not: Kafka's keys, keys of topics, other units.
 
 use super::kafka_names::{self, Fact, NO_ENCRYPTION};
-use super::key::{Key, distance, nearest};
+use super::key::{Key, nearest};
 use super::kind::{Kind, Unit};
 use super::{node, topic_keys};
 
@@ -198,7 +198,7 @@ pub(super) fn nearest_key(name: &str) -> Option<&'static str> {
     let fits = |known: &&str| {
         let is_shorter = name.matches('.').count() < known.matches('.').count();
         let word = last(known);
-        is_shorter || unit_of(&word).is_none() || distance(&word, &wanted) <= 1
+        is_shorter || unit_of(&word).is_none() || strsim::levenshtein(&word, &wanted) <= 1
     };
     nearest(name, node::keys().map(|key| key.name).filter(fits))
 }

@@ -1,11 +1,16 @@
 //! Configs of brokers that are no default of a topic's: they change at runtime alone.
+//!
+//! How fast replicas are copied, as Kafka's tools limit it: a rate for each broker, and for each topic the replicas
+//! that it applies to.
+//!
+//! *Source*: KIP-73.
 
+use controller::Image;
 use controller::image::{DRAINED, VOTE};
+use types::{NodeId, TopicPartition};
 
-use super::key::Key;
+use super::key::{Key, TopicKey};
 use super::kind::{Kind, Unit};
-use super::throttle::THROTTLE_KEYS;
-use super::topic_key::TopicKey;
 
 const DRAINED_KEY: TopicKey = TopicKey {
     name: DRAINED,
@@ -38,4 +43,69 @@ pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
 /// Finds one of them.
 pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
     rows().find(|row| row.name == name)
+}
+
+/// The topic's config that lists replicas whose leader gives records no faster than the broker's rate.
+const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+
+/// The configs of brokers.
+const THROTTLE_KEYS: &[TopicKey] = &[
+    rate(
+        LEADER_RATE,
+        "How many bytes per second the broker reads from disk for followers that are not in sync, of the replicas in \
+         `leader.replication.throttled.replicas`.",
+    ),
+    rate(
+        "follower.replication.throttled.rate",
+        "No effect: the leader limits its followers.",
+    ),
+];
+
+const fn rate(name: &'static str, doc: &'static str) -> TopicKey {
+    let kind = Kind::Integer {
+        min: 0,
+        max: i64::MAX,
+    };
+    let key = Key {
+        name,
+        kind,
+        unit: Unit::Bytes,
+        default: Some("9223372036854775807"),
+        doc,
+    };
+    TopicKey { name, key }
+}
+
+/// Returns how many bytes per second a leader may read for followers of a partition that are not in sync; `None`: as
+/// many as it can.
+pub(crate) fn leader_rate(image: &Image, leader: NodeId, id: TopicPartition) -> Option<u64> {
+    let listed = image.topic(id.topic)?.configs.get(LEADER_REPLICAS)?;
+    if !lists(listed, id.partition.get(), leader) {
+        return None;
+    }
+    let own = image.broker_configs(leader);
+    let own = own.and_then(|configs| configs.get(LEADER_RATE));
+    let rate = own.or_else(|| image.all_brokers_configs().get(LEADER_RATE))?;
+    rate.parse().ok()
+}
+
+/// Returns whether a list of replicas has one: `partition:broker`, or `*` for all.
+fn lists(replicas: &str, partition: i32, node: NodeId) -> bool {
+    let wanted = format!("{partition}:{node}");
+    replicas == "*" || replicas.split(',').any(|replica| replica.trim() == wanted)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_replica_is_listed_by_its_partition_and_broker() {
+        let lists = |replicas, partition, node| lists(replicas, partition, NodeId(node));
+        assert!(lists("*", 3, 7) && lists("0:1, 3:7", 3, 7));
+        assert!(!lists("", 3, 7) && !lists("3:77,7:3,13:7", 3, 7));
+    }
 }

@@ -6,45 +6,43 @@ use controller::Image;
 use controller::image::Configs;
 
 use super::broker_keys;
-use super::config_type::ConfigType;
 use super::kafka_names::{Fact, KAFKA_NAMES, KafkaName, NO_ENCRYPTION, listeners};
 use super::kept_keys::is_of_topics_alone;
-use super::key::Key;
+use super::key::{ConfigType, Key, TopicKey};
 use super::layers::{ConfigSource, Layer, layers};
 use super::node::{self, NodeConfig};
-use super::topic_key::TopicKey;
 use super::topic_keys::{self, TOPIC_KEYS};
 
 /// One config of a resource. No value of ours is secret, so none is marked sensitive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigEntry {
-    pub name: &'static str,
+pub(crate) struct ConfigEntry {
+    pub(crate) name: &'static str,
     /// The value in force; `None`: it has none.
-    pub value: Option<String>,
+    pub(crate) value: Option<String>,
     /// Where that value comes from.
-    pub source: ConfigSource,
+    pub(crate) source: ConfigSource,
     /// The value's type.
-    pub kind: ConfigType,
+    pub(crate) kind: ConfigType,
     /// Whether it changes only at a restart.
-    pub read_only: bool,
+    pub(crate) read_only: bool,
     /// All values it has or would have, the one in force first.
-    pub synonyms: Vec<ConfigSynonym>,
+    pub(crate) synonyms: Vec<ConfigSynonym>,
     /// What it does.
-    pub documentation: &'static str,
+    pub(crate) documentation: &'static str,
 }
 
 /// A value of a config, and who set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigSynonym {
+pub(crate) struct ConfigSynonym {
     /// The name under which it is set there.
-    pub name: &'static str,
-    pub value: String,
+    pub(crate) name: &'static str,
+    pub(crate) value: String,
     /// Where it comes from.
-    pub source: ConfigSource,
+    pub(crate) source: ConfigSource,
 }
 
 /// Describes every config of a topic for which some are `set`.
-pub fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
+pub(crate) fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<ConfigEntry> {
     let describe = |row: &'static TopicKey| {
         let mut entry = live(row.name, &row.key, &layers(row, Some(set), node, image));
         if is_of_topics_alone(row.name) {
@@ -58,7 +56,7 @@ pub fn describe_topic(node: &NodeConfig, image: &Image, set: &Configs) -> Vec<Co
 
 /// Describes every config of this node that runs so many shards, then what Kafka's tools ask for under
 /// other names.
-pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
+pub(crate) fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| match topic_keys::find_by_key(key.name) {
         Some(row) => live(key.name, key, &layers(row, None, node, image)),
         None => fixed(key, node),
@@ -71,7 +69,7 @@ pub fn describe_broker(node: &NodeConfig, image: &Image, shards: u16) -> Vec<Con
 }
 
 /// Describes the loggers of this node: there is one level for all of them.
-pub fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
+pub(crate) fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
     vec![ConfigEntry {
         name: "root",
         value: Some(node.log_level.to_ascii_uppercase()),
@@ -84,7 +82,7 @@ pub fn describe_loggers(node: &NodeConfig) -> Vec<ConfigEntry> {
 }
 
 /// Describes what is set for all brokers together: only that, as Kafka does.
-pub fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
+pub(crate) fn describe_all_brokers(image: &Image) -> Vec<ConfigEntry> {
     let set: &BTreeMap<String, String> = image.all_brokers_configs();
     let describe = |row: &'static TopicKey| {
         let (source, name) = (ConfigSource::AllBrokers, row.key.name);

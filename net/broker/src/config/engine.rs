@@ -29,7 +29,7 @@ impl TopicConfig {
 impl NodeConfig {
     /// Returns the bounds of each store: a shard has one in every data directory, and what they may
     /// take together of memory and descriptors is the shard's.
-    pub fn store_options(&self) -> StoreOptions {
+    pub(crate) fn store_options(&self) -> StoreOptions {
         let journal_file_size_max = ByteCount(self.journal_size_max.0 / JOURNAL_FILES_MIN);
         let stores = self.data_dirs.len();
         let share = |whole: ByteCount| ByteCount(whole.0 / ByteCount::from(stores).0);
@@ -51,7 +51,7 @@ impl NodeConfig {
 
 impl NodeConfig {
     /// Returns what compaction may take of one of so many shards, each of which compacts one log at a time.
-    pub fn compaction_limits(&self, shards: u16) -> CompactionLimits {
+    pub(crate) fn compaction_limits(&self, shards: u16) -> CompactionLimits {
         let shards = u64::from(shards.max(1));
         let per_second = self.compaction_bytes_per_second;
         CompactionLimits {
@@ -63,6 +63,7 @@ impl NodeConfig {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -11,15 +11,13 @@ use controller::ConfigRefusal;
 use toml::de::{DeTable, DeValue};
 
 use super::advice;
-use super::bare::quoted;
-use super::encoding::{self, NotText};
 use super::key::{Key, UnknownKey};
 use super::kind::{InvalidValue, Kind, Unit};
 use super::node::{self, NodeConfig};
 
 /// Where a key was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// On this line of the file, counted from 1.
     Line(usize),
     /// In a variable of the environment.
@@ -28,7 +26,7 @@ pub enum Place {
     Setting,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
@@ -55,14 +53,14 @@ pub enum NodeConfigError {
     /// No such key.
     #[error("{place}: {unknown}")]
     Unknown {
-        place: Place,
+        place: Location,
         /// What was meant, perhaps.
         unknown: UnknownKey,
     },
     /// A key that is not ours, of which we know what stands for it.
     #[error("{place}: riverrun has no key {name}; {advice}")]
     Foreign {
-        place: Place,
+        place: Location,
         /// The key.
         name: String,
         /// What to write instead.
@@ -71,15 +69,15 @@ pub enum NodeConfigError {
     /// A file that sets one key in two places.
     #[error("{place}: {key} is already set on {first}")]
     Twice {
-        place: Place,
+        place: Location,
         key: &'static str,
         /// Where it was set first.
-        first: Place,
+        first: Location,
     },
     /// A value that the key cannot have.
     #[error("{place}: {key} = {typed}: {refusal}{}", way_out(*.unit, .refusal))]
     Refused {
-        place: Place,
+        place: Location,
         key: &'static str,
         /// The value as it was typed.
         typed: String,
@@ -91,7 +89,7 @@ pub enum NodeConfigError {
     /// A list where one value is wanted, or one inside a list.
     #[error("{place}: {key} takes {}", if *.is_list { "a list of values" } else { "one value, not a list" })]
     Nested {
-        place: Place,
+        place: Location,
         key: &'static str,
         /// Whether the key takes a list.
         is_list: bool,
@@ -99,7 +97,7 @@ pub enum NodeConfigError {
     /// Something that protects data, and that there is not.
     #[error("{place}: {name} = {typed}: {why}")]
     Unprotected {
-        place: Place,
+        place: Location,
         name: String,
         typed: String,
         why: String,
@@ -133,12 +131,12 @@ fn way_out(unit: Unit, refusal: &InvalidValue) -> &'static str {
 }
 
 /// What somebody set, as Kafka's text, by key.
-pub(crate) type Given = BTreeMap<&'static str, String>;
+pub(super) type Given = BTreeMap<&'static str, String>;
 
 impl NodeConfig {
     /// Reads the bytes of a configuration file, as [`NodeConfig::parse`] its text.
     pub fn read<S: AsRef<str>>(file: &[u8], settings: &[S]) -> Result<Self, NodeConfigError> {
-        Self::parse(&encoding::decode(file)?, settings)
+        Self::parse(&decode(file)?, settings)
     }
 
     /// Reads a configuration file, and lets `key=value` settings override it, later ones earlier
@@ -184,7 +182,7 @@ pub(super) fn read(toml: &str) -> Result<Given, NodeConfigError> {
     let document = DeTable::parse(&toml).map_err(|error| syntax(&toml, error))?;
     let (mut given, mut places) = (Given::new(), BTreeMap::new());
     for leaf in leaves(document.get_ref()) {
-        let place = Place::Line(line(&toml, leaf.position));
+        let place = Location::Line(line(&toml, leaf.position));
         let key = find(place, &leaf.name, leaf.value)?;
         let text = check(place, key, &text(place, key, leaf.value)?)?;
         if let Some(first) = places.insert(key.name, place) {
@@ -204,8 +202,8 @@ fn read_setting(setting: &str) -> Result<(&'static str, String), NodeConfigError
     };
     let (name, text) = (name.trim(), unquoted(text.trim()));
     let value = DeValue::String(text.into());
-    let key = find(Place::Setting, name, &value)?;
-    Ok((key.name, check(Place::Setting, key, text)?))
+    let key = find(Location::Setting, name, &value)?;
+    Ok((key.name, check(Location::Setting, key, text)?))
 }
 
 /// Takes off the quotes that a value needs in the file, and not behind `--set`.
@@ -243,7 +241,7 @@ pub(super) fn folded(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
-fn find(place: Place, name: &str, value: &DeValue<'_>) -> Result<&'static Key, NodeConfigError> {
+fn find(place: Location, name: &str, value: &DeValue<'_>) -> Result<&'static Key, NodeConfigError> {
     let folded = folded(name);
     if let Some(key) = node::find(&folded) {
         return Ok(key);
@@ -262,7 +260,7 @@ fn find(place: Place, name: &str, value: &DeValue<'_>) -> Result<&'static Key, N
     Err(NodeConfigError::Unknown { place, unknown })
 }
 
-pub(super) fn check(place: Place, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
+pub(super) fn check(place: Location, key: &Key, typed: &str) -> Result<String, NodeConfigError> {
     key.read(typed).map_err(|refusal| NodeConfigError::Refused {
         place,
         key: key.name,
@@ -302,7 +300,7 @@ fn leaves<'a>(document: &'a DeTable<'a>) -> Vec<Leaf<'a>> {
 
 /// Returns a TOML value as the text that `--set` would have.
 fn text<'a>(
-    place: Place,
+    place: Location,
     key: &'static Key,
     value: &'a DeValue<'_>,
 ) -> Result<Cow<'a, str>, NodeConfigError> {
@@ -347,4 +345,171 @@ fn scalar<'a>(value: &'a DeValue<'_>) -> Option<Cow<'a, str>> {
 fn line(text: &str, position: usize) -> usize {
     let before = text.as_bytes().iter().take(position);
     1 + before.filter(|&&byte| byte == b'\n').count()
+}
+
+/// Puts quotes around the value on the line of a position, if it is text without any; `None`: it is
+/// something else.
+fn quoted(toml: &str, position: usize) -> Option<String> {
+    let before = toml.get(..position)?;
+    let start = before.rfind('\n').map_or(0, |newline| newline + 1);
+    let line = toml.get(start..)?.lines().next()?;
+    let (key, rest) = line.split_once('=')?;
+    // A comment follows a blank: an address may hold a `#`.
+    let value = rest.split(" #").next().unwrap_or(rest).trim();
+    if value.is_empty() || key.contains('#') || !value.chars().all(is_bare) {
+        return None;
+    }
+    let behind = toml.get(start + line.len()..)?;
+    let before = toml.get(..start)?;
+    Some(format!("{before}{key}= '{value}'{behind}"))
+}
+
+/// Whether a letter may stand in a value without quotes. Quotes of any kind may not, nor what opens a
+/// list, a table or an escape.
+fn is_bare(letter: char) -> bool {
+    letter.is_alphanumeric() || " ./:_-+*,;@%$~#()&=".contains(letter)
+}
+
+/// Why a file is no text that we read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotText {
+    /// Some bytes are not UTF-8.
+    #[error("line {line} is not UTF-8: save the file as UTF-8")]
+    NotUtf8 {
+        /// Where the first ones are, counted from 1.
+        line: usize,
+    },
+    /// It begins as UTF-16 and goes on as something else.
+    #[error("the file is broken UTF-16: save it as UTF-8")]
+    BrokenUtf16,
+    /// Every other byte is zero, or three of four.
+    #[error("the file looks like UTF-16 or UTF-32: save it as UTF-8")]
+    Wide,
+}
+
+/// Returns the text of a file without its byte-order mark.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (units, []) = bytes.as_chunks::<2>() else {
+            return Err(NotText::BrokenUtf16);
+        };
+        let units: Vec<u16> = units.iter().copied().map(unit).collect();
+        String::from_utf16(&units).map_err(|_| NotText::BrokenUtf16)
+    };
+    let text = match bytes {
+        [0xff, 0xfe, 0, 0, ..] => Err(NotText::Wide),
+        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, text @ ..] | text => utf8(text),
+    }?;
+    if text.contains('\0') {
+        return Err(NotText::Wide);
+    }
+    Ok(text)
+}
+
+fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Ok(text.to_owned()),
+        Err(error) => {
+            let before = bytes.iter().take(error.valid_up_to());
+            let line = 1 + before.filter(|&&byte| byte == b'\n').count();
+            Err(NotText::NotUtf8 { line })
+        }
+    }
+}
+
+/// Something that was said and has no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ignored {
+    pub place: Location,
+    /// What somebody wanted to set.
+    pub name: String,
+    pub why: String,
+}
+
+impl fmt::Display for Ignored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: {} has no effect: {}",
+            self.place, self.name, self.why
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn text_without_quotes_gets_them_on_its_line_alone() {
+        let toml = "a = 1\r\nb=/c d:1 # e\nf = 2";
+        let want = "a = 1\r\nb= '/c d:1'\nf = 2";
+        for position in [7, 9, 15] {
+            assert_eq!(quoted(toml, position).as_deref(), Some(want), "{position}");
+        }
+        assert_eq!(quoted("a=b", 3).as_deref(), Some("a= 'b'"));
+    }
+
+    #[test]
+    fn what_has_quotes_or_a_structure_is_left_alone() {
+        for toml in [
+            "",
+            "a",
+            "a=",
+            "a= # b",
+            "# a=b",
+            "a='b",
+            "a=\"b",
+            "a=\u{201c}b\u{201d}",
+            "a=[b",
+            "a={b",
+            "a=b\\c",
+            "a=b\u{a0}c",
+            "a=\u{0}",
+        ] {
+            assert_eq!(quoted(toml, 0), None, "{toml:?}");
+        }
+        assert_eq!(quoted("a=b", 9), None);
+    }
+
+    const TEXT: &str = "rack = 'Gr\u{fc}n'\r\nnode.id = 1\n";
+
+    fn wide(unit: fn(u16) -> [u8; 2], mark: bool) -> Vec<u8> {
+        let mark = mark.then_some(0xfeff);
+        mark.into_iter()
+            .chain(TEXT.encode_utf16())
+            .flat_map(unit)
+            .collect()
+    }
+
+    #[test]
+    fn what_editors_save_is_read() {
+        for bytes in [
+            TEXT.as_bytes().to_vec(),
+            format!("\u{feff}{TEXT}").into_bytes(),
+            wide(u16::to_le_bytes, true),
+            wide(u16::to_be_bytes, true),
+        ] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(TEXT));
+        }
+        assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn what_is_no_text_is_named() {
+        let latin = b"node.id = 1\nrack = 'Gr\xfcn'\n";
+        assert_eq!(decode(latin), Err(NotText::NotUtf8 { line: 2 }));
+        let mut odd = wide(u16::to_le_bytes, true);
+        odd.pop();
+        assert_eq!(decode(&odd), Err(NotText::BrokenUtf16));
+        let ascii: Vec<u8> = "node.id = 1"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        assert_eq!(decode(&ascii), Err(NotText::Wide));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(NotText::Wide));
+    }
 }

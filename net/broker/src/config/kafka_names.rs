@@ -2,20 +2,20 @@
 //! write them into the file from habit.
 
 use super::address::PLAINTEXT;
-use super::config_type::ConfigType;
+use super::key::ConfigType;
 
 /// A config of a Kafka broker.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KafkaName {
+pub(super) struct KafkaName {
     /// Kafka's name.
-    pub(crate) name: &'static str,
+    pub(super) name: &'static str,
     /// What stands for it here.
-    pub(crate) fact: Fact,
+    pub(super) fact: Fact,
 }
 
 /// What stands for a config of Kafka's.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fact {
+pub(super) enum Fact {
     /// The value of this key.
     Key(&'static str),
     /// The addresses in this key, as Kafka writes listeners.
@@ -33,10 +33,10 @@ pub(crate) enum Fact {
 }
 
 /// Why every listener speaks the same.
-pub(crate) const NO_ENCRYPTION: &str = "There is no TLS or SASL yet.";
+pub(super) const NO_ENCRYPTION: &str = "There is no TLS or SASL yet.";
 
 /// Finds a config of Kafka's by its name.
-pub(crate) fn find(name: &str) -> Option<&'static KafkaName> {
+pub(super) fn find(name: &str) -> Option<&'static KafkaName> {
     KAFKA_NAMES.iter().find(|row| row.name == name)
 }
 
@@ -46,7 +46,7 @@ pub fn is_kafkas_name(name: &str) -> bool {
 }
 
 /// Returns addresses as Kafka writes listeners: each with its name.
-pub(crate) fn listeners(addresses: &str) -> String {
+pub(super) fn listeners(addresses: &str) -> String {
     let named = |address: &str| {
         if address.contains("://") {
             address.to_owned()
@@ -65,7 +65,7 @@ pub(crate) fn listeners(addresses: &str) -> String {
 /// consoles. Of the rest of Kafka's configs nothing here would be true.
 ///
 /// *Source*: names and types as a Kafka 4.3 broker describes them.
-pub(crate) const KAFKA_NAMES: &[KafkaName] = &[
+pub(super) const KAFKA_NAMES: &[KafkaName] = &[
     row("broker.id", Fact::Key("node.id")),
     row("broker.rack", Fact::Key("rack")),
     row("listeners", Fact::Listener("listen")),

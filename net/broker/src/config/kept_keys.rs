@@ -4,9 +4,8 @@
 //!
 //! *Source*: names, types, ranges and defaults as a Kafka 4.3 broker describes them.
 
-use super::key::Key;
+use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
-use super::topic_key::{INT_MAX, TopicKey};
 
 const ANY_TIME: Kind = Kind::Integer {
     min: 0,
@@ -28,7 +27,7 @@ const SYNCS: &str = "No effect: `durability` determines when records are synced,
 const LEVELS: &str = "No effect: the broker recompresses at the default level of the codec.";
 
 /// The rows; the key's name is that of Kafka's default for all topics, which no node has here.
-pub(crate) const KEPT_KEYS: &[TopicKey] = &[
+pub(super) const KEPT_KEYS: &[TopicKey] = &[
     kept(
         ["flush.messages", "log.flush.interval.messages"],
         Kind::Integer {
@@ -159,7 +158,7 @@ pub(crate) const KEPT_KEYS: &[TopicKey] = &[
 ];
 
 /// Returns whether a config belongs to topics alone: a Kafka broker names no source of its default.
-pub(crate) fn is_of_topics_alone(name: &str) -> bool {
+pub(super) fn is_of_topics_alone(name: &str) -> bool {
     name.starts_with("remote.") || name.ends_with(".throttled.replicas") || name == "flush.ms"
 }
 

@@ -4,17 +4,17 @@ use super::kind::{InvalidValue, Kind, Unit, Value};
 
 /// One configuration key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub(super) struct Key {
     /// Its name, words joined by dots.
-    pub name: &'static str,
+    pub(super) name: &'static str,
     /// What values it takes.
-    pub kind: Kind,
+    pub(super) kind: Kind,
     /// What its number counts.
-    pub unit: Unit,
+    pub(super) unit: Unit,
     /// Its value if nobody sets it; `None`: it has no value then.
-    pub default: Option<&'static str>,
+    pub(super) default: Option<&'static str>,
     /// What it does, in sentences.
-    pub doc: &'static str,
+    pub(super) doc: &'static str,
 }
 
 /// No key has this name.
@@ -24,7 +24,7 @@ pub struct UnknownKey {
     /// What was asked for.
     pub name: String,
     /// The key that is spelt most alike, if one is close.
-    pub nearest: Option<&'static str>,
+    pub(super) nearest: Option<&'static str>,
 }
 
 fn did_you_mean(nearest: Option<&str>) -> String {
@@ -33,21 +33,21 @@ fn did_you_mean(nearest: Option<&str>) -> String {
 
 impl Key {
     /// Checks a value for this key, written as Kafka has it.
-    pub fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
+    pub(super) fn parse(&self, text: &str) -> Result<Value, InvalidValue> {
         self.kind.parse(text)
     }
 
     /// Returns the checked default.
     ///
     /// *Panics*: if the table's default is not one of its own kind, which a test rules out.
-    pub(crate) fn default_value(&self) -> Option<Value> {
+    pub(super) fn default_value(&self) -> Option<Value> {
         let value = |text| self.parse(text).expect("a default is of its key's kind");
         self.default.map(value)
     }
 }
 
 /// Returns the name that is spelt most like `wanted`: at most a third of it differs.
-pub(crate) fn nearest(
+pub(super) fn nearest(
     wanted: &str,
     names: impl Iterator<Item = &'static str>,
 ) -> Option<&'static str> {
@@ -58,47 +58,69 @@ pub(crate) fn nearest(
     }
     let close = (wanted.len() / 3).max(2);
     names
-        .map(|name| (distance(wanted, name), name))
+        .map(|name| (strsim::levenshtein(wanted, name), name))
         .filter(|&(distance, _)| distance <= close)
         .min()
         .map(|(_, name)| name)
 }
 
-/// Counts the letters to insert, remove or replace to get from one text to the other.
+/// The largest value of configs that Kafka keeps in 32 bits.
+pub(super) const INT_MAX: i64 = i32::MAX as i64;
+
+/// A topic config, and the node's key that is its default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TopicKey {
+    /// The topic config's name.
+    pub(super) name: &'static str,
+    /// The node's key; kind, unit, default and text are the topic config's too.
+    pub(super) key: Key,
+}
+
+/// The type of a value. Numbered as on the wire.
 ///
-/// *Source*: Levenshtein's distance, by rows.
-pub(super) fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (line, a) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = line + 1;
-        for (column, &b) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != b);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
+/// *Source*: `DescribeConfigsResponse.ConfigType`, KIP-569.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub(crate) enum ConfigType {
+    /// Not told: that of a level of a logger.
+    Unknown = 0,
+    /// `true` or `false`.
+    Boolean = 1,
+    /// Text.
+    String = 2,
+    /// A number of 32 bits.
+    Int = 3,
+    /// A number of 64 bits.
+    Long = 5,
+    /// A number with a fraction.
+    Double = 6,
+    /// Words with commas between them.
+    List = 7,
+}
+
+impl ConfigType {
+    /// Returns the number on the wire.
+    pub(crate) fn code(self) -> i8 {
+        // The enum's representation is the wire's int8.
+        self as i8
+    }
+
+    pub(crate) fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::Integer { .. } if kind.is_wide() => Self::Long,
+            Kind::Integer { .. } | Kind::IntegerOr { .. } => Self::Int,
+            Kind::Fraction => Self::Double,
+            Kind::Boolean | Kind::Off { .. } => Self::Boolean,
+            Kind::List(_) | Kind::Replicas | Kind::Paths { .. } | Kind::Voters => Self::List,
+            Kind::Choice(_) | Kind::Address(_) | Kind::Listeners(_) | Kind::Text => Self::String,
         }
     }
-    row[right.len()]
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
 
-    #[test]
-    fn distance_counts_letters() {
-        for (left, right, want) in [
-            ("", "", 0),
-            ("", "abc", 3),
-            ("abc", "", 3),
-            ("kitten", "sitting", 3),
-            ("listen", "listen", 0),
-        ] {
-            assert_eq!(distance(left, right), want);
-            assert_eq!(distance(right, left), want);
-        }
-    }
+    use super::*;
 
     #[test]
     fn the_nearest_name_is_near() {

@@ -34,7 +34,7 @@ impl Unit {
 
 /// A kind of value, with its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A whole number in `[min, max]`, both included.
     Integer {
         /// The least.
@@ -102,7 +102,7 @@ pub enum InvalidValue {
 
 /// A checked value.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub(crate) enum Value {
     /// Of [`Kind::Integer`] and [`Kind::IntegerOr`].
     Integer(i64),
     /// Of [`Kind::Fraction`].
@@ -154,7 +154,7 @@ fn with_commas(items: &[impl ToString]) -> String {
 
 impl Kind {
     /// Checks a text as Kafka does, which ignores blanks around it.
-    pub fn parse(self, text: &str) -> Result<Value, InvalidValue> {
+    pub(crate) fn parse(self, text: &str) -> Result<Value, InvalidValue> {
         let text = text.trim();
         match self {
             Self::Integer { min, max } => Ok(Value::Integer(self.integer(text, min, max)?)),
@@ -198,12 +198,12 @@ impl Kind {
     }
 
     /// Returns whether a number of this kind may need more than 32 bits.
-    pub fn is_wide(self) -> bool {
+    pub(super) fn is_wide(self) -> bool {
         matches!(self, Self::Integer { max, .. } if max > i64::from(i32::MAX))
     }
 
     /// Returns what is allowed, for people.
-    pub fn range(self) -> String {
+    pub(crate) fn range(self) -> String {
         match self {
             Self::Integer {
                 min: i64::MIN,
@@ -274,6 +274,7 @@ fn replicas(text: &str) -> Result<String, ConfigRefusal> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     const SMALL: Kind = Kind::Integer { min: -1, max: 7 };

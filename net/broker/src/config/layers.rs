@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use controller::Image;
 use controller::image::{MIN_INSYNC_REPLICAS, VOTE};
 
+use super::key::TopicKey;
 use super::node::NodeConfig;
-use super::topic_key::TopicKey;
 use crate::mutants::{self, Mutant};
 
 /// Where a value comes from. Numbered as on the wire.
@@ -14,7 +14,7 @@ use crate::mutants::{self, Mutant};
 /// *Source*: `DescribeConfigsResponse.ConfigSource`, KIP-226.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub enum ConfigSource {
+pub(crate) enum ConfigSource {
     /// Set for this topic.
     Topic = 1,
     /// Set for this broker while it ran.
@@ -30,7 +30,7 @@ pub enum ConfigSource {
 
 impl ConfigSource {
     /// Returns the number on the wire.
-    pub fn code(self) -> i8 {
+    pub(crate) fn code(self) -> i8 {
         // The enum's representation is the wire's int8.
         self as i8
     }
@@ -38,10 +38,10 @@ impl ConfigSource {
 
 /// One value that a config has, or would have if those before it were not there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Layer<'a> {
-    pub(crate) source: ConfigSource,
-    pub(crate) name: &'static str,
-    pub(crate) value: &'a str,
+pub(super) struct Layer<'a> {
+    pub(super) source: ConfigSource,
+    pub(super) name: &'static str,
+    pub(super) value: &'a str,
 }
 
 /// Returns where a key can be set, if it has no effect when it is set at `source`; `None` if it has one.
@@ -71,7 +71,7 @@ pub(super) fn restriction(
 /// A stored value that this version would refuse counts as not set: a node that starts with the
 /// metadata of another version must not stop at it. The last layer is always the default.
 /// *Layout*: `overrides` are the topic's; `None` asks for the broker's key alone.
-pub(crate) fn layers<'a>(
+pub(super) fn layers<'a>(
     row: &'static TopicKey,
     overrides: Option<&'a BTreeMap<String, String>>,
     node: &'a NodeConfig,

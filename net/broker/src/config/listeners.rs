@@ -90,6 +90,7 @@ fn parse_one(item: &str, purpose: AddressUse) -> Result<ListenerAddress, Invalid
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn shown(text: &str, purpose: AddressUse) -> Result<String, String> {

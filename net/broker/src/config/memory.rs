@@ -12,7 +12,7 @@ const PRODUCER_SIZE: u64 = 600;
 
 /// Memory that each shard has for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pool {
+pub(crate) enum Pool {
     Requests,
     Tail,
     Indexes,
@@ -24,7 +24,7 @@ pub enum Pool {
 }
 
 impl Pool {
-    pub const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Requests,
         Self::Tail,
         Self::Indexes,
@@ -36,7 +36,7 @@ impl Pool {
     ];
 
     /// Returns its name in metrics.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
             Self::Tail => "tail",
@@ -50,14 +50,14 @@ impl Pool {
     }
 
     /// Returns the memory that this many producers count for.
-    pub fn of_producers(count: u64) -> ByteCount {
+    pub(crate) fn of_producers(count: u64) -> ByteCount {
         ByteCount(count * PRODUCER_SIZE)
     }
 }
 
 impl NodeConfig {
     /// Returns the size of a pool on one of `shards` shards.
-    pub fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
+    pub(crate) fn pool_size(&self, pool: Pool, shards: u16) -> ByteCount {
         match pool {
             Pool::Requests => self.request_memory_max,
             // Journalled batches, batches too large for the journal, and a quarter for the latest large writes.
@@ -76,7 +76,7 @@ impl NodeConfig {
     }
 
     /// Returns the size of all pools of all shards.
-    pub fn pools_size(&self, shards: u16) -> ByteCount {
+    pub(super) fn pools_size(&self, shards: u16) -> ByteCount {
         let of_shard: u64 = Pool::ALL
             .iter()
             .map(|&pool| self.pool_size(pool, shards).0)
@@ -142,6 +142,7 @@ impl NodeConfig {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn fitted(settings: &[&str], shards: u16, limit_mib: u64) -> NodeConfig {

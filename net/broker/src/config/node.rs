@@ -280,14 +280,14 @@ node_keys! {
 }
 
 /// Returns every key of a node: its own, then the defaults of topics.
-pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
+pub(super) fn keys() -> impl Iterator<Item = &'static Key> {
     NODE_KEYS
         .iter()
         .chain(TOPIC_KEYS.iter().map(|row| &row.key))
 }
 
 /// Finds a key of a node by its name.
-pub(crate) fn find(name: &str) -> Option<&'static Key> {
+pub(super) fn find(name: &str) -> Option<&'static Key> {
     keys().find(|key| key.name == name)
 }
 
@@ -318,12 +318,12 @@ impl NodeConfig {
     }
 
     /// Returns what somebody set, each key with its text.
-    pub(crate) fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.given.iter().map(|(&key, text)| (key, text.as_str()))
     }
 
     /// Returns the text that somebody set a key to.
-    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+    pub fn given(&self, name: &str) -> Option<&str> {
         self.given.get(name).map(String::as_str)
     }
 }

@@ -76,6 +76,7 @@ fn opened(path: &str, home: Option<&Path>) -> Result<PathBuf, InvalidPaths> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -102,6 +102,7 @@ fn code_point(letters: &mut Peekable<Chars<'_>>) -> char {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;

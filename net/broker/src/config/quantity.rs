@@ -48,12 +48,12 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Reads a size in bytes; less than a byte is cut off.
-pub(crate) fn size(text: &str) -> Option<u64> {
+pub(super) fn size(text: &str) -> Option<u64> {
     sum(text.trim(), SIZES)
 }
 
 /// Reads a whole number, perhaps with a sign, and with `_` between digits.
-pub(crate) fn whole(text: &str) -> Option<i64> {
+pub(super) fn whole(text: &str) -> Option<i64> {
     let text = text.trim();
     let sign = text.len() - text.trim_start_matches(['+', '-']).len();
     let (sign, number) = text.split_at_checked(sign)?;
@@ -101,6 +101,7 @@ fn digits(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;

@@ -7,25 +7,23 @@ use controller::record::ConfigScope;
 use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
 use storage::Durability;
 
-use super::broker_keys;
-use super::kafka_names;
-use super::key::nearest;
+use super::key::{TopicKey, nearest};
 use super::kind::{InvalidValue, Kind, Value};
 use super::layers::{ConfigSource, layers, restriction};
 use super::node::{self, NodeConfig};
 use super::topic::TopicConfig;
-use super::topic_key::TopicKey;
 use super::topic_keys::{self, TOPIC_KEYS};
+use super::{broker_keys, kafka_names};
 
 /// The table of keys, as the controller needs it.
 #[derive(Clone, Debug)]
-pub struct Schema {
+pub(crate) struct Schema {
     node: Arc<NodeConfig>,
 }
 
 impl Schema {
     /// Makes the schema of one node: its file holds defaults of lists.
-    pub fn new(node: Arc<NodeConfig>) -> Self {
+    pub(crate) fn new(node: Arc<NodeConfig>) -> Self {
         Self { node }
     }
 }
@@ -119,6 +117,7 @@ fn is_fixed(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn schema() -> Schema {

@@ -6,12 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::address::PLAINTEXT;
-use super::advice;
-use super::file::{Given, NodeConfigError, Place, check, folded, unquoted};
-use super::ignored::Ignored;
+use super::file::{Given, Ignored, Location, NodeConfigError, check, folded, unquoted};
 use super::kafka_names::{Fact, KAFKA_NAMES};
-use super::node;
 use super::properties::{self, Property};
+use super::{advice, node};
 
 /// What protects connections in Kafka.
 const PROTOCOLS: &[&str] = &["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
@@ -46,7 +44,7 @@ pub(super) fn read(text: &str) -> Result<(Given, Vec<Ignored>), NodeConfigError>
         reader.ignore(property, why);
     }
     reader.ignored.sort_by_key(|it| match it.place {
-        Place::Line(line) => line,
+        Location::Line(line) => line,
         _ => 0,
     });
     Ok((reader.given, reader.ignored))
@@ -77,7 +75,7 @@ impl Reader {
 
     fn ignore(&mut self, property: Property, why: impl Into<String>) {
         self.ignored.push(Ignored {
-            place: Place::Line(property.line),
+            place: Location::Line(property.line),
             name: property.name,
             why: why.into(),
         });
@@ -90,7 +88,7 @@ impl Reader {
             self.ignore(property, format!("{} is already set", key.name));
             return Ok(());
         }
-        let text = check(Place::Line(property.line), key, typed)?;
+        let text = check(Location::Line(property.line), key, typed)?;
         self.given.insert(key.name, text);
         Ok(())
     }
@@ -164,7 +162,7 @@ impl Reader {
         if let Some(property) = self.take("controller.quorum.bootstrap.servers") {
             if property.value.contains(',') && !self.given.contains_key("quorum.voters") {
                 return Err(NodeConfigError::Foreign {
-                    place: Place::Line(property.line),
+                    place: Location::Line(property.line),
                     name: property.name,
                     advice: "use controller.quorum.voters = id@host:port,... with all voters"
                         .to_owned(),
@@ -239,7 +237,7 @@ impl Reader {
 
 fn unprotected(property: &Property, why: String) -> NodeConfigError {
     NodeConfigError::Unprotected {
-        place: Place::Line(property.line),
+        place: Location::Line(property.line),
         name: property.name.clone(),
         typed: property.value.clone(),
         why,
@@ -248,6 +246,7 @@ fn unprotected(property: &Property, why: String) -> NodeConfigError {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn read_ok(text: &str) -> (Given, Vec<Ignored>) {
@@ -299,7 +298,7 @@ log.retention.check.interval.ms=300000
             .iter()
             .map(|it| (it.place, it.name.as_str()))
             .collect();
-        let line = |line, name| (Place::Line(line), name);
+        let line = |line, name| (Location::Line(line), name);
         assert_eq!(
             ignored,
             [

@@ -1,11 +1,8 @@
 //! From where a configuration comes: a file, then variables of the environment, then `--set`; later ones win.
 
-use super::advice;
-use super::encoding;
-use super::file::{self, Given, NodeConfigError, Place};
-use super::ignored::Ignored;
+use super::file::{self, Given, Ignored, Location, NodeConfigError};
 use super::node::{self, NodeConfig};
-use super::server_properties;
+use super::{advice, server_properties};
 
 /// What the names of the variables begin with.
 pub const VARIABLE_PREFIX: &str = "RIVERRUN_";
@@ -30,7 +27,7 @@ impl NodeConfig {
     ) -> Result<(Self, Vec<Ignored>), NodeConfigError> {
         let (mut given, mut ignored) = match text {
             ConfigText::Toml(bytes) => {
-                let mut text = encoding::decode(bytes)?;
+                let mut text = file::decode(bytes)?;
                 if !text.contains('\n') {
                     // Old editors end lines so.
                     text = text.replace('\r', "\n");
@@ -38,7 +35,7 @@ impl NodeConfig {
                 (file::read(&text)?, Vec::new())
             }
             ConfigText::Properties(bytes) => {
-                let text = encoding::decode(bytes);
+                let text = file::decode(bytes);
                 // Java's files were in Latin-1 for long.
                 let latin = |_| bytes.iter().copied().map(char::from).collect();
                 server_properties::read(&text.unwrap_or_else(latin))?
@@ -66,12 +63,12 @@ fn variables(
     let name = name.to_ascii_lowercase().replace('_', ".");
     if let Some(key) = node::find(&name) {
         if !value.trim().is_empty() {
-            given.insert(key.name, file::check(Place::Environment, key, value)?);
+            given.insert(key.name, file::check(Location::Environment, key, value)?);
         }
     } else if let Some(nearest) = advice::nearest_key(&name) {
         let nearest = nearest.to_ascii_uppercase().replace('.', "_");
         ignored.push(Ignored {
-            place: Place::Environment,
+            place: Location::Environment,
             name: variable.to_owned(),
             why: format!("there is no such key; did you mean {VARIABLE_PREFIX}{nearest}?"),
         });
@@ -81,6 +78,7 @@ fn variables(
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn load(

@@ -1,4 +1,7 @@
 //! What is in force for one topic: its own configs over the broker's over the defaults.
+//!
+//! The topics that are the broker's own: clients do not write to them, and what is deleted there is not
+//! for their configs to say.
 
 use std::time::Duration;
 
@@ -7,8 +10,6 @@ use controller::image::Topic;
 use record::{Compression, Keys, TimestampType};
 use storage::{Compaction, Durability};
 use types::ByteCount;
-
-use crate::config::is_internal;
 
 use super::kind::Value;
 use super::layers::layers;
@@ -43,7 +44,7 @@ impl TopicConfig {
     /// Works out what is in force for `topic`.
     ///
     /// *Cost*: reads every config's text; keep the result until the image changes it.
-    pub fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
+    pub(crate) fn effective(node: &NodeConfig, image: &Image, topic: &Topic) -> Self {
         let sources = Sources { node, image, topic };
         let is_internal = is_internal(topic.name.as_str());
         let policies = sources.list("cleanup.policy");
@@ -89,32 +90,32 @@ impl TopicConfig {
     }
 
     /// Returns how old a segment's newest record may become; `None`: as old as it likes.
-    pub fn retention_age(&self) -> Option<Duration> {
+    pub(super) fn retention_age(&self) -> Option<Duration> {
         self.retention_age
     }
 
     /// Returns how much a partition keeps; `None`: all of it.
-    pub fn retention_size(&self) -> Option<ByteCount> {
+    pub(super) fn retention_size(&self) -> Option<ByteCount> {
         self.retention_size
     }
 
     /// Returns the size beyond which no segment grows.
-    pub fn segment_size_max(&self) -> ByteCount {
+    pub(super) fn segment_size_max(&self) -> ByteCount {
         self.segment_size_max
     }
 
     /// Returns how old a segment's first batch may become before the segment is closed.
-    pub fn segment_age_max(&self) -> Duration {
+    pub(super) fn segment_age_max(&self) -> Duration {
         self.segment_age_max
     }
 
     /// Returns how much earlier a partition may close its segments.
-    pub fn segment_jitter_max(&self) -> Duration {
+    pub(super) fn segment_jitter_max(&self) -> Duration {
         self.segment_jitter_max
     }
 
     /// Returns how many bytes of log one index entry stands for.
-    pub fn index_interval(&self) -> ByteCount {
+    pub(super) fn index_interval(&self) -> ByteCount {
         self.index_interval
     }
 
@@ -129,17 +130,17 @@ impl TopicConfig {
     }
 
     /// Returns whose clock timestamps are.
-    pub fn timestamp_type(&self) -> TimestampType {
+    pub(crate) fn timestamp_type(&self) -> TimestampType {
         self.timestamp_type
     }
 
     /// Returns how far in the past a timestamp may lie, in milliseconds.
-    pub fn timestamp_before_max_ms(&self) -> u64 {
+    pub(crate) fn timestamp_before_max_ms(&self) -> u64 {
         self.timestamp_before_max_ms
     }
 
     /// Returns how far in the future a timestamp may lie, in milliseconds.
-    pub fn timestamp_after_max_ms(&self) -> u64 {
+    pub(crate) fn timestamp_after_max_ms(&self) -> u64 {
         self.timestamp_after_max_ms
     }
 
@@ -154,12 +155,12 @@ impl TopicConfig {
     }
 
     /// Returns whether clients may delete the oldest records: not where records are only compacted.
-    pub fn takes_deletions(&self) -> bool {
+    pub(crate) fn takes_deletions(&self) -> bool {
         self.takes_deletions
     }
 
     /// Returns when the topic's logs are compacted; `None`: never.
-    pub fn compaction(&self) -> Option<Compaction> {
+    pub(crate) fn compaction(&self) -> Option<Compaction> {
         self.compaction
     }
 
@@ -239,4 +240,15 @@ impl Sources<'_> {
             _ => Vec::new(),
         }
     }
+}
+
+/// The topic of the groups, as in Kafka.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// *Source*: Kafka's `Topic.INTERNAL_TOPICS`.
+const INTERNAL_TOPICS: &[&str] = &[OFFSETS_TOPIC, "__transaction_state"];
+
+/// Returns whether only the broker itself may write to a topic of this name, and delete from it.
+pub(crate) fn is_internal(name: &str) -> bool {
+    INTERNAL_TOPICS.contains(&name)
 }

@@ -7,22 +7,21 @@
 use types::limits::BATCH_SIZE_MAX;
 
 use super::kept_keys::KEPT_KEYS;
-use super::key::Key;
+use super::key::{INT_MAX, Key, TopicKey};
 use super::kind::{Kind, Unit};
-use super::topic_key::{INT_MAX, TopicKey};
 
 /// Returns every topic config: those with a key of the node, then those that are kept only.
-pub(crate) fn rows() -> impl Iterator<Item = &'static TopicKey> {
+pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
     TOPIC_KEYS.iter().chain(KEPT_KEYS)
 }
 
 /// Finds a topic config by its own name.
-pub(crate) fn find(name: &str) -> Option<&'static TopicKey> {
+pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
     rows().find(|row| row.name == name)
 }
 
 /// Finds a topic config by the name of the node's key.
-pub(crate) fn find_by_key(name: &str) -> Option<&'static TopicKey> {
+pub(super) fn find_by_key(name: &str) -> Option<&'static TopicKey> {
     TOPIC_KEYS.iter().find(|row| row.key.name == name)
 }
 
@@ -39,7 +38,7 @@ const DURABILITIES: &[&str] = &["group", "os"];
 const CLEANUP_POLICIES: Kind = Kind::List(&["compact", "delete"]);
 
 /// The rows, in the order in which people read them.
-pub(crate) const TOPIC_KEYS: &[TopicKey] = &[
+pub(super) const TOPIC_KEYS: &[TopicKey] = &[
     TopicKey {
         name: "retention.ms",
         key: Key {
@@ -271,6 +270,7 @@ pub(crate) const TOPIC_KEYS: &[TopicKey] = &[
 
 #[cfg(test)]
 mod tests {
+
     use types::limits::BATCH_SIZE_MAX_DEFAULT;
 
     use super::*;

@@ -3,12 +3,11 @@
 
 use super::key::Key;
 use super::kind::{InvalidValue, Kind, Unit};
-use super::quantity;
-use super::{broker_keys, node, topic_keys};
+use super::{broker_keys, node, quantity, topic_keys};
 
 impl Key {
     /// Returns the text that Kafka has for what was typed.
-    pub(crate) fn read(&self, typed: &str) -> Result<String, InvalidValue> {
+    pub(super) fn read(&self, typed: &str) -> Result<String, InvalidValue> {
         let text = match self.kind {
             Kind::Integer { .. } | Kind::IntegerOr { .. } => self.number(typed),
             Kind::Choice(allowed) | Kind::List(allowed) => {
@@ -57,6 +56,7 @@ pub fn kafka_text(name: &str, typed: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

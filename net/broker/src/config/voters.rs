@@ -62,6 +62,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Voter>, InvalidVoters> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -1,5 +1,10 @@
 //! What only the leading controller does: it hears which brokers run, has others take over from those that
 //! do not, keeps leaders where they should be, gives committed offsets their replicas, and lets nodes into the quorum.
+//!
+//! Introductions that this node sends on behalf of a connection between two others.
+//!
+//! A node introduces itself to the voters that it knows. The leader may be another one, or have a new address, so a
+//! voter passes the introduction on, and the leader then introduces itself to the node.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +23,12 @@ use runtime::{Queue, TaskGroup};
 use types::{Monotonic, NodeId, TopicPartition, VoterId};
 use wire::cluster::calls::{Introduction, NotDone};
 
-use super::dialer::Dialer;
-use super::introductions::Introductions;
+use super::driver::ControllerDriver;
+use super::error::ControlError;
 use super::roster::{Roster, Wishes};
-use super::warnings::Warnings;
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
-use crate::drivers::ControlError;
-use crate::drivers::controller::ControllerDriver;
+use crate::rpc::{Calls, Dialer, Warnings};
 
 /// How often the controller looks whether there is something to do that no event tells.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,7 +45,7 @@ const HEARING: Duration = Duration::from_millis(150);
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// The controller's duties on this node, carried out while it leads the quorum.
-pub struct Office {
+pub(crate) struct ActiveController {
     controller: Rc<ControllerDriver>,
     dialer: Rc<Dialer>,
     lease: Duration,
@@ -70,8 +73,8 @@ pub struct Office {
     tasks: TaskGroup,
 }
 
-impl Office {
-    pub fn new(
+impl ActiveController {
+    pub(crate) fn new(
         controller: Rc<ControllerDriver>,
         dialer: Rc<Dialer>,
         config: &NodeConfig,
@@ -98,12 +101,12 @@ impl Office {
         })
     }
 
-    pub fn controller(&self) -> &Rc<ControllerDriver> {
+    pub(crate) fn controller(&self) -> &Rc<ControllerDriver> {
         &self.controller
     }
 
     /// Does its duties whenever this node leads, for ever.
-    pub async fn run(self: Rc<Self>) {
+    pub(crate) async fn run(self: Rc<Self>) {
         loop {
             self.controller.wait_to_lead().await;
             let brokers = Brokers::new(self.lease, &self.controller.image(), runtime::now());
@@ -223,7 +226,7 @@ impl Office {
 
     /// Carries out what nobody has asked for; the next look tries again.
     async fn do_duty(&self, request: &Request) -> Option<Reply> {
-        match self.controller.carry_out(request).await {
+        match self.controller.execute(request).await {
             Ok(reply) => {
                 if let Request::ChangeBroker {
                     node,
@@ -255,7 +258,7 @@ impl Office {
         };
         let request = heard.map_err(|error| NotDone::Refused(error.to_string()))?;
         if let Some(request) = request {
-            let done = self.controller.carry_out(&request).await;
+            let done = self.controller.execute(&request).await;
             done.map_err(|_| NotDone::NotController)?;
         }
         let image = self.controller.image();
@@ -310,19 +313,19 @@ impl Office {
     }
 
     /// Carries out a request that came to this controller.
-    pub(super) async fn carry_out(&self, request: Request) -> Result<Reply, ControlError> {
+    pub(crate) async fn execute(&self, request: Request) -> Result<Reply, ControlError> {
         let Request::ElectLeaders {
             election: Election::Unclean(_),
             partitions,
         } = request
         else {
-            return self.controller.carry_out(&request).await;
+            return self.controller.execute(&request).await;
         };
         let request = Request::ElectLeaders {
             election: Election::Unclean(self.log_ends.borrow().clone()),
             partitions,
         };
-        let reply = self.controller.carry_out(&request).await?;
+        let reply = self.controller.execute(&request).await?;
         if let Reply::ElectLeaders(results) = &reply {
             for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
                 let (topic, partition) = (&partition.topic, partition.index);
@@ -332,7 +335,7 @@ impl Office {
         Ok(reply)
     }
 
-    pub(super) fn connected(&self, node: NodeId) {
+    pub(crate) fn connected(&self, node: NodeId) {
         *self.connections.borrow_mut().entry(node).or_default() += 1;
     }
 
@@ -365,9 +368,9 @@ impl Office {
             others.map(|(node, _)| node).collect()
         };
         for node in nodes {
-            let office = Rc::clone(self);
+            let active = Rc::clone(self);
             self.tasks.spawn(Queue::Latency, async move {
-                office.fence_if_ended(node).await;
+                active.fence_if_ended(node).await;
             });
         }
     }
@@ -439,5 +442,38 @@ impl Office {
         if let Err(error) = self.controller.change_members(changes) {
             tracing::debug!(%error, "the members of the controller quorum cannot be changed now");
         }
+    }
+}
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+struct Introductions {
+    calls: Calls,
+    /// The receiver and the introduced member of each request in flight, which limits their number.
+    in_flight: RefCell<BTreeSet<(NodeId, i64)>>,
+    tasks: TaskGroup,
+}
+
+impl Introductions {
+    pub(super) fn new(dialer: Rc<Dialer>) -> Rc<Self> {
+        Rc::new(Self {
+            calls: Calls::new(dialer),
+            in_flight: RefCell::default(),
+            tasks: TaskGroup::new(),
+        })
+    }
+
+    /// Sends an introduction in the background.
+    pub(super) fn send(self: &Rc<Self>, to: NodeId, introduction: Introduction) {
+        let key = (to, introduction.member);
+        if !self.in_flight.borrow_mut().insert(key) {
+            return;
+        }
+        let this = Rc::clone(self);
+        self.tasks.spawn(Queue::Background, async move {
+            // The node introduces itself again until it receives the metadata.
+            let _failed = this.calls.ask(to, &introduction, TIMEOUT).await;
+            this.in_flight.borrow_mut().remove(&key);
+        });
     }
 }

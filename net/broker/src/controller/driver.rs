@@ -17,15 +17,15 @@ use controller::{Image, Record, Reply, Request};
 use quorum::{Change, ProposeError, Status};
 use runtime::{Mesh, Queue, Semaphore, TaskGroup, Watch};
 use storage::join_records;
-use types::{Monotonic, NodeId, ShardId, TopicId};
+use types::{NodeId, ShardId, TopicId};
 
-use super::control_error::ControlError;
-use super::metadata::{Metadata, MetadataChange};
+use super::error::ControlError;
 use super::quorum::QuorumDriver;
-use crate::shard::{ShardRequest, ShardResponse};
+use super::state::Metadata;
+use crate::shard::{MetadataChange, ShardRequest, ShardResponse};
 
 /// How long a request that has no deadline of its own waits for the controller.
-pub const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
 
 /// The controller of this node.
 pub struct ControllerDriver {
@@ -58,7 +58,7 @@ impl ControllerDriver {
     }
 
     /// Returns a copy of the image, for all shards to open their logs with.
-    pub fn opening_image(&self) -> Image {
+    pub(crate) fn opening_image(&self) -> Image {
         let image = self.quorum.state().opening_image();
         self.told_revision.set(image.revision());
         image
@@ -71,12 +71,12 @@ impl ControllerDriver {
     }
 
     /// Returns how many records every shard has applied.
-    pub fn told_revision(&self) -> u64 {
+    pub(crate) fn told_revision(&self) -> u64 {
         self.told_revision.get()
     }
 
     /// Waits until every shard has applied so many records.
-    pub async fn wait_for_revision(&self, revision: u64) {
+    pub(super) async fn wait_for_revision(&self, revision: u64) {
         let is_told = |&told: &u64| told >= revision;
         self.told_revision.wait_until(is_told).await;
     }
@@ -87,7 +87,7 @@ impl ControllerDriver {
     }
 
     /// Waits until another node than `former` is known to be the controller.
-    pub async fn replaced(&self, former: NodeId) {
+    pub(super) async fn replaced(&self, former: NodeId) {
         let is_another = |leader: &Option<NodeId>| leader.is_some_and(|it| it != former);
         self.quorum.state().leader().wait_until(is_another).await;
     }
@@ -98,11 +98,11 @@ impl ControllerDriver {
     }
 
     /// Waits until the metadata here contains everything that was committed before this start.
-    pub async fn catch_up(&self) -> Result<(), ControlError> {
+    pub(crate) async fn catch_up(&self) -> Result<(), ControlError> {
         Ok(self.quorum.catch_up().await?)
     }
 
-    pub async fn wait_to_lead(&self) {
+    pub(super) async fn wait_to_lead(&self) {
         self.quorum.leads().wait_until(|&leads| leads).await;
     }
 
@@ -112,12 +112,12 @@ impl ControllerDriver {
     }
 
     /// Waits until the quorum may have gone on without this node.
-    pub async fn forgotten(&self) {
+    pub(crate) async fn forgotten(&self) {
         self.quorum.forgotten().await;
     }
 
     /// Proposes a change of the members of the quorum.
-    pub fn change_members(&self, changes: &[Change]) -> Result<(), ProposeError> {
+    pub(super) fn change_members(&self, changes: &[Change]) -> Result<(), ProposeError> {
         self.quorum.change(changes)
     }
 
@@ -157,7 +157,7 @@ impl ControllerDriver {
         is_told
     }
 
-    pub async fn carry_out(&self, request: &Request) -> Result<Reply, ControlError> {
+    pub async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
         let _turn = self.turn.acquire(1).await;
         let (data, reply) = loop {
             self.quorum.settle().await?;
@@ -181,35 +181,10 @@ impl ControllerDriver {
 }
 
 /// Draws a random topic id.
-pub fn fresh_topic_id() -> TopicId {
+pub(crate) fn fresh_topic_id() -> TopicId {
     loop {
         if let Some(id) = TopicId::from_random(runtime::random_bytes()) {
             return id;
         }
-    }
-}
-
-/// The way to the controller from any shard, with the deadline [`CONTROLLER_WAIT`].
-pub async fn control(
-    mesh: &Mesh<ShardRequest, ShardResponse>,
-    request: Request,
-) -> Result<Reply, ControlError> {
-    control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
-}
-
-/// Has this node's controller execute a request. A node that is a cluster of its own waits for nobody else,
-/// and ignores the deadline.
-pub async fn control_until(
-    mesh: &Mesh<ShardRequest, ShardResponse>,
-    request: Request,
-    deadline: Monotonic,
-) -> Result<Reply, ControlError> {
-    match mesh
-        .call(ShardId(0), ShardRequest::Control(request, deadline))
-        .await
-        .await
-    {
-        Ok(ShardResponse::Controlled(result)) => result,
-        Ok(_) | Err(_) => Err(ControlError::Stopping),
     }
 }

@@ -1,6 +1,8 @@
-//! Why the controller did not do what was asked.
+//! Errors of the controller, and their Kafka error codes. The matches are exhaustive, so a new failure needs an
+//! explicit code.
 
-use controller::DecideError;
+use controller::{ConfigRefusal, DecideError};
+use types::ErrorCode;
 
 use super::quorum::QuorumError;
 
@@ -24,4 +26,89 @@ pub enum ControlError {
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
+}
+
+/// Returns the code of a request that the controller did not carry out.
+pub(crate) fn control_code(error: &ControlError) -> ErrorCode {
+    match error {
+        ControlError::Refused(refused) => decide_code(refused),
+        ControlError::Quorum(error) => match error {
+            QuorumError::Storage(_) | QuorumError::Left => ErrorCode::KafkaStorageError,
+            QuorumError::Refused(_) | QuorumError::Superseded => ErrorCode::NotController,
+        },
+        ControlError::TimedOut => ErrorCode::RequestTimedOut,
+        ControlError::Elsewhere | ControlError::Stopping => ErrorCode::NotController,
+    }
+}
+
+/// Returns the code of a request, or an item of one, that the controller refused.
+pub(crate) fn decide_code(error: &DecideError) -> ErrorCode {
+    match error {
+        DecideError::NoBroker => ErrorCode::LeaderNotAvailable,
+        DecideError::BrokerNotRegistered { .. } => ErrorCode::BrokerIdNotRegistered,
+        DecideError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
+        DecideError::DuplicateBroker { .. } => ErrorCode::DuplicateBrokerRegistration,
+        DecideError::LevelTooLow { .. } | DecideError::LevelUnsupportedByBroker { .. } => {
+            ErrorCode::UnsupportedVersion
+        }
+        DecideError::LevelUnsupported { .. }
+        | DecideError::LevelLowered { .. }
+        | DecideError::StalePartitionEpoch { .. } => ErrorCode::InvalidUpdateVersion,
+        DecideError::UnknownPartition { .. } | DecideError::UnknownTopicName { .. } => {
+            ErrorCode::UnknownTopicOrPartition
+        }
+        DecideError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
+        DecideError::ControllerBehind => ErrorCode::NotController,
+        DecideError::IneligibleReplica { .. } => ErrorCode::IneligibleReplica,
+        DecideError::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
+        DecideError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
+        DecideError::EligibleLeadersNotAvailable | DecideError::LogEndUnknown { .. } => {
+            ErrorCode::EligibleLeadersNotAvailable
+        }
+        DecideError::NoReassignmentInProgress => ErrorCode::NoReassignmentInProgress,
+        DecideError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
+        DecideError::NameCollision { .. } => ErrorCode::InvalidTopic,
+        DecideError::UnknownTopicId { .. } => ErrorCode::UnknownTopicId,
+        DecideError::PartitionCountNotPositive { .. } | DecideError::NotAnIncrease { .. } => {
+            ErrorCode::InvalidPartitions
+        }
+        DecideError::TopicTooLarge { .. }
+        | DecideError::RequestTooLarge { .. }
+        | DecideError::TooManyTopics { .. }
+        | DecideError::TooManyPartitions { .. }
+        | DecideError::ClusterReplicas { .. }
+        | DecideError::TooManyQuotaEntities { .. } => ErrorCode::PolicyViolation,
+        DecideError::ReplicationFactorNotPositive { .. }
+        | DecideError::ReplicationFactorChanged { .. }
+        | DecideError::TooFewBrokers { .. } => ErrorCode::InvalidReplicationFactor,
+        DecideError::AssignmentsNotConsecutive
+        | DecideError::AssignmentCount { .. }
+        | DecideError::AssignmentEmpty
+        | DecideError::AssignmentRepeats { .. }
+        | DecideError::AssignmentUnknownBroker { .. }
+        | DecideError::AssignmentInactive
+        | DecideError::ReassignmentLosesRecords { .. }
+        | DecideError::TooManyReplicas { .. }
+        | DecideError::AssignmentUneven { .. } => ErrorCode::InvalidReplicaAssignment,
+        DecideError::TopicIdTaken { .. }
+        | DecideError::DuplicateItem { .. }
+        | DecideError::DuplicateConfig { .. }
+        | DecideError::CountsBesideAssignments
+        | DecideError::UnknownBroker { .. }
+        | DecideError::BrokerRunning { .. }
+        | DecideError::NotLeader { .. }
+        | DecideError::InvalidIsr
+        | DecideError::RegistrationTooLarge { .. }
+        | DecideError::RegistrationTextTooLong { .. }
+        | DecideError::QuotaEntity(_)
+        | DecideError::QuotaValue(_)
+        | DecideError::ConfigRefused {
+            refusal: ConfigRefusal::ReadOnly,
+            ..
+        } => ErrorCode::InvalidRequest,
+        DecideError::ConfigRefused { .. } | DecideError::NotAList { .. } => {
+            ErrorCode::InvalidConfig
+        }
+        DecideError::ProducerIdsExhausted { .. } => ErrorCode::UnknownServerError,
+    }
 }

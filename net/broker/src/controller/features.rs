@@ -8,16 +8,15 @@ use std::collections::BTreeMap;
 
 use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
 use controller::request::Mode;
-use server::{Reply, Request};
+use server::Request;
 use types::{ErrorCode, Monotonic, ShardId};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
 use wire::messages::update_features as update;
 
-use crate::drivers::ControlError;
-use crate::drivers::controller::control_until;
-use crate::handlers::failure;
-use crate::handlers::forwarding::deadline;
-use crate::handlers::message::{answer, decode, outcome};
+use super::client::control_until;
+use super::error::{ControlError, control_code};
+use super::forwarding::deadline;
+use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// Results are told feature by feature below this version.
@@ -45,7 +44,7 @@ fn has_level_feature(shard: &Shard) -> bool {
 }
 
 /// Returns what this broker can do.
-pub(super) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
+pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
     let supported = FEATURES.iter().map(|feature| SupportedFeature {
         name: feature.name.to_owned(),
         min_version: feature.level,
@@ -60,7 +59,7 @@ pub(super) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
 }
 
 /// Returns what is in force.
-pub(super) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
+pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
     let level =
         has_level_feature(shard).then(|| (LEVEL_FEATURE, shard.image().level().cast_signed()));
     let features = FEATURES.iter().map(|it| (it.name, it.level)).chain(level);
@@ -73,11 +72,12 @@ pub(super) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
 }
 
 /// Raises the metadata level. Other features only accept their present level; one error fails all updates.
-pub(super) async fn update_features(shard: &Shard, request: &Request) -> Reply {
-    let body: update::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn update_features(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: update::Request = decode(request)?;
     let response = match update_all(shard, &body, deadline(request, body.timeout_ms)).await {
         Err((code, reason)) => update::Response {
             error_code: code.code(),
@@ -90,7 +90,7 @@ pub(super) async fn update_features(shard: &Shard, request: &Request) -> Reply {
         },
     };
     let codes = outcome([response.error_code]);
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 type Failure = (ErrorCode, String);
@@ -124,8 +124,8 @@ async fn update_all(
     };
     match control_until(&shard.mesh, raise, deadline).await {
         Ok(_) => Ok(()),
-        Err(ControlError::Refused(refusal)) => Err(invalid(update, &failure::text(&refusal))),
-        Err(error) => Err((failure::control_code(&error), failure::text(&error))),
+        Err(ControlError::Refused(refusal)) => Err(invalid(update, &error_text(&refusal))),
+        Err(error) => Err((control_code(&error), error_text(&error))),
     }
 }
 
@@ -146,7 +146,7 @@ async fn check_voters(shard: &Shard) -> Result<(), String> {
         .await
         .await;
     let Ok(ShardResponse::Quorum(status)) = status else {
-        return Err(failure::text(&ControlError::Stopping));
+        return Err(error_text(&ControlError::Stopping));
     };
     let image = shard.image();
     let mut voters = status.voters.iter().map(|voter| voter.id.node());

@@ -12,10 +12,10 @@ use wire::Message as _;
 use wire::cluster::calls::{Forward, Forwarded};
 use wire::messages::create_topics;
 
-use super::calls::{CallError, Calls};
-use super::service::{NodeService, Served as _};
-use crate::drivers::controller::ControllerDriver;
+use super::driver::ControllerDriver;
+use super::rpc_service::{NodeService, RpcHandler as _};
 use crate::mutants::{self, Mutant};
+use crate::rpc::{CallError, Calls};
 
 /// How many requests are at the controller at a time; the others wait here in order.
 const IN_FLIGHT_MAX: u64 = 64;

@@ -16,11 +16,10 @@ use wire::messages::{
 };
 use wire::{Call, Message as _};
 
+use super::driver::CONTROLLER_WAIT;
+use super::error::ControlError;
+use crate::api::{HandlerResult, error_text, outcome, respond};
 use crate::config::NodeConfig;
-use crate::drivers::ControlError;
-use crate::drivers::controller::CONTROLLER_WAIT;
-use crate::handlers::failure;
-use crate::handlers::message::{answer, outcome};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// The timeout of a request that has none. Clients wait 30 seconds for a response by default.
@@ -33,7 +32,7 @@ const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 const ADD_VOTER_MARGIN: Duration = Duration::from_millis(500);
 
 /// Returns the deadline of a request with a timeout. Some clients send 0 for their default.
-pub(super) fn deadline(request: &Request, timeout_ms: i32) -> Monotonic {
+pub(crate) fn deadline(request: &Request, timeout_ms: i32) -> Monotonic {
     match u64::try_from(timeout_ms) {
         Ok(timeout @ 1..) => {
             (request.received).after(Duration::from_millis(timeout).min(TIMEOUT_MAX))
@@ -43,12 +42,12 @@ pub(super) fn deadline(request: &Request, timeout_ms: i32) -> Monotonic {
 }
 
 /// Returns the deadline of a request without a timeout.
-pub(super) fn default_deadline(request: &Request) -> Monotonic {
+pub(crate) fn default_deadline(request: &Request) -> Monotonic {
     request.received.after(TIMEOUT_DEFAULT)
 }
 
 /// Forwards a request if another node is the controller; `None` if the local handler is to respond.
-pub(super) async fn forward(shard: &Shard, request: &Request) -> Option<Reply> {
+pub(crate) async fn forward(shard: &Shard, request: &Request) -> Option<HandlerResult> {
     if !is_controller_remote(shard) {
         return None;
     }
@@ -60,13 +59,13 @@ pub(super) async fn forward(shard: &Shard, request: &Request) -> Option<Reply> {
         body,
     };
     match send(shard, forward, deadline).await {
-        Some(body) => Some(Reply::Now(Response::from(body))),
+        Some(body) => Some(Ok(Reply::Now(Response::from(body)))),
         None => voter_timeout(request),
     }
 }
 
 /// Forwards a CreateTopics request of this node's own; `None` as for [`forward`].
-pub(super) async fn create_topics(
+pub(crate) async fn create_topics(
     shard: &Shard,
     mut body: create_topics::Request,
     deadline: Monotonic,
@@ -162,9 +161,9 @@ fn fill_defaults(config: &NodeConfig, body: &mut create_topics::Request) -> bool
 }
 
 /// Fails a change of voters. Its handlers need the leader's view of the quorum, so they must not run here.
-fn voter_timeout(request: &Request) -> Option<Reply> {
+fn voter_timeout(request: &Request) -> Option<HandlerResult> {
     let error_code = ErrorCode::RequestTimedOut.code();
-    let error_message = Some(failure::text(&ControlError::TimedOut));
+    let error_message = Some(error_text(&ControlError::TimedOut));
     let (version, failed) = (request.version, outcome([error_code]));
     match request.key {
         ApiKey::AddRaftVoter => {
@@ -173,7 +172,7 @@ fn voter_timeout(request: &Request) -> Option<Reply> {
                 error_message,
                 ..Default::default()
             };
-            Some(answer(&response, version, failed))
+            Some(respond(&response, version, failed))
         }
         ApiKey::RemoveRaftVoter => {
             let response = remove_raft_voter::Response {
@@ -181,7 +180,7 @@ fn voter_timeout(request: &Request) -> Option<Reply> {
                 error_message,
                 ..Default::default()
             };
-            Some(answer(&response, version, failed))
+            Some(respond(&response, version, failed))
         }
         _ => None,
     }

@@ -10,11 +10,10 @@ use std::time::Duration;
 use types::{NodeId, VoterId};
 use wire::cluster::calls::Welcome;
 
-use super::calls::{CallError, Calls};
-use super::dialer::registered_address;
-use super::service::{NodeService, voters_differ};
+use super::driver::ControllerDriver;
+use super::rpc_service::{NodeService, voters_differ};
 use crate::causes::with_causes;
-use crate::drivers::controller::ControllerDriver;
+use crate::rpc::{CallError, Calls, registered_address};
 
 /// How long another node may take to say who it is.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -31,19 +30,19 @@ const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
 /// How a node without a cluster goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beginning {
+pub(crate) enum StartMode {
     /// It is the first.
-    Founds,
+    Bootstrap,
     /// It follows the quorum of this cluster.
-    Joins([u8; 16]),
+    Join([u8; 16]),
 }
 
 /// Reasons that have been told, each once.
 #[derive(Debug, Default)]
-struct Told(BTreeSet<String>);
+struct LoggedReasons(BTreeSet<String>);
 
-impl Told {
-    fn tell(&mut self, reasons: BTreeSet<String>) {
+impl LoggedReasons {
+    fn log(&mut self, reasons: BTreeSet<String>) {
         for reason in reasons {
             if self.0.insert(reason.clone()) {
                 tracing::error!(reason, "this node does not fit into the cluster");
@@ -65,22 +64,22 @@ struct Heard {
 }
 
 /// Asks the other voters until it is clear how this node begins.
-pub async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> Beginning {
+pub(crate) async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> StartMode {
     let own = member.node();
     let voters = calls.dialer().settings().voter_ids();
-    let mut told = Told::default();
+    let mut logged = LoggedReasons::default();
     let mut remind_at = runtime::now().after(FIRST_REMINDER);
     loop {
         let heard = ask_voters(calls, member, &[]).await;
         if let Some(cluster) = heard.cluster {
-            return Beginning::Joins(cluster);
+            return StartMode::Join(cluster);
         }
         let is_unanimous = heard.silent.is_empty() && heard.refused.is_empty();
         if is_unanimous && voters.first() == Some(&own) {
             service.found();
-            return Beginning::Founds;
+            return StartMode::Bootstrap;
         }
-        told.tell(heard.refused);
+        logged.log(heard.refused);
         if runtime::now() >= remind_at {
             remind_at = runtime::now().after(REMIND_AFTER);
             // If all of them respond, the first one is yet to found the cluster.
@@ -95,8 +94,8 @@ pub async fn begin(calls: &Calls, service: &NodeService, member: VoterId) -> Beg
 }
 
 /// Has the quorum know this member, and says what does not fit; again whenever it may have been forgotten.
-pub async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
-    let mut told = Told::default();
+pub(crate) async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDriver) {
+    let mut logged = LoggedReasons::default();
     let mut pause = ASK_AGAIN_AFTER;
     let advertised = &calls.dialer().settings().advertised;
     let registered = registered_address(&controller.image(), member.node());
@@ -110,8 +109,8 @@ pub async fn introduce(calls: &Calls, member: VoterId, controller: &ControllerDr
         let nodes = status.voters.iter().chain(observers).map(|it| it.id.node());
         let heard = ask_voters(calls, member, &nodes.collect::<Vec<_>>()).await;
         let is_done = heard.is_known && heard.silent.is_empty();
-        told.tell(heard.refused);
-        told.tell(heard.differences);
+        logged.log(heard.refused);
+        logged.log(heard.differences);
         if is_done {
             controller.forgotten().await;
             pause = ASK_AGAIN_AFTER;

@@ -20,15 +20,14 @@ use wire::cluster::calls::{
     TellLeader, TellLogEnds,
 };
 
-use super::calls::{CallError, Calls};
+use super::driver::{CONTROLLER_WAIT, ControllerDriver};
+use super::error::ControlError;
 use super::forwarder::Forwarder;
-use super::served::clocks_differ;
-use super::service::{NodeService, Served};
-use super::warnings::Warnings;
+use super::rpc_handlers::clocks_differ;
+use super::rpc_service::{NodeService, RpcHandler};
 use crate::causes::with_causes;
-use crate::drivers::ControlError;
-use crate::drivers::controller::{CONTROLLER_WAIT, ControllerDriver};
-use crate::partition::Place;
+use crate::partition::PartitionOffset;
+use crate::rpc::{CallError, Calls, Warnings};
 
 /// How long the controller may take for an answer; another one leads by then.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -59,7 +58,7 @@ enum Stage {
 }
 
 /// This node's broker, as the controller sees it; on the first shard.
-pub struct Broker {
+pub(crate) struct BrokerLifecycle {
     calls: Rc<Calls>,
     service: Rc<NodeService>,
     controller: Rc<ControllerDriver>,
@@ -71,8 +70,8 @@ pub struct Broker {
     stage: Watch<Stage>,
 }
 
-impl Broker {
-    pub fn new(
+impl BrokerLifecycle {
+    pub(crate) fn new(
         calls: Rc<Calls>,
         service: Rc<NodeService>,
         controller: Rc<ControllerDriver>,
@@ -97,7 +96,7 @@ impl Broker {
 
     /// Sends a request to the controller. The call ends when another node takes over, because that one starts
     /// this broker's lease at once.
-    async fn ask<C: Served + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
+    async fn ask<C: RpcHandler + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
         let leader = self.controller.leader().ok_or(CallError::NotController)?;
         if leader == self.node() {
             return Ok(call.clone().serve(&self.service, leader).await?);
@@ -113,7 +112,7 @@ impl Broker {
     }
 
     /// Repeats a request until a controller responds, but no longer than `patience`.
-    async fn ask_any<C: Served + Clone>(
+    async fn ask_any<C: RpcHandler + Clone>(
         &self,
         call: &C,
         patience: Duration,
@@ -137,7 +136,7 @@ impl Broker {
     /// Registers this start of the broker; every shard knows it when this returns.
     ///
     /// *Errors*: [`CallError::Refused`]: another process has the node's number, or its release is too old.
-    pub async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
+    pub(crate) async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
         let mut refusals = 0;
         loop {
             let present = {
@@ -176,7 +175,7 @@ impl Broker {
     }
 
     /// Sends heartbeats until [`Self::leave`] does; registers again if the controller has forgotten the broker.
-    pub async fn keep_alive(&self, registration: RegisterBroker) {
+    pub(crate) async fn keep_alive(&self, registration: RegisterBroker) {
         let leaving = self.stage.wait_until(|&stage| stage != Stage::Running);
         race(leaving, self.send_heartbeats(registration)).await;
     }
@@ -224,7 +223,7 @@ impl Broker {
     }
 
     /// Has others take over before the node stops; returns when they have, or will not in time.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         self.stage.set(Stage::Leaving);
         let leaving = async {
             loop {
@@ -242,7 +241,7 @@ impl Broker {
     }
 
     /// Proposes in-sync replicas; what came of it, committed metadata tells.
-    pub async fn propose(&self, proposals: Vec<Proposal>) {
+    pub(crate) async fn propose(&self, proposals: Vec<Proposal>) {
         let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
             return;
         };
@@ -257,7 +256,7 @@ impl Broker {
     }
 
     /// Tells the controller of logs whose data directory has failed.
-    pub async fn take_offline(&self, logs: Vec<i64>) {
+    pub(crate) async fn take_offline(&self, logs: Vec<i64>) {
         let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
             return;
         };
@@ -272,7 +271,7 @@ impl Broker {
     }
 
     /// Gives up this node's part in partitions, because of its disk.
-    pub async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
+    pub(crate) async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
         let resigned = |(id, resignation): (TopicPartition, _)| ResignedPartition {
             topic_id: id.topic,
             partition: id.partition.get(),
@@ -295,7 +294,7 @@ impl Broker {
     }
 
     /// Tells the controller how far logs reach whose partitions have no leader.
-    pub async fn tell_log_ends(&self, logs: Vec<LogEnd>) {
+    pub(crate) async fn report_log_ends(&self, logs: Vec<LogEnd>) {
         let call = TellLogEnds {
             broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
             logs,
@@ -311,7 +310,7 @@ impl Broker {
 
     /// Forwards a client's request to the controller, and returns the body of the response once this node has
     /// the metadata that resulted from it; `None` if no controller responds before the deadline.
-    pub async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
+    pub(crate) async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
         let forwarding = Box::pin(self.forwarder.forward(request, deadline));
         let forwarded = self.before(deadline, forwarding).await.ok()??;
         let revision = u64::try_from(forwarded.revision).unwrap_or(0);
@@ -324,7 +323,7 @@ impl Broker {
     /// Has another node serve a client's request for partitions that it has taken over.
     ///
     /// *Errors*: [`CallError`].
-    pub async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
+    pub(crate) async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
         let call = PassOn { request };
         let answered = self.calls.ask(node, &call, PATIENCE).await;
         answered.map(|answered| answered.body)
@@ -332,7 +331,11 @@ impl Broker {
 
     /// Makes sure that this node still leads a partition, by asking the other replicas for its leader; `false` if
     /// another one may lead.
-    pub async fn still_leads(self: &Rc<Self>, partition: TopicPartition, rivals: &Rivals) -> bool {
+    pub(crate) async fn still_leads(
+        self: &Rc<Self>,
+        partition: TopicPartition,
+        rivals: &Rivals,
+    ) -> bool {
         let loyal = Rc::new(RefCell::new(BTreeSet::new()));
         let answered = Rc::new(Watch::new(0));
         let asking = TaskGroup::new();
@@ -380,11 +383,11 @@ impl Broker {
     /// be read is left out.
     ///
     /// *Errors*: [`CallError`].
-    pub async fn timestamps(
+    pub(crate) async fn timestamps(
         &self,
         node: NodeId,
-        places: Vec<Place>,
-    ) -> Result<Vec<(Place, TimestampMs)>, CallError> {
+        places: Vec<PartitionOffset>,
+    ) -> Result<Vec<(PartitionOffset, TimestampMs)>, CallError> {
         let call = ReadTimestamps {
             places: places.into_iter().map(place_message).collect(),
         };
@@ -395,7 +398,7 @@ impl Broker {
     }
 
     /// Executes a request if this node is the controller. Producer IDs come from whichever node is.
-    pub async fn carry_out(
+    pub(crate) async fn execute(
         &self,
         request: Request,
         deadline: Monotonic,
@@ -425,8 +428,8 @@ impl Broker {
         let _turn = self.client_turn.acquire(1).await;
         let controller = &self.controller;
         let elected = race(controller.wait_to_lead(), controller.replaced(self.node()));
-        match (elected.await, self.service.office()) {
-            (Either::Left(()), Ok(office)) => office.carry_out(request).await,
+        match (elected.await, self.service.active()) {
+            (Either::Left(()), Ok(active)) => active.execute(request).await,
             _ => Err(ControlError::Elsewhere),
         }
     }
@@ -453,7 +456,7 @@ impl Broker {
 }
 
 /// Names a place to another node.
-pub fn place_message((partition, offset): Place) -> RecordPlace {
+pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordPlace {
     RecordPlace {
         topic_id: partition.topic,
         partition: partition.partition.get(),
@@ -462,7 +465,7 @@ pub fn place_message((partition, offset): Place) -> RecordPlace {
 }
 
 /// Returns the place that another node means; `None` if there can be no such place.
-pub fn place_of(message: &RecordPlace) -> Option<Place> {
+pub(crate) fn place_of(message: &RecordPlace) -> Option<PartitionOffset> {
     let partition = TopicPartition {
         topic: message.topic_id,
         partition: PartitionIndex::new(message.partition)?,

@@ -7,11 +7,10 @@ use peer::{Admitted, Connected, Error, Purpose};
 use runtime::{Accepted, Listener, Queue, Semaphore, TaskGroup};
 use types::{ByteCount, VoterId};
 
-use super::dialer::Dialer;
-use super::service::NodeService;
-use super::warnings::Warnings;
+use super::quorum::Messages;
+use super::rpc_service::NodeService;
 use crate::causes::with_causes;
-use crate::drivers::quorum::Messages;
+use crate::rpc::{Dialer, Warnings};
 
 /// So many connections are open at a time: a few for each shard of each node.
 const CONNECTIONS_MAX: u64 = 4_096;
@@ -20,13 +19,13 @@ const CONNECTIONS_MAX: u64 = 4_096;
 const MESSAGE_SIZE_MAX: ByteCount = ByteCount(quorum::MESSAGE_SIZE_MAX.0 + 8);
 
 /// Takes connections over which followers get records: a shard each.
-pub trait Shards {
+pub(crate) trait Shards {
     /// Hands a connection to the shard that it is for.
     fn adopt(&self, admitted: Admitted) -> impl Future<Output = ()>;
 }
 
 /// The internal listener of a node.
-pub struct NodeListener<S> {
+pub(crate) struct NodeListener<S> {
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
     inbox: Rc<Messages>,
@@ -36,7 +35,7 @@ pub struct NodeListener<S> {
 }
 
 impl<S: Shards + 'static> NodeListener<S> {
-    pub fn new(
+    pub(crate) fn new(
         dialer: Rc<Dialer>,
         service: Rc<NodeService>,
         inbox: Rc<Messages>,
@@ -53,7 +52,7 @@ impl<S: Shards + 'static> NodeListener<S> {
     }
 
     /// Accepts connections, for ever.
-    pub async fn serve(self: Rc<Self>, listener: Listener) {
+    pub(crate) async fn serve(self: Rc<Self>, listener: Listener) {
         let room = Semaphore::new(CONNECTIONS_MAX);
         loop {
             let place = room.acquire(1).await;

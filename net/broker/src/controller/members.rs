@@ -1,4 +1,4 @@
-//! AddRaftVoter (80) and RemoveRaftVoter (81): which nodes vote in the controller quorum.
+//! AddRaftVoter (80), RemoveRaftVoter (81) and UnregisterBroker (64): the voters and the brokers of a cluster.
 //!
 //! Neither changes the quorum itself. They decide who is to vote, and the controller lets those nodes vote that have
 //! the log: so the decision holds for later changes, and for other controllers.
@@ -9,14 +9,16 @@ use std::time::Duration;
 use controller::image::VOTE;
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
 use quorum::Status;
-use server::{Reply, Request};
+use server::Request;
 use types::{ErrorCode, Monotonic, NodeId, ShardId, VoterId};
+use wire::messages::unregister_broker::{Request as Body, Response};
 use wire::messages::{add_raft_voter as add, remove_raft_voter as remove};
 
-use crate::cluster::Dialer;
-use crate::drivers::controller::control;
-use crate::handlers::failure;
-use crate::handlers::message::{answer, decode, outcome};
+use super::client::{control, control_until};
+use super::error::{control_code, decide_code};
+use super::forwarding::default_deadline;
+use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::rpc::Dialer;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// How long a node may take to lose its vote.
@@ -54,11 +56,12 @@ struct Named {
 }
 
 /// Lets a node vote that follows the quorum.
-pub(super) async fn add_raft_voter(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: add::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn add_raft_voter(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: add::Request = decode(request)?;
     let patience = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = runtime::now().after(patience.min(ADDITION_MAX));
     let named = Named {
@@ -72,15 +75,16 @@ pub(super) async fn add_raft_voter(shard: &Rc<Shard>, request: &Request) -> Repl
         error_message,
         ..Default::default()
     };
-    answer(&response, request.version, outcome([error_code]))
+    respond(&response, request.version, outcome([error_code]))
 }
 
 /// Takes the vote of a node, whether it runs or not.
-pub(super) async fn remove_raft_voter(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: remove::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn remove_raft_voter(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: remove::Request = decode(request)?;
     let named = Named {
         cluster: body.cluster_id,
         node: NodeId(body.voter_id),
@@ -92,7 +96,7 @@ pub(super) async fn remove_raft_voter(shard: &Rc<Shard>, request: &Request) -> R
         error_message,
         ..Default::default()
     };
-    answer(&response, request.version, outcome([error_code]))
+    respond(&response, request.version, outcome([error_code]))
 }
 
 fn told(done: Result<(), Refusal>) -> (i16, Option<String>) {
@@ -158,7 +162,7 @@ async fn remove_voter(shard: &Rc<Shard>, named: &Named) -> Result<(), Refusal> {
 }
 
 /// Returns the identity of a member's directory, as far as its broker has told it; else zeros.
-pub(super) fn directory_of(shard: &Shard, member: VoterId) -> [u8; 16] {
+pub(crate) fn directory_of(shard: &Shard, member: VoterId) -> [u8; 16] {
     let image = shard.image();
     let broker = image.broker(member.node());
     let mut directories = broker.into_iter().flat_map(|it| &it.directories);
@@ -220,13 +224,13 @@ async fn decide(
         Ok(controller::Reply::AlterConfigs(results)) => results.into_iter().find_map(Result::err),
         Ok(_) => None,
         Err(error) => {
-            let code = failure::control_code(&error);
-            return Err(Refusal::new(code, failure::text(&error)));
+            let code = control_code(&error);
+            return Err(Refusal::new(code, error_text(&error)));
         }
     };
     refused.map_or(Ok(()), |error| {
-        let code = failure::decide_code(&error);
-        Err(Refusal::new(code, failure::text(&error)))
+        let code = decide_code(&error);
+        Err(Refusal::new(code, error_text(&error)))
     })
 }
 
@@ -246,4 +250,43 @@ async fn wait_for(
         }
         runtime::sleep(LOOK_INTERVAL).await;
     }
+}
+
+/// Removes a broker that is gone for good; one that runs stays.
+pub(crate) async fn unregister_broker(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: Body = decode(request)?;
+    let id = body.broker_id;
+    if shard.is_clustered() {
+        let done = control_until(
+            &shard.mesh,
+            controller::Request::UnregisterBroker(NodeId(id)),
+            default_deadline(request),
+        )
+        .await;
+        let refused = done.err();
+        let code = refused.as_ref().map_or(ErrorCode::None, control_code);
+        let response = Response {
+            error_code: code.code(),
+            error_message: refused.map(|error| error_text(&error)),
+            ..Default::default()
+        };
+        return respond(&response, request.version, outcome([response.error_code]));
+    }
+    let (code, reason) = if shard.image().broker(NodeId(id)).is_none() {
+        let reason = format!("Broker ID {id} is not currently registered");
+        (ErrorCode::BrokerIdNotRegistered, reason)
+    } else {
+        // Kafka takes it out, and its clients find no broker any more.
+        (ErrorCode::InvalidRequest, format!("broker {id} is running"))
+    };
+    let response = Response {
+        error_code: code.code(),
+        error_message: Some(reason),
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome([response.error_code]))
 }

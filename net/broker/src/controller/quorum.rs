@@ -41,7 +41,7 @@ const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// The bits of an index from this one on change only when the quorum is recovered.
-pub const RECOVERY_SHIFT: u32 = 32;
+pub(crate) const RECOVERY_SHIFT: u32 = 32;
 
 /// Messages of members, with the one that sent it or shall get it.
 pub type Messages = LocalQueue<(VoterId, Vec<u8>)>;
@@ -172,7 +172,7 @@ impl<S: State + 'static> QuorumDriver<S> {
             awaited: Cell::new(None),
             syncing_since: Cell::new(None),
         };
-        driver.carry_out()?;
+        driver.execute()?;
         Ok(Rc::new(driver))
     }
 
@@ -187,7 +187,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Waits until the state contains everything that was committed before this start.
-    pub async fn catch_up(&self) -> Result<(), QuorumError> {
+    pub(crate) async fn catch_up(&self) -> Result<(), QuorumError> {
         let is_over = |&is_current: &bool| is_current || self.has_left();
         let is_current = self.is_current.wait_until(is_over).await;
         is_current.then_some(()).ok_or(QuorumError::Left)
@@ -210,7 +210,7 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Waits until the leader's commits have not arrived for a while. The others may have gone on without this
     /// member, or they cannot reach it at the address that they know.
-    pub async fn forgotten(&self) {
+    pub(crate) async fn forgotten(&self) {
         runtime::sleep(SILENCE_MAX).await;
         while self.staleness() < SILENCE_MAX {
             runtime::sleep(SILENCE_MAX / 4).await;
@@ -218,7 +218,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Returns for how long the state may have been behind the leader's.
-    pub fn staleness(&self) -> Duration {
+    pub(crate) fn staleness(&self) -> Duration {
         if self.leads.get() {
             return Duration::ZERO;
         }
@@ -226,7 +226,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Returns whether the quorum works without any other node.
-    pub fn is_self_sufficient(&self) -> bool {
+    pub(crate) fn is_self_sufficient(&self) -> bool {
         self.member.borrow().is_self_sufficient()
     }
 
@@ -256,7 +256,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Takes in members whose process has ended, for ever.
-    pub async fn hear_ended(&self, ended: &LocalQueue<VoterId>) {
+    pub(crate) async fn hear_ended(&self, ended: &LocalQueue<VoterId>) {
         while let Some(member) = ended.pop().await {
             self.member.borrow_mut().refused(member);
             self.go_on();
@@ -283,13 +283,13 @@ impl<S: State + 'static> QuorumDriver<S> {
 
     /// Makes sure that the log has room for an entry. What is begun on a full disk would stand in the way of
     /// the deletion that makes room.
-    pub async fn make_room(&self, data: &[u8]) -> Result<(), QuorumError> {
+    pub(crate) async fn make_room(&self, data: &[u8]) -> Result<(), QuorumError> {
         Ok(self.log.make_room(ByteCount::of(data)).await?)
     }
 
     /// Proposes an entry that was decided on the present state; returns its index once it is committed and
     /// applied here.
-    pub async fn propose(&self, data: Vec<u8>) -> Result<u64, QuorumError> {
+    pub(crate) async fn propose(&self, data: Vec<u8>) -> Result<u64, QuorumError> {
         if self.has_left() {
             return Err(QuorumError::Left);
         }
@@ -305,7 +305,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     /// Carries out what the last input led to.
     fn go_on(&self) {
         if !self.has_left()
-            && let Err(error) = self.carry_out()
+            && let Err(error) = self.execute()
         {
             self.leave(&error);
         }
@@ -332,7 +332,7 @@ impl<S: State + 'static> QuorumDriver<S> {
         self.is_current.update(|_| ());
     }
 
-    fn carry_out(&self) -> Result<(), S::Error> {
+    fn execute(&self) -> Result<(), S::Error> {
         let outputs = self.member.borrow_mut().outputs();
         for output in outputs {
             match output {

@@ -14,9 +14,9 @@ use runtime::{Chunk, Either, LocalQueue, Queue, TaskGroup, race};
 use types::limits::FRAME_SIZE_MAX;
 use types::{NodeId, ShardId, VoterId};
 
-use super::dialer::{Dialer, is_refused};
+use super::quorum::Messages;
 use crate::causes::with_causes;
-use crate::drivers::quorum::Messages;
+use crate::rpc::{Dialer, is_refused};
 
 /// So many messages wait for one node.
 const WAITING_MAX: usize = 1_024;
@@ -27,7 +27,7 @@ const REDIAL_AFTER: Duration = Duration::from_millis(50);
 type Waiting = LocalQueue<(VoterId, Vec<u8>)>;
 
 /// The way of this node's messages to the others.
-pub struct Links {
+pub(crate) struct Links {
     own: VoterId,
     dialer: Rc<Dialer>,
     /// Told of members whose process has ended.
@@ -37,7 +37,7 @@ pub struct Links {
 }
 
 impl Links {
-    pub fn new(own: VoterId, dialer: Rc<Dialer>, ended: Rc<LocalQueue<VoterId>>) -> Self {
+    pub(crate) fn new(own: VoterId, dialer: Rc<Dialer>, ended: Rc<LocalQueue<VoterId>>) -> Self {
         Self {
             own,
             dialer,
@@ -48,7 +48,7 @@ impl Links {
     }
 
     /// Sends what the quorum driver wants sent, for ever.
-    pub async fn carry(self: Rc<Self>, outbox: Rc<Messages>) {
+    pub(crate) async fn carry(self: Rc<Self>, outbox: Rc<Messages>) {
         while let Some((to, message)) = outbox.pop().await {
             // This node's former disk is asked for its vote until it has been replaced.
             if to.node() == self.own.node() {

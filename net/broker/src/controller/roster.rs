@@ -143,8 +143,10 @@ fn vote_changes(status: &Status, wishes: &Wishes) -> Vec<Change> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+
     use Change::{AddLearner, AddVoter, Remove};
+
+    use super::*;
 
     fn id(node: i32) -> VoterId {
         VoterId::new(NodeId(node), [1; 16])

@@ -1,4 +1,4 @@
-//! What the requests of other nodes do here.
+//! Handlers for RPCs from other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,13 +15,13 @@ use types::{
 use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded, NotDone};
 
-use super::office::Office;
-use super::service::{NodeService, Served};
+use super::active::ActiveController;
+use super::error::ControlError;
+use super::rpc_service::{NodeService, RpcHandler};
 use crate::causes::with_causes;
-use crate::drivers::ControlError;
 
-fn applied(office: &Office) -> calls::Applied {
-    let revision = office.controller().image().revision();
+fn applied(active: &ActiveController) -> calls::Applied {
+    let revision = active.controller().image().revision();
     calls::Applied {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
     }
@@ -38,27 +38,27 @@ fn not_done(error: &ControlError) -> NotDone {
     }
 }
 
-impl Served for calls::RegisterBroker {
+impl RpcHandler for calls::RegisterBroker {
     async fn serve(
         self,
         service: &NodeService,
         from: NodeId,
     ) -> Result<calls::Registered, NotDone> {
-        let office = service.office()?;
-        let controller = office.controller();
+        let active = service.active()?;
+        let controller = active.controller();
         if controller.image().level() == LEVEL_CLUSTER - 1 {
             // Of a node that was a cluster of its own: it is to become the first of several.
             let raise = Request::UpdateFeatures {
                 level: i16::try_from(LEVEL_CLUSTER).expect("levels are small"),
                 mode: Mode::Commit,
             };
-            let raised = controller.carry_out(&raise).await;
+            let raised = controller.execute(&raise).await;
             raised.map_err(|error| not_done(&error))?;
         }
         let mut registration = registration(self, from);
-        registration.restarting = office.hear_restart(&registration)?;
+        registration.restarting = active.hear_restart(&registration)?;
         let request = Request::RegisterBroker(registration);
-        match controller.carry_out(&request).await {
+        match controller.execute(&request).await {
             Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
                 let revision = controller.image().revision();
                 let revision = i64::try_from(revision).unwrap_or(i64::MAX);
@@ -119,7 +119,7 @@ fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
     }
 }
 
-impl Served for calls::Heartbeat {
+impl RpcHandler for calls::Heartbeat {
     async fn serve(
         self,
         service: &NodeService,
@@ -136,11 +136,11 @@ impl Served for calls::Heartbeat {
                 .filter(|&it| it > 0)
                 .map(Duration::from_millis),
         };
-        let office = service.office()?;
+        let active = service.active()?;
         if let Some(difference) = clocks_differ(self.clock) {
-            office.clocks.tell(&from, difference);
+            active.clocks.tell(&from, difference);
         }
-        let reply = office.hear(&heartbeat).await?;
+        let reply = active.hear(&heartbeat).await?;
         Ok(calls::HeartbeatAnswer {
             is_fenced: reply.is_fenced,
             should_shut_down: reply.should_shut_down,
@@ -149,7 +149,7 @@ impl Served for calls::Heartbeat {
     }
 }
 
-impl Served for calls::NodeStatus {
+impl RpcHandler for calls::NodeStatus {
     async fn serve(self, _service: &NodeService, _from: NodeId) -> Result<Self, NotDone> {
         Ok(own_status())
     }
@@ -179,7 +179,7 @@ pub fn clocks_differ(theirs: i64) -> Option<String> {
     })
 }
 
-impl Served for calls::AlterPartitions {
+impl RpcHandler for calls::AlterPartitions {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
         let proposals = self.proposals.into_iter().filter_map(proposal).collect();
         let request = Request::AlterPartitions {
@@ -188,14 +188,14 @@ impl Served for calls::AlterPartitions {
             proposals,
         };
         // What came of each, the leader finds in committed metadata.
-        let office = service.office()?;
-        let done = office.controller().carry_out(&request).await;
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
         done.map_err(|error| not_done(&error))?;
-        Ok(applied(office))
+        Ok(applied(active))
     }
 }
 
-impl Served for calls::Resign {
+impl RpcHandler for calls::Resign {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
         let resigned = |it: calls::ResignedPartition| {
             let resignation = if it.is_follower {
@@ -212,14 +212,14 @@ impl Served for calls::Resign {
             epoch: BrokerEpoch(self.broker_epoch),
             partitions: partitions.collect(),
         };
-        let office = service.office()?;
-        let done = office.controller().carry_out(&request).await;
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
         done.map_err(|error| not_done(&error))?;
-        Ok(applied(office))
+        Ok(applied(active))
     }
 }
 
-impl Served for calls::TellLogEnds {
+impl RpcHandler for calls::TellLogEnds {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::Applied, NotDone> {
         let broker_epoch = BrokerEpoch(self.broker_epoch);
         let end = |it: calls::LogEnd| {
@@ -233,14 +233,14 @@ impl Served for calls::TellLogEnds {
             };
             Some((partition_id(it.topic_id, it.partition)?, log))
         };
-        let office = service.office()?;
+        let active = service.active()?;
         let ends = self.logs.into_iter().filter_map(end);
-        office.hear_log_ends(ends).await?;
-        Ok(applied(office))
+        active.hear_log_ends(ends).await?;
+        Ok(applied(active))
     }
 }
 
-impl Served for calls::ReadBatches {
+impl RpcHandler for calls::ReadBatches {
     async fn serve(
         self,
         service: &NodeService,
@@ -251,7 +251,7 @@ impl Served for calls::ReadBatches {
     }
 }
 
-impl Served for calls::ReadTimestamps {
+impl RpcHandler for calls::ReadTimestamps {
     async fn serve(
         self,
         service: &NodeService,
@@ -262,7 +262,7 @@ impl Served for calls::ReadTimestamps {
     }
 }
 
-impl Served for calls::TellLeader {
+impl RpcHandler for calls::TellLeader {
     async fn serve(
         self,
         service: &NodeService,
@@ -293,7 +293,7 @@ fn proposal(message: calls::Proposal) -> Option<IsrProposal> {
     })
 }
 
-impl Served for calls::TakeOffline {
+impl RpcHandler for calls::TakeOffline {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, NotDone> {
         let logs = self.logs.into_iter();
         let logs: BTreeSet<Incarnation> = logs
@@ -304,21 +304,21 @@ impl Served for calls::TakeOffline {
             epoch: BrokerEpoch(self.broker_epoch),
             logs,
         };
-        let office = service.office()?;
-        let done = office.controller().carry_out(&request).await;
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
         done.map_err(|error| not_done(&error))?;
-        Ok(applied(office))
+        Ok(applied(active))
     }
 }
 
-impl Served for calls::AllocateProducerIds {
+impl RpcHandler for calls::AllocateProducerIds {
     async fn serve(
         self,
         service: &NodeService,
         from: NodeId,
     ) -> Result<calls::ProducerIds, NotDone> {
         let request = Request::AllocateProducerIds(from);
-        match service.office()?.controller().carry_out(&request).await {
+        match service.active()?.controller().execute(&request).await {
             Ok(Reply::AllocateProducerIds(ProducerIdBlock { first, count })) => {
                 Ok(calls::ProducerIds {
                     first: first.0,
@@ -331,17 +331,17 @@ impl Served for calls::AllocateProducerIds {
     }
 }
 
-impl Served for Forward {
+impl RpcHandler for Forward {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Result<Forwarded, NotDone> {
-        if !service.office()?.controller().leads() {
+        if !service.active()?.controller().leads() {
             return Err(NotDone::NotController);
         }
-        let answered = service.worker()?.carry_out(self).await;
+        let answered = service.worker()?.execute(self).await;
         answered.ok_or_else(|| NotDone::Refused("the request cannot be answered".to_owned()))
     }
 }
 
-impl Served for calls::PassOn {
+impl RpcHandler for calls::PassOn {
     async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::PassedOn, NotDone> {
         let passed_on = [ApiKey::Produce, ApiKey::ListOffsets];
         if !passed_on
@@ -352,7 +352,7 @@ impl Served for calls::PassOn {
                 "such a request is not passed on".to_owned(),
             ));
         }
-        let answered = service.worker()?.carry_out(self.request).await;
+        let answered = service.worker()?.execute(self.request).await;
         let answered = answered
             .ok_or_else(|| NotDone::Refused("the request cannot be answered".to_owned()))?;
         Ok(calls::PassedOn {

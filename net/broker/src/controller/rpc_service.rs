@@ -13,17 +13,16 @@ use wire::Malformed;
 use wire::cluster::calls::{self, Forward, Forwarded, NodeCall, NotDone, encode_response, kind_of};
 use wire::cluster::{VERSION_MAX, decode};
 
-use super::dialer::Dialer;
-use super::office::Office;
-use super::warnings::Warnings;
+use super::active::ActiveController;
+use crate::rpc::{Dialer, Warnings};
 
 /// What is done for another node.
-pub type Done<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
+pub(crate) type Done<T> = Pin<Box<dyn Future<Output = Option<T>>>>;
 
 /// Does what needs the partitions and the handlers of this node.
-pub trait NodeWork {
+pub(crate) trait NodeWork {
     /// Carries out a client's request that came over another node; `None` if it cannot be answered.
-    fn carry_out(&self, request: Forward) -> Done<Forwarded>;
+    fn execute(&self, request: Forward) -> Done<Forwarded>;
 
     /// Reads committed batches for a node whose own are damaged; `None` if they are not here.
     fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches>;
@@ -36,10 +35,10 @@ pub trait NodeWork {
 }
 
 /// Answers requests on the first shard.
-pub struct NodeService {
+pub(crate) struct NodeService {
     dialer: Rc<Dialer>,
     /// Once the node is a member of the quorum.
-    office: OnceCell<Rc<Office>>,
+    active: OnceCell<Rc<ActiveController>>,
     worker: OnceCell<Box<dyn NodeWork>>,
     /// Whether the node has founded a cluster and is about to be a member.
     is_founding: Cell<bool>,
@@ -47,10 +46,10 @@ pub struct NodeService {
 }
 
 impl NodeService {
-    pub fn new(dialer: Rc<Dialer>) -> Self {
+    pub(crate) fn new(dialer: Rc<Dialer>) -> Self {
         Self {
             dialer,
-            office: OnceCell::new(),
+            active: OnceCell::new(),
             worker: OnceCell::new(),
             is_founding: Cell::new(false),
             refusals: Warnings::new("refused another node"),
@@ -58,44 +57,44 @@ impl NodeService {
     }
 
     /// Notes that nobody else may found a cluster now.
-    pub(super) fn found(&self) {
+    pub(crate) fn found(&self) {
         self.is_founding.set(true);
     }
 
     /// Begins to answer as a member of the quorum.
     ///
     /// *Panics*: the second time.
-    pub fn open(&self, office: Rc<Office>) {
-        assert!(self.office.set(office).is_ok(), "a node starts once");
+    pub(crate) fn open(&self, active: Rc<ActiveController>) {
+        assert!(self.active.set(active).is_ok(), "a node starts once");
     }
 
     /// Begins to do what needs partitions and handlers.
     ///
     /// *Panics*: the second time.
-    pub fn work_with(&self, worker: Box<dyn NodeWork>) {
+    pub(crate) fn work_with(&self, worker: Box<dyn NodeWork>) {
         assert!(self.worker.set(worker).is_ok(), "a node starts once");
     }
 
-    pub(super) fn office(&self) -> Result<&Rc<Office>, NotDone> {
-        self.office.get().ok_or(NotDone::NotController)
+    pub(crate) fn active(&self) -> Result<&Rc<ActiveController>, NotDone> {
+        self.active.get().ok_or(NotDone::NotController)
     }
 
-    pub(super) fn worker(&self) -> Result<&dyn NodeWork, NotDone> {
+    pub(crate) fn worker(&self) -> Result<&dyn NodeWork, NotDone> {
         let worker = self.worker.get().ok_or(NotDone::NotController)?;
         Ok(worker.as_ref())
     }
 
     /// A node has connected to ask something.
-    pub(super) fn connected(&self, node: NodeId) {
-        if let Some(office) = self.office.get() {
-            office.connected(node);
+    pub(crate) fn connected(&self, node: NodeId) {
+        if let Some(active) = self.active.get() {
+            active.connected(node);
         }
     }
 
     /// That connection has ended.
     pub(super) async fn disconnected(&self, node: NodeId) {
-        if let Some(office) = self.office.get() {
-            office.disconnected(node).await;
+        if let Some(active) = self.active.get() {
+            active.disconnected(node).await;
         }
     }
 
@@ -152,7 +151,7 @@ impl NodeService {
         }
     }
 
-    async fn served<C: Served>(
+    async fn served<C: RpcHandler>(
         &self,
         node: NodeId,
         version: i16,
@@ -183,7 +182,7 @@ impl peer::Service for NodeService {
 }
 
 /// A request that this node can answer.
-pub(super) trait Served: NodeCall {
+pub(super) trait RpcHandler: NodeCall {
     fn serve(
         self,
         service: &NodeService,
@@ -191,7 +190,7 @@ pub(super) trait Served: NodeCall {
     ) -> impl Future<Output = Result<Self::Response, NotDone>>;
 }
 
-impl Served for calls::Introduction {
+impl RpcHandler for calls::Introduction {
     async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Welcome, NotDone> {
         let member = VoterId::from_number(self.member.cast_unsigned());
         let member = member.ok_or_else(|| NotDone::Refused("not a member's number".to_owned()))?;
@@ -203,7 +202,7 @@ impl Served for calls::Introduction {
             service.refusals.tell(&node, difference.clone());
         }
         let voters = voters.into_iter().map(|node| node.0).collect();
-        let Some(office) = service.office.get() else {
+        let Some(active) = service.active.get() else {
             if let Some(difference) = difference {
                 // Two clusters might be founded.
                 return Err(NotDone::Refused(difference));
@@ -219,15 +218,15 @@ impl Served for calls::Introduction {
                 ..calls::Welcome::default()
             });
         };
-        if let Some(present) = another_with_its_id(&office.controller().image(), member) {
+        if let Some(present) = another_with_its_id(&active.controller().image(), member) {
             service.refusals.tell(&node, present.clone());
             return Err(NotDone::Refused(present));
         }
         service.dialer.introduce(node, self.host.clone(), self.port);
-        office.relay(from, member, self);
+        active.relay(from, member, self);
         Ok(calls::Welcome {
             is_blank: false,
-            is_known: office.take_in(member),
+            is_known: active.take_in(member),
             cluster_id: service.dialer.identity().cluster.unwrap_or_default(),
             voters,
         })

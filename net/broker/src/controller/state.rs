@@ -4,13 +4,17 @@
 use std::cell::{Ref, RefCell};
 use std::sync::Arc;
 
-use controller::{Controller, DecideError, Decision, Image, Record, Request};
+use controller::image::MIN_INSYNC_REPLICAS;
+use controller::{Controller, DecideError, Decision, Image, Record, Request, Settings};
 use runtime::Watch;
 use storage::split_records;
 use types::NodeId;
 use types::quorum::{EntryId, Snapshot};
 
 use super::quorum::State;
+use crate::config::{NodeConfig, Schema};
+use crate::mutants::{self, Mutant};
+use crate::shard::MetadataChange;
 
 /// Why the metadata log is not understood.
 #[derive(Debug, thiserror::Error)]
@@ -34,21 +38,6 @@ pub enum MetadataError {
     },
 }
 
-/// What changed since a shard was told last.
-#[derive(Clone, Debug, Default)]
-pub struct MetadataChange {
-    /// A snapshot took the place of all that the shard knows.
-    pub image: Option<Image>,
-    /// Committed records, in order.
-    pub records: Vec<Record>,
-    /// The node whose controller decides now.
-    pub leader: Option<NodeId>,
-    /// The last entry that this contains.
-    pub(super) index: u64,
-    /// How many records the image has with this.
-    pub(super) revision: u64,
-}
-
 /// The state of the quorum on the first shard.
 pub struct Metadata {
     controller: RefCell<Controller>,
@@ -69,7 +58,7 @@ impl Metadata {
     }
 
     /// Returns a copy of the image for shards that know nothing yet; they are told what comes after it.
-    pub(super) fn opening_image(&self) -> Image {
+    pub(crate) fn opening_image(&self) -> Image {
         let mut news = self.news.borrow_mut();
         news.image = None;
         news.records.clear();
@@ -77,25 +66,25 @@ impl Metadata {
     }
 
     /// The node whose controller decides, as far as it is known.
-    pub(super) fn leader(&self) -> &Watch<Option<NodeId>> {
+    pub(crate) fn leader(&self) -> &Watch<Option<NodeId>> {
         &self.leader
     }
 
-    pub(super) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.image().revision()
     }
 
-    pub(super) fn image(&self) -> Ref<'_, Image> {
+    pub(crate) fn image(&self) -> Ref<'_, Image> {
         Ref::map(self.controller.borrow(), Controller::image)
     }
 
-    pub(super) fn decide(&self, request: &Request) -> Result<Decision, DecideError> {
+    pub(crate) fn decide(&self, request: &Request) -> Result<Decision, DecideError> {
         let controller = self.controller.borrow();
         controller.decide(runtime::wall_clock(), request)
     }
 
     /// Waits for something that the shards do not know, and returns it.
-    pub(super) async fn news(&self) -> Arc<MetadataChange> {
+    pub(crate) async fn news(&self) -> Arc<MetadataChange> {
         self.has_news.wait_until(|&has_news| has_news).await;
         self.has_news.set(false);
         let mut news = self.news.borrow_mut();
@@ -157,4 +146,22 @@ impl State for Metadata {
         self.leader.set(leader);
         self.has_news.set(true);
     }
+}
+
+/// Makes the state of the controller quorum before anything of it is read.
+pub(crate) fn initial_metadata(config: &Arc<NodeConfig>) -> Metadata {
+    // A node without a cluster reads the value in its file directly.
+    let commits_min_isr =
+        !config.quorum_voters.is_empty() && !mutants::is_on(Mutant::MinIsrShownNotEnforced);
+    let min_isr = config
+        .given(MIN_INSYNC_REPLICAS)
+        .filter(|_| commits_min_isr);
+    let settings = Settings {
+        default_partitions: config.num_partitions,
+        default_replicas: config.default_replication_factor,
+        default_min_insync_replicas: min_isr.and_then(|it| it.parse().ok()),
+        ..Settings::default()
+    };
+    let schema = Box::new(Schema::new(Arc::clone(config)));
+    Metadata::new(Controller::new(settings, schema, Image::empty()))
 }

@@ -9,15 +9,12 @@
 //!
 //! No record passes through here: what crosses cores is shared memory and ranges of files.
 
-mod gather;
-pub mod session;
-mod wait;
-
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Chunk;
-use server::{Answer, Outcome, Refusal, Reply, Request, Reservation, Response, Room, Session};
+use server::{Answer, Outcome, Refusal, Reply, Request, Reservation, Response, Room};
 use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
 use types::{ByteCount, ErrorCode, Monotonic};
 use wire::frame::Part;
@@ -25,14 +22,13 @@ use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWr
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::topic::TopicRef as WireTopicRef;
 
-use crate::handlers::leaders::{Leaders, is_elsewhere};
-use crate::quotas::{Meter, throttle_ms};
+use super::read::{Gathered, ReadSource, Reading, is_unknown};
+use super::session::{Opening, PartitionRef, Plan, SentMarks, Sessions, TopicRef, Want};
+use super::wait::{self, Deadline, Waits};
+use crate::api::{HandlerResult, Leaders, RequestContext, is_elsewhere, throttle_ms};
+use crate::config::Pool;
+use crate::partition::PartitionData;
 use crate::shard::Shard;
-
-use gather::{Gathered, Reading, Source};
-pub use session::Sessions;
-use session::{Opening, PartitionRef, Plan, SentMarks, TopicRef, Want};
-use wait::Deadline;
 
 /// The first version of the response that says where leaders are (KIP-951).
 const NAMES_LEADERS_FROM: i16 = 16;
@@ -53,33 +49,58 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// The memory for one partition while a fetch is planned, read, waited for and written.
 const PARTITION_WORK_SIZE: usize = 400;
 
+/// The fetch state of one shard.
+pub(crate) struct FetchManager {
+    /// The fetch sessions of this shard's connections.
+    pub(crate) sessions: RefCell<Sessions>,
+    /// Fetches of other shards that wait for data here.
+    pub(crate) waits: Rc<Waits>,
+}
+
+impl FetchManager {
+    pub(crate) fn new(shard: &Shard) -> Self {
+        let shards = shard.mesh.shards();
+        let count_max = shard.config.fetch_sessions_max / usize::from(shards);
+        let size_max = shard.config.pool_size(Pool::FetchSessions, shards);
+        Self {
+            sessions: RefCell::new(Sessions::new(count_max, size_max)),
+            waits: Rc::default(),
+        }
+    }
+}
+
 /// Serves one request.
-pub fn fetch(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: Request) -> Reply {
-    let view = match RequestView::parse(request.body, request.version) {
-        Ok(view) => view,
-        Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
-    };
+pub(crate) fn fetch(
+    context: &RequestContext<'_>,
+    manager: &Rc<FetchManager>,
+    request: Request,
+) -> HandlerResult {
+    let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
     let Some(entries) = entry_count(&view) else {
-        return Reply::Close(Refusal::Unanswerable(ErrorCode::InvalidRequest));
+        return Err(Refusal::Unanswerable(ErrorCode::InvalidRequest));
     };
-    let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
+    let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
+    let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
     let deadline = deadline(&view, request.received);
     let room = request.room;
     // The plan is made when the fetch has its turn, so that a connection has one at a time.
-    Reply::later(async move {
-        let in_session = shard
-            .fetch_sessions
-            .borrow()
-            .partition_count(view.session_id());
+    Ok(Reply::later(async move {
+        let context = RequestContext {
+            shard: &shard,
+            session: &session,
+            meter,
+        };
+        let in_session = manager.sessions.borrow().partition_count(view.session_id());
         let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
         let _work = room.for_work(work).await;
-        let plan = match plan(&shard, &view) {
+        let plan = match plan(&manager, &view) {
             Ok(plan) => plan,
             Err(code) => return Answer::Response(session_error(view.version(), code)),
         };
-        let (gathered, _memory) = gather(&shard, &meter, &view, &plan, &room, deadline).await;
-        Answer::Response(respond(&shard, &session, &meter, &view, &plan, gathered).await)
-    })
+        let (gathered, _memory) =
+            gather(&context, &manager.waits, &view, &plan, &room, deadline).await;
+        Answer::Response(respond(&context, &manager, &view, &plan, gathered).await)
+    }))
 }
 
 /// Counts the partitions that a request names or forgets; `None` if either are more than a cluster has.
@@ -100,9 +121,9 @@ fn entry_count(view: &RequestView) -> Option<usize> {
     (named.max(forgotten) <= CLUSTER_PARTITIONS_MAX).then_some(named + forgotten)
 }
 
-fn plan(shard: &Shard, view: &RequestView) -> Result<Plan, ErrorCode> {
+fn plan(manager: &FetchManager, view: &RequestView) -> Result<Plan, ErrorCode> {
     let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
-    let mut sessions = shard.fetch_sessions.borrow_mut();
+    let mut sessions = manager.sessions.borrow_mut();
     sessions.open(opening(view), candidate, runtime::now())
 }
 
@@ -150,13 +171,16 @@ fn deadline(view: &RequestView, received: Monotonic) -> Deadline {
 
 /// Reads until there is enough, something failed, or time is up. Also returns the memory for the response.
 async fn gather(
-    shard: &Rc<Shard>,
-    meter: &Meter,
+    context: &RequestContext<'_>,
+    waits: &Waits,
     view: &RequestView,
     plan: &Plan,
     room: &Room,
     deadline: Deadline,
 ) -> (Gathered, Reservation) {
+    let RequestContext {
+        shard, ref meter, ..
+    } = *context;
     let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);
     let size_max = u64::try_from(view.max_bytes())
         .unwrap_or(0)
@@ -164,22 +188,22 @@ async fn gather(
     let size_min = u64::try_from(view.min_bytes()).unwrap_or(0).min(size_max);
     // Whatever the limit, the first batch is sent (KIP-74).
     let source = if view.version() < ANY_REPLICA_VERSION {
-        Source::Leader
+        ReadSource::Leader
     } else {
-        Source::AnyReplica
+        ReadSource::AnyReplica
     };
     let size_max = ByteCount(size_max.max(1));
     let reading = Reading::plan(shard, &plan.wants, source, view.rack_id(), size_max);
     loop {
         let (gathered, memory) = reading.gather_within(shard, room).await;
         let enough = gathered.size.0 >= size_min || gathered.has_error || reading.is_empty();
-        if enough || deadline.has_passed(room) || shard.waits.is_stopping() {
+        if enough || deadline.has_passed(room) || shard.is_stopping() {
             return (gathered, memory);
         }
         let positions = reading.positions(&gathered);
         drop((gathered, memory));
         let looked = runtime::now();
-        wait::for_data(shard, positions, room, deadline).await;
+        wait::for_data(shard, waits, positions, room, deadline).await;
         if size_min > 1 {
             let next = looked.after(LOOK_INTERVAL);
             runtime::sleep_until(next.min(deadline.requested)).await;
@@ -189,31 +213,32 @@ async fn gather(
 
 /// Charges what was found and makes the answer.
 async fn respond(
-    shard: &Shard,
-    session: &Session,
-    meter: &Meter,
+    context: &RequestContext<'_>,
+    manager: &FetchManager,
     view: &RequestView,
     plan: &Plan,
     gathered: Gathered,
 ) -> Response {
+    let meter = &context.meter;
     let wait = meter.fetched(gathered.size).await;
     let wait = wait.max(meter.time().await);
-    answer(shard, session, view, plan, gathered, wait)
+    build_response(context, manager, view, plan, gathered, wait)
 }
 
 /// Writes the answer; an incremental one leaves out what the client knows already.
-fn answer(
-    shard: &Shard,
-    session: &Session,
+fn build_response(
+    context: &RequestContext<'_>,
+    manager: &FetchManager,
     view: &RequestView,
     plan: &Plan,
     gathered: Gathered,
     wait: Duration,
 ) -> Response {
+    let RequestContext { shard, session, .. } = *context;
     let read_committed = view.isolation_level() == 1;
     let mut result = Outcome::Served;
     let mut told = Vec::with_capacity(gathered.portions.len());
-    let mut sessions = shard.fetch_sessions.borrow_mut();
+    let mut sessions = manager.sessions.borrow_mut();
     let image = shard.image();
     let mut leaders = Leaders::new(&image);
     let portions = gathered.portions.into_iter().zip(gathered.nearer);
@@ -256,7 +281,7 @@ fn answer(
 
 fn head(
     partition: &PartitionRef,
-    outcome: Result<crate::partition::PartitionData, ErrorCode>,
+    outcome: Result<PartitionData, ErrorCode>,
     read_committed: bool,
 ) -> (PartitionHead, Vec<Chunk>) {
     let index = partition.partition;
@@ -279,7 +304,7 @@ fn head(
                 index,
                 error_code: code.code(),
                 // Kafka has a list where metadata refuses, and null where reading fails.
-                aborted_transactions: gather::is_unknown(code).then(Vec::new),
+                aborted_transactions: is_unknown(code).then(Vec::new),
                 ..PartitionHead::default()
             };
             (head, Vec::new())

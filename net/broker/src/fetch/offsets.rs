@@ -1,20 +1,19 @@
 //! ListOffsets (2), OffsetForLeaderEpoch (23), DeleteRecords (21): places in logs.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
-use server::{Reply, Request};
+use server::Request;
 use types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use wire::messages::topic::TopicRef;
 use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
 
+use crate::api::{
+    Budget, HandlerResult, Planned, RequestContext, check_leader, decode, execute_all, outcome,
+    resolve, respond,
+};
 use crate::config::is_internal;
-use crate::handlers::bounds::Allowance;
-use crate::handlers::inquire::{Planned, inquire};
-use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::resolve::{check_leader, resolve};
-use crate::partition::{Finding, Inquiry};
+use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
 
 /// What an answer says where there is no offset, time or epoch.
@@ -48,7 +47,7 @@ fn locate(
 
 /// Refuses partitions that the request has named before, but for a few: each entry may cost a read or a sync.
 fn refuse_repeats(planned: &mut [Planned]) {
-    let (mut seen, mut repeats) = (BTreeSet::new(), Allowance::for_repeats());
+    let (mut seen, mut repeats) = (BTreeSet::new(), Budget::for_repeats());
     for entry in planned {
         if entry.is_ok_and(|(partition, _)| !seen.insert(partition) && !repeats.take()) {
             *entry = Err(ErrorCode::InvalidRequest);
@@ -57,11 +56,9 @@ fn refuse_repeats(planned: &mut [Planned]) {
 }
 
 /// Answers the offsets of times.
-pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: list_offsets::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let shard = context.shard;
+    let body: list_offsets::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
         for asked in &topic.partitions {
@@ -69,7 +66,7 @@ pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply 
         }
     }
     refuse_repeats(&mut planned);
-    let mut findings = inquire(shard, planned).await.into_iter();
+    let mut op_results = execute_all(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
         .topics
@@ -79,8 +76,8 @@ pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply 
                 .partitions
                 .iter()
                 .map(|asked| {
-                    let finding = findings.next().expect("one finding per partition");
-                    let mut found = time_found(asked, &finding);
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let mut found = time_found(asked, &op_result);
                     if request.version < LEADER_EPOCH_VERSION {
                         found.leader_epoch = -1;
                     }
@@ -95,7 +92,7 @@ pub(super) async fn list_offsets(shard: &Rc<Shard>, request: &Request) -> Reply 
         topics,
         ..Default::default()
     };
-    answer(&response, request.version, outcome(codes))
+    respond(&response, request.version, outcome(codes))
 }
 
 /// Returns the first version that knows a time by its name; times below zero are names.
@@ -122,41 +119,41 @@ fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, versio
         asked.partition_index,
         asked.current_leader_epoch,
     )?;
-    let inquiry = match asked.timestamp {
-        list_offsets::MAX_TIMESTAMP => Inquiry::MaxTimestamp,
-        list_offsets::LATEST => Inquiry::End,
+    let op = match asked.timestamp {
+        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp,
+        list_offsets::LATEST => PartitionOp::End,
         // Without tiered storage the local start is the start.
-        timestamp if timestamp < 0 => Inquiry::Start,
-        timestamp => Inquiry::AtTimestamp(TimestampMs(timestamp)),
+        timestamp if timestamp < 0 => PartitionOp::Start,
+        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp)),
     };
-    Ok((partition, inquiry))
+    Ok((partition, op))
 }
 
 fn time_found(
     asked: &list_offsets::Partition,
-    finding: &Result<Finding, ErrorCode>,
+    op_result: &Result<PartitionOpResult, ErrorCode>,
 ) -> list_offsets::PartitionResponse {
     let mut response = list_offsets::PartitionResponse {
         partition_index: asked.partition_index,
         ..Default::default()
     };
-    match finding {
+    match op_result {
         // Nothing is tiered, and nothing waits to be.
-        Ok(Finding::Offset { .. })
+        Ok(PartitionOpResult::Offset { .. })
             if matches!(
                 asked.timestamp,
                 list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD
             ) => {}
-        Ok(Finding::Offset { offset, epoch }) => {
+        Ok(PartitionOpResult::Offset { offset, epoch }) => {
             response.offset = offset.get();
             response.leader_epoch = epoch.get();
         }
-        Ok(Finding::At(Some(found))) => {
+        Ok(PartitionOpResult::At(Some(found))) => {
             response.timestamp = found.timestamp.0;
             response.offset = found.offset.get();
             response.leader_epoch = found.leader_epoch.get();
         }
-        Ok(Finding::At(None)) => {}
+        Ok(PartitionOpResult::At(None)) => {}
         Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
         Err(code) => response.error_code = code.code(),
     }
@@ -164,11 +161,12 @@ fn time_found(
 }
 
 /// Answers where leader epochs ended.
-pub(super) async fn offset_for_leader_epoch(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: offset_for_leader_epoch::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn offset_for_leader_epoch(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: offset_for_leader_epoch::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
         for asked in &topic.partitions {
@@ -176,7 +174,7 @@ pub(super) async fn offset_for_leader_epoch(shard: &Rc<Shard>, request: &Request
         }
     }
     refuse_repeats(&mut planned);
-    let mut findings = inquire(shard, planned).await.into_iter();
+    let mut op_results = execute_all(shard, planned).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
         .topics
@@ -186,8 +184,8 @@ pub(super) async fn offset_for_leader_epoch(shard: &Rc<Shard>, request: &Request
                 .partitions
                 .iter()
                 .map(|asked| {
-                    let finding = findings.next().expect("one finding per partition");
-                    let found = epoch_found(asked.partition, &finding);
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let found = epoch_found(asked.partition, &op_result);
                     codes.push(found.error_code);
                     found
                 })
@@ -199,29 +197,29 @@ pub(super) async fn offset_for_leader_epoch(shard: &Rc<Shard>, request: &Request
         topics,
         ..Default::default()
     };
-    answer(&response, request.version, outcome(codes))
+    respond(&response, request.version, outcome(codes))
 }
 
 fn plan_epoch(shard: &Shard, topic: &str, asked: &offset_for_leader_epoch::Partition) -> Planned {
     let partition = locate(shard, topic, asked.partition, asked.current_leader_epoch)?;
     let epoch = LeaderEpoch::new(asked.leader_epoch).ok_or(ErrorCode::None)?;
-    Ok((partition, Inquiry::EpochEnd(epoch)))
+    Ok((partition, PartitionOp::EpochEnd(epoch)))
 }
 
 fn epoch_found(
     partition: i32,
-    finding: &Result<Finding, ErrorCode>,
+    op_result: &Result<PartitionOpResult, ErrorCode>,
 ) -> offset_for_leader_epoch::EpochEndOffset {
     let mut response = offset_for_leader_epoch::EpochEndOffset {
         partition,
         ..Default::default()
     };
-    match finding {
-        Ok(Finding::EpochEnd(Some(found))) => {
+    match op_result {
+        Ok(PartitionOpResult::EpochEnd(Some(found))) => {
             response.leader_epoch = found.epoch.get();
             response.end_offset = found.end.get();
         }
-        Ok(Finding::EpochEnd(None)) => {}
+        Ok(PartitionOpResult::EpochEnd(None)) => {}
         Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
         // A negative epoch is no error: nothing is known of it.
         Err(code) => response.error_code = code.code(),
@@ -230,11 +228,12 @@ fn epoch_found(
 }
 
 /// Deletes the records below given offsets.
-pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: delete_records::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn delete_records(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: delete_records::Request = decode(request)?;
     let mut planned = Vec::new();
     for topic in &body.topics {
         for asked in &topic.partitions {
@@ -244,13 +243,16 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
     refuse_repeats(&mut planned);
     let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
     let deadline = request.received.after(timeout);
-    let deleted = inquire(shard, planned.clone()).await;
-    let confirm = |(planned, deleted): (Planned, Result<Finding, ErrorCode>)| match deleted? {
-        Finding::Start(start) => Ok((planned?.0, Inquiry::DeletedByAll { start, deadline })),
-        _ => Err(ErrorCode::UnknownServerError),
-    };
+    let deleted = execute_all(shard, planned.clone()).await;
+    let confirm =
+        |(planned, deleted): (Planned, Result<PartitionOpResult, ErrorCode>)| match deleted? {
+            PartitionOpResult::Start(start) => {
+                Ok((planned?.0, PartitionOp::DeletedByAll { start, deadline }))
+            }
+            _ => Err(ErrorCode::UnknownServerError),
+        };
     let confirming = planned.into_iter().zip(deleted).map(confirm).collect();
-    let mut findings = inquire(shard, confirming).await.into_iter();
+    let mut op_results = execute_all(shard, confirming).await.into_iter();
     let mut codes = Vec::new();
     let topics = body
         .topics
@@ -260,9 +262,11 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
                 .partitions
                 .iter()
                 .map(|asked| {
-                    let finding = findings.next().expect("one finding per partition");
-                    let (low_watermark, error_code) = match finding {
-                        Ok(Finding::Start(start)) => (start.get(), ErrorCode::None.code()),
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let (low_watermark, error_code) = match op_result {
+                        Ok(PartitionOpResult::Start(start)) => {
+                            (start.get(), ErrorCode::None.code())
+                        }
                         Ok(_) => (NONE, ErrorCode::UnknownServerError.code()),
                         Err(code) => (NONE, code.code()),
                     };
@@ -281,7 +285,7 @@ pub(super) async fn delete_records(shard: &Rc<Shard>, request: &Request) -> Repl
         topics,
         ..Default::default()
     };
-    answer(&response, request.version, outcome(codes))
+    respond(&response, request.version, outcome(codes))
 }
 
 fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) -> Planned {
@@ -291,7 +295,7 @@ fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) 
         let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
         let partition = PartitionIndex::new(asked.partition_index);
         let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        return Ok((TopicPartition { topic, partition }, Inquiry::AcceptLoss));
+        return Ok((TopicPartition { topic, partition }, PartitionOp::AcceptLoss));
     }
     let partition = locate(shard, topic, asked.partition_index, -1)?;
     if is_internal(topic) {
@@ -306,5 +310,5 @@ fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) 
         TO_HIGH_WATERMARK => None,
         offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
     };
-    Ok((partition, Inquiry::DeleteBelow(below)))
+    Ok((partition, PartitionOp::DeleteBelow(below)))
 }

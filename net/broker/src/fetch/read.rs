@@ -1,25 +1,30 @@
 //! Reading at the owners: one request to each, all at once, put together in the client's order.
+//!
+//! Reads of many partitions of one shard, for one request.
+//!
+//! What is in memory is taken at once. What is on a disk is read several partitions at a time: one
+//! after the other, each would wait for its files alone.
 
+use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 
 use controller::Image;
 use server::{Reservation, Room};
+use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 
-use crate::handlers::by_owner::{ByOwner, Group};
-use crate::handlers::failure;
-use crate::handlers::resolve::{check_epoch, check_leader, resolve};
-use crate::partition::{PartitionData, PartitionError};
-use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse, read_each};
-
 use super::session::{PartitionRef, Want};
+use crate::api::{ByOwner, Group, check_epoch, check_leader, partition_error_code, resolve};
+use crate::partition::{PartitionData, PartitionError};
+use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
 
 /// The memory of one partition in a response, without its records.
 const PARTITION_HEAD_SIZE: usize = 48;
 
 /// Which replicas a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum ReadSource {
     Leader,
     /// The nearest one, perhaps (KIP-392).
     AnyReplica,
@@ -52,7 +57,7 @@ impl Reading {
     pub(super) fn plan(
         shard: &Shard,
         wants: &[(PartitionRef, Want)],
-        source: Source,
+        source: ReadSource,
         rack: &str,
         size_max: ByteCount,
     ) -> Self {
@@ -245,7 +250,7 @@ fn place(
     results: Vec<Result<PartitionData, PartitionError>>,
 ) {
     for (&slot, result) in slots.iter().zip(results) {
-        portions[slot] = Some(result.map_err(|error| failure::partition_error_code(&error)));
+        portions[slot] = Some(result.map_err(|error| partition_error_code(&error)));
     }
 }
 
@@ -280,7 +285,7 @@ fn check(
     image: &Image,
     named: &PartitionRef,
     want: Want,
-    source: Source,
+    source: ReadSource,
     node: NodeId,
 ) -> Result<(TopicPartition, Offset), ErrorCode> {
     let topic = resolve(image, &named.topic.on_wire())?;
@@ -291,7 +296,7 @@ fn check(
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     // Here any negative epoch is none.
     let claimed = want.current_leader_epoch.max(-1);
-    if source == Source::Leader || entry.replica(node).is_none() {
+    if source == ReadSource::Leader || entry.replica(node).is_none() {
         check_leader(entry, node, claimed)?;
     } else {
         check_epoch(entry.leader_epoch, claimed)?;
@@ -304,4 +309,111 @@ fn check(
         },
         from,
     ))
+}
+
+/// How many partitions are read from disks at a time: what is read comes before a commit round's write
+/// (docs/decisions/0001-fetch-path.md).
+const READS_MAX: usize = 4;
+
+type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError>> + 'a>>;
+
+/// 1. `left` and `checked_left` are what the response may still hold, less what the reads under way may bring.
+struct Reads<'a> {
+    portions: Vec<Option<Result<PartitionData, PartitionError>>>,
+    left: ByteCount,
+    shared_left: ByteCount,
+    checked_left: ByteCount,
+    /// Whether the memory is spent.
+    is_spent: bool,
+    under_way: Vec<(usize, Reserved, Read<'a>)>,
+}
+
+/// The parts of `left` and `checked_left` that one read may use.
+type Reserved = (ByteCount, ByteCount);
+
+/// Reads what is there of each partition, in order, until the budget is spent.
+pub(crate) async fn read_each(
+    shard: &Shard,
+    parts: &[ReadPart],
+    budget: ReadBudget,
+) -> Vec<Result<PartitionData, PartitionError>> {
+    shard.ready().await;
+    let mut reads = Reads {
+        portions: parts.iter().map(|_| None).collect(),
+        left: budget.size_max,
+        shared_left: budget.shared_max,
+        checked_left: budget.checked_max,
+        is_spent: false,
+        under_way: Vec::new(),
+    };
+    for (slot, part) in parts.iter().enumerate() {
+        let is_short = part.size_max > reads.left
+            || part.size_max.max(BATCH_SIZE_MAX_DEFAULT) > reads.checked_left;
+        if (is_short && !reads.under_way.is_empty()) || reads.under_way.len() == READS_MAX {
+            reads.finish().await;
+        }
+        let Some(partition) = shard.partition(part.partition) else {
+            reads.portions[slot] = Some(Err(if shard.is_elsewhere(part.partition) {
+                PartitionError::NotLeader
+            } else {
+                PartitionError::Gone
+            }));
+            continue;
+        };
+        let size_max = part.size_max.min(reads.left);
+        if reads.left == ByteCount::ZERO || reads.is_spent {
+            reads.put(slot, partition.nothing());
+        } else if partition.is_in_memory(part.from) {
+            let size_max = size_max.min(reads.shared_left);
+            reads.put(
+                slot,
+                partition
+                    .read(part.from, size_max, reads.checked_left)
+                    .await,
+            );
+        } else {
+            reads.left.0 -= size_max.0;
+            let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
+            reads.checked_left.0 -= memory_max.0;
+            let read =
+                Box::pin(async move { partition.read(part.from, size_max, memory_max).await });
+            reads.under_way.push((slot, (size_max, memory_max), read));
+        }
+        runtime::yield_if_due().await;
+    }
+    reads.finish().await;
+    let portions = reads.portions.into_iter();
+    portions
+        .map(|portion| portion.expect("every part was read or refused"))
+        .collect()
+}
+
+impl Reads<'_> {
+    fn put(&mut self, slot: usize, portion: Result<PartitionData, PartitionError>) {
+        if let Ok(portion) = &portion {
+            // The first batch of a portion is whole, however large.
+            self.left.0 = self.left.0.saturating_sub(portion.size.0);
+            self.shared_left.0 = self.shared_left.0.saturating_sub(portion.memory().0);
+            let is_spent = self.shared_left == ByteCount::ZERO
+                || portion.needs_memory > ByteCount::ZERO
+                || (portion.checked > ByteCount::ZERO && portion.checked >= self.checked_left);
+            self.checked_left.0 = self.checked_left.0.saturating_sub(portion.checked.0);
+            self.is_spent |= is_spent;
+        }
+        self.portions[slot] = Some(portion);
+    }
+
+    /// Waits for what is under way.
+    async fn finish(&mut self) {
+        let (mut places, mut reads) = (Vec::new(), Vec::new());
+        for (slot, (size, memory), read) in self.under_way.drain(..) {
+            self.left.0 += size.0;
+            self.checked_left.0 += memory.0;
+            places.push(slot);
+            reads.push(read);
+        }
+        for (slot, portion) in places.into_iter().zip(runtime::join_all(reads).await) {
+            self.put(slot, portion);
+        }
+    }
 }

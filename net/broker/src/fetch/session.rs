@@ -19,11 +19,11 @@ use types::{ByteCount, ErrorCode, Monotonic, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
 
 /// The epoch that asks for a new session.
-pub const EPOCH_INITIAL: i32 = 0;
+const EPOCH_INITIAL: i32 = 0;
 /// The epoch that ends a session, or asks for none.
-pub const EPOCH_FINAL: i32 = -1;
+const EPOCH_FINAL: i32 = -1;
 /// The session id of an answer without a session.
-pub const NO_SESSION: i32 = 0;
+const NO_SESSION: i32 = 0;
 
 /// A session that was used within this time is not evicted for a new one.
 const EVICTABLE_AFTER: std::time::Duration = std::time::Duration::from_mins(2);
@@ -33,7 +33,7 @@ const SLOT_SIZE: usize = 256;
 
 /// A topic as the client named it: by name up to version 12, by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TopicRef {
+pub(crate) enum TopicRef {
     /// Shared by the partitions of one topic in a request.
     Name(Rc<str>),
     Id(TopicId),
@@ -41,7 +41,7 @@ pub enum TopicRef {
 
 impl TopicRef {
     /// Keeps what a request names.
-    pub(super) fn of(topic: &WireTopicRef<'_>) -> Self {
+    pub(crate) fn of(topic: &WireTopicRef<'_>) -> Self {
         match topic {
             WireTopicRef::Name(name) => Self::Name(Rc::from(&**name)),
             WireTopicRef::Id(id) => Self::Id(*id),
@@ -59,10 +59,10 @@ impl TopicRef {
 
 /// One partition of one topic as the client named it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PartitionRef {
-    pub topic: TopicRef,
+pub(crate) struct PartitionRef {
+    pub(crate) topic: TopicRef,
     /// The partition's index as sent; not checked yet.
-    pub partition: i32,
+    pub(crate) partition: i32,
 }
 
 impl PartitionRef {
@@ -78,24 +78,24 @@ impl PartitionRef {
 
 /// What a client wants of one partition; numbers as on the wire, not checked yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Want {
+pub(super) struct Want {
     /// The first offset wanted.
-    pub fetch_offset: i64,
+    pub(super) fetch_offset: i64,
     /// How many bytes at most.
-    pub bytes_max: i32,
+    pub(super) bytes_max: i32,
     /// The leader epoch that the client knows, or -1.
-    pub current_leader_epoch: i32,
+    pub(super) current_leader_epoch: i32,
     /// The epoch of the last record that the client has, or -1.
-    pub last_fetched_epoch: i32,
+    pub(super) last_fetched_epoch: i32,
 }
 
 /// What the client was told last of a partition; an unchanged partition is left out of an answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SentMarks {
+pub(crate) struct SentMarks {
     /// The high watermark, -1 at first.
-    pub high_watermark: i64,
+    pub(crate) high_watermark: i64,
     /// The log start, -1 at first.
-    pub log_start: i64,
+    pub(crate) log_start: i64,
 }
 
 #[derive(Debug)]
@@ -149,28 +149,28 @@ impl Session {
 
 /// What a fetch request says about its session.
 #[derive(Debug)]
-pub struct Opening {
+pub(crate) struct Opening {
     /// The session's id, 0 for none.
-    pub id: i32,
+    pub(crate) id: i32,
     /// The session's epoch as the client counts it.
-    pub epoch: i32,
+    pub(crate) epoch: i32,
     /// Whether the request names topics by id.
-    pub uses_ids: bool,
+    pub(super) uses_ids: bool,
     /// Partitions named in this request.
-    pub wants: Vec<(PartitionRef, Want)>,
+    pub(super) wants: Vec<(PartitionRef, Want)>,
     /// Partitions to leave out from now on.
-    pub forgotten: Vec<PartitionRef>,
+    pub(crate) forgotten: Vec<PartitionRef>,
 }
 
 /// How one fetch is to be served.
 #[derive(Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The session id of the answer.
-    pub id: i32,
+    pub(crate) id: i32,
     /// Whether unchanged partitions are left out of the answer.
-    pub incremental: bool,
+    pub(super) incremental: bool,
     /// The partitions to read, in their order.
-    pub wants: Vec<(PartitionRef, Want)>,
+    pub(super) wants: Vec<(PartitionRef, Want)>,
 }
 
 impl Plan {
@@ -199,7 +199,7 @@ fn once(wants: Vec<(PartitionRef, Want)>) -> Vec<(PartitionRef, Want)> {
 
 /// The sessions of one shard.
 #[derive(Debug)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     by_id: BTreeMap<i32, Session>,
     count_max: usize,
     size: u64,
@@ -208,7 +208,7 @@ pub struct Sessions {
 
 impl Sessions {
     /// Makes an empty cache for at most `count_max` sessions that take `size_max` of memory together.
-    pub fn new(count_max: usize, size_max: ByteCount) -> Self {
+    pub(crate) fn new(count_max: usize, size_max: ByteCount) -> Self {
         Self {
             by_id: BTreeMap::new(),
             count_max,
@@ -218,17 +218,17 @@ impl Sessions {
     }
 
     /// Returns how many sessions there are.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.by_id.len()
     }
 
     /// Returns the memory of all sessions.
-    pub fn size(&self) -> ByteCount {
+    pub(crate) fn size(&self) -> ByteCount {
         ByteCount(self.size)
     }
 
     /// Returns how many partitions a session has; none if there is no such session.
-    pub fn partition_count(&self, id: i32) -> usize {
+    pub(crate) fn partition_count(&self, id: i32) -> usize {
         self.by_id.get(&id).map_or(0, |it| it.partitions.len())
     }
 
@@ -237,7 +237,7 @@ impl Sessions {
     /// `id_candidate` is a random positive number: an id that another client cannot guess.
     /// *Errors*: the session-level code of the answer: 70 unknown session, 71 wrong epoch, 106 names
     /// and ids mixed.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
         opening: Opening,
         id_candidate: i32,
@@ -259,7 +259,7 @@ impl Sessions {
     }
 
     /// Takes note of what is answered for one partition; `false` if it may be left out.
-    pub fn tell(
+    pub(crate) fn tell(
         &mut self,
         id: i32,
         partition: &PartitionRef,
@@ -284,7 +284,7 @@ impl Sessions {
     }
 
     /// Takes note that a partition was answered with an error: it is told anew when it is well.
-    pub fn tell_error(&mut self, id: i32, partition: &PartitionRef) {
+    pub(super) fn tell_error(&mut self, id: i32, partition: &PartitionRef) {
         let slot = self
             .by_id
             .get_mut(&id)

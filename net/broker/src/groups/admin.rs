@@ -1,7 +1,6 @@
 //! DescribeGroups (15), ListGroups (16), DeleteGroups (42): groups as an administrator sees them.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use coordinator::{
@@ -12,12 +11,13 @@ use server::{Reply, Request};
 use types::ErrorCode;
 use wire::messages::{delete_groups, describe_groups, list_groups};
 
-use crate::drivers::coordinator::{Asked, ask, list};
-use crate::handlers::bounds::seldom_repeated;
-use crate::handlers::message::{answer, answer_later, decode, outcome};
+use super::coordinators::Coordinators;
+use super::error::{code, parse};
+use super::routing::{PendingResponse, list, submit};
+use crate::api::{
+    HandlerResult, RequestContext, decode, outcome, respond, respond_later, seldom_repeated,
+};
 use crate::shard::Shard;
-
-use super::words::{code, parse};
 
 /// The state of a group that is not there.
 const DEAD: &str = "Dead";
@@ -35,16 +35,18 @@ const NOT_FOUND_VERSION: i16 = 6;
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Answers what groups are doing.
-pub(in crate::handlers) async fn describe_groups(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: describe_groups::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn describe_groups(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: describe_groups::Request = decode(request)?;
     let version = request.version;
     let groups = seldom_repeated(body.groups, String::clone);
     let mut asked = Vec::with_capacity(groups.len());
     for group in groups {
-        let question = ask_about(shard, &group, GroupRequest::Describe).await;
+        let question = ask_about(shard, coordinators, &group, GroupRequest::Describe).await;
         asked.push((group, question));
     }
     let operations = if body.include_authorized_operations {
@@ -52,17 +54,17 @@ pub(in crate::handlers) async fn describe_groups(shard: &Rc<Shard>, request: &Re
     } else {
         i32::MIN
     };
-    Reply::later(async move {
+    Ok(Reply::later(async move {
         let mut groups = Vec::with_capacity(asked.len());
         for (group_id, question) in asked {
-            let answer = match question {
-                Ok(asked) => asked.answer().await,
+            let respond = match question {
+                Ok(asked) => asked.response().await,
                 Err(code) => {
                     groups.push(undescribed(group_id, code.code()));
                     continue;
                 }
             };
-            let described = match answer {
+            let described = match respond {
                 Ok(GroupResponse::Describe(Ok(group))) => described(group_id, group, operations),
                 Ok(GroupResponse::Describe(Err(GroupError::GroupNotFound))) => {
                     absent(group_id, version, operations)
@@ -79,19 +81,20 @@ pub(in crate::handlers) async fn describe_groups(shard: &Rc<Shard>, request: &Re
             groups,
             ..Default::default()
         };
-        answer_later(&response, version, codes)
-    })
+        respond_later(&response, version, codes)
+    }))
 }
 
 /// Asks the coordinator of a group something that only names the group.
 async fn ask_about(
     shard: &Shard,
+    coordinators: &Coordinators,
     group: &str,
     request: impl Fn(GroupId) -> GroupRequest,
-) -> Result<Asked, ErrorCode> {
+) -> Result<PendingResponse, ErrorCode> {
     let group: GroupId = parse(group)?;
     let request = request(group.clone());
-    Ok(ask(shard, &group, request).await)
+    Ok(submit(shard, coordinators, &group, request).await)
 }
 
 fn described(group_id: String, group: Described, operations: i32) -> describe_groups::Group {
@@ -143,11 +146,9 @@ fn undescribed(group_id: String, error_code: i16) -> describe_groups::Group {
 }
 
 /// Answers which groups there are.
-pub(in crate::handlers) async fn list_groups(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: list_groups::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let shard = context.shard;
+    let body: list_groups::Request = decode(request)?;
     let filters = List {
         states: body.states_filter,
         types: body.types_filter,
@@ -166,29 +167,31 @@ pub(in crate::handlers) async fn list_groups(shard: &Rc<Shard>, request: &Reques
         Err(error) => response.error_code = code(error),
     }
     let codes = outcome([response.error_code]);
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Deletes groups that have no members.
-pub(in crate::handlers) async fn delete_groups(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: delete_groups::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn delete_groups(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: delete_groups::Request = decode(request)?;
     let version = request.version;
     // Who names a group twice means it once.
     let names: BTreeSet<String> = body.groups_names.into_iter().collect();
     let mut asked = Vec::with_capacity(names.len());
     for group in names {
-        let question = ask_about(shard, &group, GroupRequest::DeleteGroup).await;
+        let question = ask_about(shard, coordinators, &group, GroupRequest::DeleteGroup).await;
         asked.push((group, question));
     }
-    Reply::later(async move {
+    Ok(Reply::later(async move {
         let mut results = Vec::with_capacity(asked.len());
         for (group_id, question) in asked {
             let error_code = match question {
                 Err(code) => code.code(),
-                Ok(asked) => match asked.answer().await {
+                Ok(asked) => match asked.response().await {
                     Ok(GroupResponse::DeleteGroup(Ok(()))) => 0,
                     Ok(GroupResponse::DeleteGroup(Err(error))) | Err(error) => code(error),
                     Ok(_) => ErrorCode::UnknownServerError.code(),
@@ -204,6 +207,6 @@ pub(in crate::handlers) async fn delete_groups(shard: &Rc<Shard>, request: &Requ
             results,
             ..Default::default()
         };
-        answer_later(&response, version, codes)
-    })
+        respond_later(&response, version, codes)
+    }))
 }

@@ -11,18 +11,18 @@ use runtime::Receiver;
 use types::PartitionIndex;
 
 use super::driver::CoordinatorDriver;
+use super::lag::Committed;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
-use crate::metrics::Committed;
 use crate::partition::{Partition, Role};
 
 /// The coordinators of one shard, by the partition that is their log.
 #[derive(Default)]
-pub struct Coordinators(RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>);
+pub(crate) struct Coordinators(RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>);
 
 impl Coordinators {
     /// Coordinates the groups of a partition of `__consumer_offsets` exactly while this node leads it: from
     /// when its log is read.
-    pub fn follow(
+    pub(crate) fn follow(
         &self,
         partition: &Rc<Partition>,
         image: &Rc<RefCell<Image>>,
@@ -51,7 +51,7 @@ impl Coordinators {
     }
 
     /// Stops the coordinator of a partition that is gone here, if there is one.
-    pub fn forget(&self, partition: &Rc<Partition>) {
+    pub(crate) fn forget(&self, partition: &Rc<Partition>) {
         let index = partition.id().partition;
         let is_of = |driver: &Rc<CoordinatorDriver>| driver.is_of(partition);
         if self.0.borrow().get(&index).is_some_and(is_of) {
@@ -67,7 +67,7 @@ impl Coordinators {
     }
 
     /// Stops all of them: whoever waits is told to look for another coordinator.
-    pub fn resign(&self) {
+    pub(crate) fn resign(&self) {
         for driver in std::mem::take(&mut *self.0.borrow_mut()).into_values() {
             driver.resign();
         }
@@ -76,14 +76,14 @@ impl Coordinators {
     /// Asks the coordinator of a partition, in the order of the calls; the answer may come much later.
     ///
     /// *Errors*: that coordinator is not here, or has not read its log yet.
-    pub fn ask(
+    pub(super) fn submit(
         &self,
         partition: PartitionIndex,
         request: Request,
     ) -> Result<Receiver<Response>, GroupError> {
         let drivers = self.0.borrow();
         let driver = drivers.get(&partition).ok_or(GroupError::NotCoordinator)?;
-        driver.ask(request)
+        driver.submit(request)
     }
 
     /// Lists the groups of all coordinators here. Where there is none, since its log cannot be read,
@@ -92,7 +92,7 @@ impl Coordinators {
     /// *Errors*: a coordinator has not read its log yet.
     ///
     /// *Source*: Kafka's `GroupCoordinatorService.listGroups`.
-    pub async fn list(&self, list: &List) -> Result<Vec<Listed>, GroupError> {
+    pub(crate) async fn list(&self, list: &List) -> Result<Vec<Listed>, GroupError> {
         let mut all = Vec::new();
         for driver in self.drivers() {
             match listed(&driver, list).await {
@@ -108,7 +108,7 @@ impl Coordinators {
     /// Returns what the groups of all coordinators here have committed.
     ///
     /// *Cost*: linear in the offsets; others have their turn meanwhile.
-    pub async fn committed(&self) -> Vec<Committed> {
+    pub(crate) async fn committed(&self) -> Vec<Committed> {
         let mut all = Vec::new();
         for driver in self.drivers() {
             driver.committed(&mut all).await;
@@ -121,7 +121,7 @@ impl Coordinators {
     }
 
     /// Lets every coordinator forget the offsets of topics that are gone.
-    pub fn forget_topics(&self, deleted: &TopicsDeleted) {
+    pub(crate) fn forget_topics(&self, deleted: &TopicsDeleted) {
         for driver in self.0.borrow().values() {
             driver.forget_topics(deleted.clone());
         }
@@ -130,7 +130,7 @@ impl Coordinators {
 
 /// Lists the groups of one coordinator.
 async fn listed(driver: &Rc<CoordinatorDriver>, list: &List) -> Result<Vec<Listed>, GroupError> {
-    match driver.ask(Request::List(list.clone()))?.await {
+    match driver.submit(Request::List(list.clone()))?.await {
         Ok(Response::List(listed)) => listed,
         // It has resigned meanwhile.
         Ok(_) | Err(_) => Err(GroupError::NotCoordinator),

@@ -27,10 +27,9 @@ use runtime::{Queue, Receiver, Sender, TaskGroup, Watch, oneshot};
 use storage::{AppendError, CompactionPause, FirstSequence};
 use types::{Monotonic, Offset, PartitionIndex, TopicId, TopicName};
 
-use super::batch::batch;
-use super::load::load;
+use super::lag::Committed;
+use super::load::{batch, load};
 use crate::causes::with_causes;
-use crate::metrics::Committed;
 use crate::partition::{Acks, AppendRefused, AppendedBatch, Partition, Role};
 
 /// How long until a log is read again that other replicas can repair.
@@ -163,7 +162,10 @@ impl CoordinatorDriver {
     }
 
     /// Asks the coordinator; the answer comes when it is due.
-    pub(super) fn ask(self: &Rc<Self>, request: Request) -> Result<Receiver<Response>, GroupError> {
+    pub(super) fn submit(
+        self: &Rc<Self>,
+        request: Request,
+    ) -> Result<Receiver<Response>, GroupError> {
         match self.state.get() {
             State::Loading => return Err(GroupError::Loading),
             State::Failed | State::Resigned => return Err(GroupError::NotCoordinator),

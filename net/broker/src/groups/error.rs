@@ -1,9 +1,31 @@
-//! Between the wire and the coordinator: texts that clients chose, codes that clients are told.
+//! Kafka error codes for the errors of a coordinator, and for identifiers that cannot be parsed.
 
 use coordinator::GroupError;
 use types::ErrorCode;
 
-use crate::handlers::failure;
+/// Returns the code of a request to a group, or an item of one, that was refused.
+fn group_code(error: GroupError) -> ErrorCode {
+    match error {
+        GroupError::Loading => ErrorCode::CoordinatorLoadInProgress,
+        GroupError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        GroupError::NotCoordinator => ErrorCode::NotCoordinator,
+        GroupError::RecordTooLarge => ErrorCode::UnknownServerError,
+        GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,
+        GroupError::InvalidSessionTimeout => ErrorCode::InvalidSessionTimeout,
+        GroupError::MemberIdRequired => ErrorCode::MemberIdRequired,
+        GroupError::UnknownMember => ErrorCode::UnknownMemberId,
+        GroupError::FencedInstance => ErrorCode::FencedInstanceId,
+        GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
+        GroupError::InconsistentProtocol => ErrorCode::InconsistentGroupProtocol,
+        GroupError::RebalanceInProgress => ErrorCode::RebalanceInProgress,
+        GroupError::GroupFull => ErrorCode::GroupMaxSizeReached,
+        GroupError::CoordinatorFull => ErrorCode::PolicyViolation,
+        GroupError::MetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
+        GroupError::GroupNotFound => ErrorCode::GroupIdNotFound,
+        GroupError::GroupNotEmpty => ErrorCode::NonEmptyGroup,
+        GroupError::SubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
+    }
+}
 
 /// Returns the code of a result: 0 if it went well.
 pub(super) fn code_of<T>(result: &Result<T, GroupError>) -> i16 {
@@ -11,7 +33,7 @@ pub(super) fn code_of<T>(result: &Result<T, GroupError>) -> i16 {
 }
 
 pub(super) fn code(error: GroupError) -> i16 {
-    failure::group_code(error).code()
+    group_code(error).code()
 }
 
 /// Reads a text that a client chose.

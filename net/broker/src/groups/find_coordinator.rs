@@ -3,32 +3,29 @@
 use std::rc::Rc;
 
 use coordinator::GroupId;
-use server::{Reply, Request, Session};
+use server::{Request, Session};
 use types::{ErrorCode, NodeId};
 use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_TRANSACTION};
 
+use super::error::parse;
+use super::routing::partition_of;
+use crate::admin::auto_create;
+use crate::api::{
+    Address, HandlerResult, RequestContext, address, decode, outcome, own_address, respond,
+};
 use crate::config::OFFSETS_TOPIC;
-use crate::drivers::coordinator::partition_of;
-use crate::handlers::auto_create;
-use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::metadata::{Address, address, own_address};
 use crate::shard::Shard;
-
-use super::words::parse;
 
 /// From this version on a request names many keys.
 const BATCHED_VERSION: i16 = 4;
 
 /// Answers where the coordinators of some keys are.
-pub(in crate::handlers) async fn find_coordinator(
-    shard: &Rc<Shard>,
-    session: &Rc<Session>,
+pub(crate) async fn find_coordinator(
+    context: &RequestContext<'_>,
     request: &Request,
-) -> Reply {
-    let body: find_coordinator::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: find_coordinator::Request = decode(request)?;
     let batched = request.version >= BATCHED_VERSION;
     let keys = if batched {
         body.coordinator_keys
@@ -60,7 +57,7 @@ pub(in crate::handlers) async fn find_coordinator(
         response.host = found.host;
         response.port = found.port;
     }
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 type Failure = (ErrorCode, Option<String>);

@@ -6,13 +6,8 @@ use std::time::Duration;
 use coordinator::GroupId;
 use types::{Offset, OffsetRange, PartitionIndex, TopicName, TopicPartition};
 
-use super::exposition::{Exposition, Samples};
-use super::families;
-use super::report::{PartitionReport, ShardReport};
-use crate::partition::Place;
-
-/// How many rows about groups or partitions are made before the shard may turn: there may be a million.
-pub const ROWS_AT_ONCE: usize = 1_000;
+use crate::metrics::{PartitionReport, ROWS_AT_ONCE, ShardReport};
+use crate::partition::PartitionOffset;
 
 /// How far one group has read one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,32 +22,32 @@ pub struct Committed {
 
 /// What one group has left to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupLag {
-    pub committed: Committed,
+pub(crate) struct GroupLag {
+    pub(crate) committed: Committed,
     /// The first offset that the group has not read and the log still has.
-    pub next: Place,
+    pub(crate) next: PartitionOffset,
     /// How many offsets there are from there on.
-    pub records: u64,
+    pub(crate) records: u64,
     /// How old the first of these records is; `None` as long as nobody has looked.
-    pub age: Option<Duration>,
+    pub(crate) age: Option<Duration>,
 }
 
 /// What consumers may read of a partition that has no replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogElsewhere {
+pub(super) struct RemoteLog {
     /// The topic's name.
-    pub topic: String,
-    pub partition: TopicPartition,
-    pub log: OffsetRange,
+    pub(super) topic: String,
+    pub(super) partition: TopicPartition,
+    pub(super) log: OffsetRange,
 }
 
 /// Returns the lags of all groups; a partition that is gone has none.
 ///
 /// *Cost*: linear in the offsets and the partitions; others have their turn meanwhile.
-pub async fn lags(
+pub(super) async fn lags(
     committed: Vec<Committed>,
     reports: &[ShardReport],
-    elsewhere: &[LogElsewhere],
+    elsewhere: &[RemoteLog],
 ) -> Vec<GroupLag> {
     let elsewhere = elsewhere.iter().map(|it| {
         let place = (it.topic.as_str(), it.partition.partition);
@@ -104,38 +99,15 @@ fn lag(committed: Committed, partition: TopicPartition, log: OffsetRange) -> Gro
     }
 }
 
-/// Writes both families: a group, topic and partition a sample.
-pub(super) async fn write(page: &mut Exposition, lags: &[GroupLag]) {
-    let mut samples = page.family(&families::GROUP_LAG_RECORDS);
-    for rows in lags.chunks(ROWS_AT_ONCE) {
-        for lag in rows {
-            add(&mut samples, &lag.committed, lag.records);
-        }
-        runtime::yield_if_due().await;
-    }
-    let mut samples = page.family(&families::GROUP_LAG_TIME);
-    for rows in lags.chunks(ROWS_AT_ONCE) {
-        for lag in rows {
-            if let Some(age) = lag.age {
-                add(&mut samples, &lag.committed, age.as_secs_f64());
-            }
-        }
-        runtime::yield_if_due().await;
-    }
-}
-
-fn add(samples: &mut Samples<'_>, of: &Committed, value: impl std::fmt::Display) {
-    let partition = of.partition.to_string();
-    samples.add(&[of.group.as_str(), of.topic.as_str(), &partition], value);
-}
-
 #[cfg(test)]
 mod tests {
+
     use runtime::sim::Simulation;
     use types::TopicId;
 
     use super::*;
-    use crate::metrics::ReplicaCounts;
+    use crate::groups::metrics::write_group_metrics;
+    use crate::metrics::{Exposition, ReplicaCounts};
     use crate::partition::Traffic;
 
     fn at(offset: i64) -> Offset {
@@ -194,7 +166,7 @@ mod tests {
         let mut page = Exposition::default();
         let age = Duration::from_millis(1_500);
         let lags = [lag("a\n\"b\"\\", Some(age)), lag("new", None)];
-        Simulation::new(1).block_on(write(&mut page, &lags));
+        Simulation::new(1).block_on(write_group_metrics(&mut page, &lags));
         let text = page.finish();
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let want = [

@@ -4,18 +4,26 @@
 //! not read is looked at, by its leader if there is no replica here; groups that stand in one batch
 //! share the look. What was found is kept as long as the group stays where it is, and one page looks
 //! at so many places: if more groups are on the move, they are told by turns.
+//!
+//! Logs that groups read and this node has no replica of: their leaders tell where they begin and end, and when
+//! records were stamped.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use types::TimestampMs;
+use types::{Monotonic, NodeId, Offset, OffsetRange, PartitionIndex, TimestampMs, TopicPartition};
+use wire::Message as _;
+use wire::api::ApiKey;
+use wire::cluster::calls::Forward;
+use wire::messages::list_offsets::{self, EARLIEST, LATEST};
 
-use super::elsewhere;
-use crate::drivers::coordinator::committed;
-use crate::metrics::{GroupLag, ROWS_AT_ONCE, ShardReport, lags};
-use crate::partition::Place;
+use super::lag::{Committed, GroupLag, RemoteLog, lags};
+use super::routing::committed;
+use crate::controller::BrokerLifecycle;
+use crate::metrics::{ROWS_AT_ONCE, ShardReport};
+use crate::partition::PartitionOffset;
 use crate::shard::{Shard, timestamps_of_all};
 
 /// How many places are looked at for one page.
@@ -29,13 +37,13 @@ const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Measures, and keeps what need not be looked at again.
 #[derive(Default)]
-pub(super) struct Lags(Timestamps);
+pub(crate) struct LagMonitor(Timestamps);
 
-impl Lags {
+impl LagMonitor {
     /// Returns the lags of all groups of the node.
-    pub(super) async fn measure(&self, shard: &Shard, reports: &[ShardReport]) -> Vec<GroupLag> {
+    pub(crate) async fn measure(&self, shard: &Shard, reports: &[ShardReport]) -> Vec<GroupLag> {
         let committed = committed(shard).await;
-        let elsewhere = Box::pin(elsewhere::logs(shard, &committed, reports)).await;
+        let elsewhere = Box::pin(remote_logs(shard, &committed, reports)).await;
         let not_here: BTreeSet<_> = elsewhere.iter().map(|log| log.partition).collect();
         let mut lags = lags(committed, reports, &elsewhere).await;
         let mut unread = BTreeSet::new();
@@ -50,10 +58,10 @@ impl Lags {
             if runtime::now() > deadline {
                 break;
             }
-            let (there, here): (Vec<Place>, Vec<Place>) =
+            let (there, here): (Vec<PartitionOffset>, Vec<PartitionOffset>) =
                 places.iter().partition(|place| not_here.contains(&place.0));
             let mut found = timestamps_of_all(shard, &here).await;
-            found.extend(Box::pin(elsewhere::timestamps(shard, &there, deadline)).await);
+            found.extend(Box::pin(remote_timestamps(shard, &there, deadline)).await);
             self.0.learn(places, found);
         }
         let now = runtime::wall_clock();
@@ -70,14 +78,14 @@ impl Lags {
 /// When the records at places where groups stand were stamped.
 #[derive(Debug, Default)]
 struct Timestamps {
-    known: RefCell<BTreeMap<Place, TimestampMs>>,
+    known: RefCell<BTreeMap<PartitionOffset, TimestampMs>>,
     /// The place that was looked at last.
-    last: Cell<Option<Place>>,
+    last: Cell<Option<PartitionOffset>>,
 }
 
 impl Timestamps {
     /// Forgets where nobody stands any more; returns the places to look at, each in its turn.
-    async fn due(&self, wanted: &BTreeSet<Place>) -> Vec<Place> {
+    async fn due(&self, wanted: &BTreeSet<PartitionOffset>) -> Vec<PartitionOffset> {
         self.forget_all_but(wanted).await;
         let last = self.last.get();
         let behind = wanted.range((last.map_or(Unbounded, Excluded), Unbounded));
@@ -97,10 +105,10 @@ impl Timestamps {
         due
     }
 
-    async fn forget_all_but(&self, wanted: &BTreeSet<Place>) {
+    async fn forget_all_but(&self, wanted: &BTreeSet<PartitionOffset>) {
         let mut behind = Unbounded;
         loop {
-            let places: Vec<Place> = {
+            let places: Vec<PartitionOffset> = {
                 let known = self.known.borrow();
                 let known = known.range((behind, Unbounded)).take(ROWS_AT_ONCE);
                 known.map(|(&place, _)| place).collect()
@@ -117,14 +125,14 @@ impl Timestamps {
     }
 
     /// Keeps what was found at places that were looked at.
-    fn learn(&self, places: &[Place], found: Vec<(Place, TimestampMs)>) {
+    fn learn(&self, places: &[PartitionOffset], found: Vec<(PartitionOffset, TimestampMs)>) {
         self.known.borrow_mut().extend(found);
         self.last
             .set(places.last().copied().or_else(|| self.last.get()));
     }
 
     /// Returns how old a record is, if it has a timestamp that is known. One of the future is new.
-    fn age(&self, place: &Place, now: TimestampMs) -> Option<Duration> {
+    fn age(&self, place: &PartitionOffset, now: TimestampMs) -> Option<Duration> {
         let known = self.known.borrow();
         let stamped = known.get(place).filter(|stamped| stamped.0 >= 0)?;
         let age = u64::try_from(now.0.saturating_sub(stamped.0)).unwrap_or(0);
@@ -132,14 +140,166 @@ impl Timestamps {
     }
 }
 
+/// The version that is asked in: every release that has clusters serves it.
+const VERSION: i16 = 7;
+
+/// The partitions of a leader that are asked for, by topic.
+type PartitionsByTopic = BTreeMap<String, Vec<i32>>;
+
+/// Finds out where they stand; one whose leader does not answer is left out.
+async fn remote_logs(
+    shard: &Shard,
+    committed: &[Committed],
+    reports: &[ShardReport],
+) -> Vec<RemoteLog> {
+    if shard.try_service::<BrokerLifecycle>().is_none() {
+        return Vec::new();
+    }
+    let here = reports.iter().flat_map(|report| &report.partitions);
+    let here: BTreeSet<_> = here.map(|it| (it.topic.as_str(), it.partition)).collect();
+    let read = committed.iter().map(|it| (it.topic.as_str(), it.partition));
+    let missing: BTreeSet<_> = read.filter(|place| !here.contains(place)).collect();
+    let mut logs = Vec::new();
+    for (leader, asked) in by_leader(shard, &missing) {
+        let starts = offsets(shard, leader, &asked, EARLIEST);
+        let (starts, ends) = (starts.await, offsets(shard, leader, &asked, LATEST).await);
+        for ((topic, partition), end) in ends {
+            let start = starts.get(&(topic.clone(), partition));
+            let id = shard.image().topic_named(&topic).map(|topic| topic.id);
+            if let (Some(id), Some(&start)) = (id, start) {
+                let partition = TopicPartition {
+                    topic: id,
+                    partition,
+                };
+                logs.push(RemoteLog {
+                    topic,
+                    partition,
+                    log: OffsetRange { start, end },
+                });
+            }
+        }
+    }
+    logs
+}
+
+/// Asks the leaders when the first record at or behind each place was stamped; a place where nobody tells in
+/// time is left out.
+async fn remote_timestamps(
+    shard: &Shard,
+    places: &[PartitionOffset],
+    deadline: Monotonic,
+) -> Vec<(PartitionOffset, TimestampMs)> {
+    let mut all = Vec::with_capacity(places.len());
+    for (leader, places) in places_by_leader(shard, places) {
+        let Some(broker) = shard.try_service::<BrokerLifecycle>() else {
+            break;
+        };
+        let left = deadline.since(runtime::now());
+        let asked = runtime::timeout(left, broker.timestamps(leader, places)).await;
+        all.extend(asked.ok().and_then(Result::ok).into_iter().flatten());
+    }
+    all
+}
+
+fn places_by_leader(
+    shard: &Shard,
+    places: &[PartitionOffset],
+) -> BTreeMap<NodeId, Vec<PartitionOffset>> {
+    let image = shard.image();
+    let mut leaders: BTreeMap<NodeId, Vec<PartitionOffset>> = BTreeMap::new();
+    for &(id, offset) in places {
+        let topic = image.topic(id.topic);
+        let leader = topic.and_then(|it| it.partition(id.partition)?.leader);
+        if let Some(leader) = leader.filter(|it| *it != shard.node()) {
+            leaders.entry(leader).or_default().push((id, offset));
+        }
+    }
+    leaders
+}
+
+fn by_leader(
+    shard: &Shard,
+    places: &BTreeSet<(&str, PartitionIndex)>,
+) -> BTreeMap<NodeId, PartitionsByTopic> {
+    let image = shard.image();
+    let mut leaders: BTreeMap<NodeId, PartitionsByTopic> = BTreeMap::new();
+    for &(topic, partition) in places {
+        let entry = image
+            .topic_named(topic)
+            .and_then(|it| it.partition(partition));
+        if let Some(leader) = entry
+            .and_then(|it| it.leader)
+            .filter(|it| *it != shard.node())
+        {
+            let topics = leaders.entry(leader).or_default();
+            topics
+                .entry(topic.to_owned())
+                .or_default()
+                .push(partition.get());
+        }
+    }
+    leaders
+}
+
+/// Asks a leader for one end of each log.
+async fn offsets(
+    shard: &Shard,
+    leader: NodeId,
+    asked: &PartitionsByTopic,
+    end: i64,
+) -> BTreeMap<(String, PartitionIndex), Offset> {
+    let partition = |&partition_index: &i32| list_offsets::Partition {
+        partition_index,
+        timestamp: end,
+        ..Default::default()
+    };
+    let topics = asked.iter().map(|(name, partitions)| list_offsets::Topic {
+        name: name.clone(),
+        partitions: partitions.iter().map(partition).collect(),
+    });
+    let request = list_offsets::Request {
+        replica_id: -1,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let Ok(body) = request.encode(VERSION) else {
+        return BTreeMap::new();
+    };
+    let request = Forward {
+        api_key: ApiKey::ListOffsets.wire(),
+        api_version: VERSION,
+        client_id: "metrics".to_owned(),
+        body: body.into_bytes(),
+    };
+    let broker = shard
+        .try_service::<BrokerLifecycle>()
+        .expect("looked at before");
+    let answered = broker.pass_on(leader, request).await.ok();
+    let response = answered.and_then(|body| list_offsets::Response::decode(&body, VERSION).ok());
+    let topics = response.into_iter().flat_map(|response| response.topics);
+    let found = topics.flat_map(|topic| {
+        let name = topic.name;
+        let partitions = topic.partitions.into_iter();
+        partitions.filter_map(move |it| {
+            let offset = Offset::new(it.offset).filter(|_| it.error_code == 0)?;
+            Some((
+                (name.clone(), PartitionIndex::new(it.partition_index)?),
+                offset,
+            ))
+        })
+    });
+    found.collect()
+}
+
 #[cfg(test)]
 mod tests {
+
     use runtime::sim::Simulation;
-    use types::{Offset, PartitionIndex, TopicId, TopicPartition};
+    use types::TopicId;
 
     use super::*;
 
-    fn place(partition: usize, offset: i64) -> Place {
+    fn place(partition: usize, offset: i64) -> PartitionOffset {
         let id = TopicPartition {
             topic: TopicId([7; 16]),
             partition: PartitionIndex::new(i32::try_from(partition).unwrap()).unwrap(),
@@ -147,11 +307,11 @@ mod tests {
         (id, Offset::new(offset).unwrap())
     }
 
-    fn due(timestamps: &Timestamps, wanted: &BTreeSet<Place>) -> Vec<Place> {
+    fn due(timestamps: &Timestamps, wanted: &BTreeSet<PartitionOffset>) -> Vec<PartitionOffset> {
         Simulation::new(1).block_on(timestamps.due(wanted))
     }
 
-    fn look_at_all(timestamps: &Timestamps, due: &[Place]) {
+    fn look_at_all(timestamps: &Timestamps, due: &[PartitionOffset]) {
         let found = due.iter().map(|&place| (place, TimestampMs(1_000)));
         timestamps.learn(due, found.collect());
     }

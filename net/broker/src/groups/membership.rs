@@ -1,7 +1,5 @@
 //! JoinGroup (11), Heartbeat (12), LeaveGroup (13), SyncGroup (14): who is in a group.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 use coordinator::{
     Claim, GroupError, GroupId, Heartbeat, Join, JoinRefusal, Joined, KnownMember, Leave,
@@ -12,12 +10,12 @@ use server::{Reply, Request, Session};
 use types::ErrorCode;
 use wire::messages::{heartbeat, join_group, leave_group, sync_group};
 
-use crate::drivers::coordinator::{Asked, ask};
-use crate::handlers::affinity::{self, Asker};
-use crate::handlers::message::{answer, answer_later, decode, outcome};
-use crate::shard::Shard;
-
-use super::words::{code, code_of, parse, parse_optional};
+use super::coordinators::Coordinators;
+use super::error::{code, code_of, parse, parse_optional};
+use super::routing::{PendingResponse, submit};
+use crate::api::{
+    HandlerResult, RequestContext, Requester, affinity, decode, outcome, respond, respond_later,
+};
 
 /// From this version on a client without a member id is given one to join with (KIP-394).
 const KNOWN_MEMBER_VERSION: i16 = 4;
@@ -31,27 +29,31 @@ const PROTOCOL_SAID_VERSION: i16 = 5;
 const LEAVE_MANY_VERSION: i16 = 3;
 
 /// Lets a client join its group; answered when the group is complete.
-pub(in crate::handlers) async fn join_group(
-    shard: &Rc<Shard>,
-    session: &Rc<Session>,
+pub(crate) async fn join_group(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
-) -> Reply {
-    let body: join_group::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: join_group::Request = decode(request)?;
     let version = request.version;
     let join = match join(&body, session, request) {
         Ok(join) => join,
         Err(code) => {
             let refused = refused_join(body.member_id, code.code(), version);
-            return answer(&refused, version, outcome([code.code()]));
+            return respond(&refused, version, outcome([code.code()]));
         }
     };
     let group = join.group.clone();
-    let asked = ask(shard, &group, GroupRequest::Join(Box::new(join))).await;
-    Reply::later(async move {
-        let response = match asked.answer().await {
+    let asked = submit(
+        shard,
+        coordinators,
+        &group,
+        GroupRequest::Join(Box::new(join)),
+    )
+    .await;
+    Ok(Reply::later(async move {
+        let response = match asked.response().await {
             Ok(GroupResponse::Join(Ok(joined))) => joined_response(joined),
             Ok(GroupResponse::Join(Err(JoinRefusal { member, error }))) => {
                 refused_join(member.as_str().to_owned(), code(error), version)
@@ -64,8 +66,8 @@ pub(in crate::handlers) async fn join_group(
             // As Kafka, where the group was not reached.
             Err(error) => refused_join(String::new(), code(error), version),
         };
-        answer_later(&response, version, outcome([response.error_code]))
-    })
+        respond_later(&response, version, outcome([response.error_code]))
+    }))
 }
 
 fn join(
@@ -158,26 +160,28 @@ fn claim(member: &str, instance: Option<&str>, generation: i32) -> Result<Claim,
 }
 
 /// Gives a member its assignment; answered when the leader has brought it.
-pub(in crate::handlers) async fn sync_group(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: sync_group::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn sync_group(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: sync_group::Request = decode(request)?;
     let version = request.version;
     let sync = match complete(&body, version).and_then(|()| sync(&body)) {
         Ok(sync) => sync,
-        Err(code) => return answer(&refused_sync(code.code()), version, outcome([code.code()])),
+        Err(code) => return respond(&refused_sync(code.code()), version, outcome([code.code()])),
     };
     let group = sync.group.clone();
-    let asked = ask(shard, &group, GroupRequest::Sync(sync)).await;
-    Reply::later(async move {
-        let response = match asked.answer().await {
+    let asked = submit(shard, coordinators, &group, GroupRequest::Sync(sync)).await;
+    Ok(Reply::later(async move {
+        let response = match asked.response().await {
             Ok(GroupResponse::Sync(Ok(synced))) => synced_response(&synced),
             Ok(GroupResponse::Sync(Err(error))) | Err(error) => refused_sync(code(error)),
             Ok(_) => refused_sync(ErrorCode::UnknownServerError.code()),
         };
-        answer_later(&response, version, outcome([response.error_code]))
-    })
+        respond_later(&response, version, outcome([response.error_code]))
+    }))
 }
 
 /// Checks that a request says all that its version is to say.
@@ -229,30 +233,28 @@ fn refused_sync(error_code: i16) -> sync_group::Response {
 }
 
 /// Notes that a member is alive.
-pub(in crate::handlers) async fn heartbeat(
-    shard: &Rc<Shard>,
-    session: &Session,
+pub(crate) async fn heartbeat(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
-) -> Reply {
-    let body: heartbeat::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: heartbeat::Request = decode(request)?;
     let version = request.version;
     let asked = match alive(&body) {
         Ok(alive) => {
             let group = alive.group.clone();
-            ask(shard, &group, GroupRequest::Heartbeat(alive)).await
+            submit(shard, coordinators, &group, GroupRequest::Heartbeat(alive)).await
         }
         Err(code) => return heartbeat_answer(code.code(), version),
     };
-    affinity::note_group(shard, session, request, Asker::Member, &asked);
+    affinity::note_group(context, request, Requester::Member, asked.owner(shard));
     // Mostly the answer is there: one task less on its way.
-    if let Asked::Refused(error) = asked {
+    if let PendingResponse::Refused(error) = asked {
         return heartbeat_answer(heartbeat_code(Err(error)), version);
     }
-    Reply::later(async move {
-        let error_code = match asked.answer().await {
+    Ok(Reply::later(async move {
+        let error_code = match asked.response().await {
             Ok(GroupResponse::Heartbeat(result)) => heartbeat_code(result),
             Ok(_) => ErrorCode::UnknownServerError.code(),
             Err(error) => heartbeat_code(Err(error)),
@@ -261,8 +263,8 @@ pub(in crate::handlers) async fn heartbeat(
             error_code,
             ..Default::default()
         };
-        answer_later(&response, version, outcome([error_code]))
-    })
+        respond_later(&response, version, outcome([error_code]))
+    }))
 }
 
 fn alive(body: &heartbeat::Request) -> Result<Heartbeat, ErrorCode> {
@@ -284,20 +286,22 @@ fn heartbeat_code(result: Result<(), GroupError>) -> i16 {
     }
 }
 
-fn heartbeat_answer(error_code: i16, version: i16) -> Reply {
+fn heartbeat_answer(error_code: i16, version: i16) -> HandlerResult {
     let response = heartbeat::Response {
         error_code,
         ..Default::default()
     };
-    answer(&response, version, outcome([error_code]))
+    respond(&response, version, outcome([error_code]))
 }
 
 /// Lets members leave.
-pub(in crate::handlers) async fn leave_group(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: leave_group::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn leave_group(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: leave_group::Request = decode(request)?;
     let version = request.version;
     let members = if version >= LEAVE_MANY_VERSION {
         body.members
@@ -310,7 +314,7 @@ pub(in crate::handlers) async fn leave_group(shard: &Rc<Shard>, request: &Reques
     let leaving = match leaving(&members) {
         Ok(leaving) => leaving,
         Err(code) => {
-            return answer(
+            return respond(
                 &left(code.code(), Vec::new()),
                 version,
                 outcome([code.code()]),
@@ -320,7 +324,7 @@ pub(in crate::handlers) async fn leave_group(shard: &Rc<Shard>, request: &Reques
     let group: GroupId = match parse(&body.group_id) {
         Ok(group) => group,
         Err(code) => {
-            return answer(
+            return respond(
                 &left(code.code(), Vec::new()),
                 version,
                 outcome([code.code()]),
@@ -331,16 +335,16 @@ pub(in crate::handlers) async fn leave_group(shard: &Rc<Shard>, request: &Reques
         group: group.clone(),
         members: leaving,
     };
-    let asked = ask(shard, &group, GroupRequest::Leave(leave)).await;
-    Reply::later(async move {
-        let result = match asked.answer().await {
+    let asked = submit(shard, coordinators, &group, GroupRequest::Leave(leave)).await;
+    Ok(Reply::later(async move {
+        let result = match asked.response().await {
             Ok(GroupResponse::Leave(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),
         };
         let response = left_response(members, result, version);
-        answer_later(&response, version, outcome([response.error_code]))
-    })
+        respond_later(&response, version, outcome([response.error_code]))
+    }))
 }
 
 fn leaving(members: &[leave_group::Member]) -> Result<Vec<LeavingMember>, ErrorCode> {

@@ -1,24 +1,22 @@
 //! OffsetCommit (8), OffsetDelete (47): how far a group has read, and that it does not count any more.
 
-use std::rc::Rc;
-
 use controller::Image;
 use coordinator::{
     Claim, GroupError, GroupId, MissingGroup, NewOffset, OffsetCommit, OffsetDelete,
     Request as GroupRequest, Response as GroupResponse,
 };
-use server::{Reply, Request, Session};
+use server::{Reply, Request};
 use types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicName};
 use wire::messages::topic::TopicRef;
 use wire::messages::{offset_commit, offset_delete};
 
-use crate::drivers::coordinator::ask;
-use crate::handlers::affinity::{self, Asker};
-use crate::handlers::message::{answer, answer_later, decode, outcome};
-use crate::handlers::resolve::resolve;
-use crate::shard::Shard;
-
-use super::words::{code, code_of, parse, parse_optional};
+use super::coordinators::Coordinators;
+use super::error::{code, code_of, parse, parse_optional};
+use super::routing::submit;
+use crate::api::{
+    HandlerResult, RequestContext, Requester, affinity, decode, outcome, resolve, respond,
+    respond_later,
+};
 
 /// From this version on topics are named by id.
 const TOPIC_ID_VERSION: i16 = 10;
@@ -28,49 +26,53 @@ const MISSING_GROUP_VERSION: i16 = 9;
 /// What becomes of one partition of a request: it goes to the coordinator, or its code is known.
 type Verdict = Result<(), ErrorCode>;
 
-pub(in crate::handlers) async fn offset_commit(
-    shard: &Rc<Shard>,
-    session: &Session,
+pub(crate) async fn offset_commit(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
     request: &Request,
-) -> Reply {
-    let body: offset_commit::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: offset_commit::Request = decode(request)?;
     let version = request.version;
     let (verdicts, offsets) = judge(&shard.image(), &body, version);
     if offsets.is_empty() {
         let response = committed(body.topics, verdicts, Ok(Vec::new()));
-        return answer(&response, version, codes_of(&response));
+        return respond(&response, version, codes_of(&response));
     }
     let commit = match commit(&body, offsets, version) {
         Ok(commit) => commit,
         Err(code) => {
             let refused = vec![Err(code); verdicts.len()];
             let response = committed(body.topics, refused, Ok(Vec::new()));
-            return answer(&response, version, codes_of(&response));
+            return respond(&response, version, codes_of(&response));
         }
     };
     let group = commit.group.clone();
-    let asked = ask(shard, &group, GroupRequest::OffsetCommit(commit)).await;
-    affinity::note_group(shard, session, request, asker(&body), &asked);
-    Reply::later(async move {
-        let result = match asked.answer().await {
+    let asked = submit(
+        shard,
+        coordinators,
+        &group,
+        GroupRequest::OffsetCommit(commit),
+    )
+    .await;
+    affinity::note_group(context, request, requester(&body), asked.owner(shard));
+    Ok(Reply::later(async move {
+        let result = match asked.response().await {
             Ok(GroupResponse::OffsetCommit(result)) => result,
             Ok(_) => Err(GroupError::NotAvailable),
             Err(error) => Err(error),
         };
         let response = committed(body.topics, verdicts, result);
-        answer_later(&response, version, codes_of(&response))
-    })
+        respond_later(&response, version, codes_of(&response))
+    }))
 }
 
 /// A commit without a generation is of a tool, or of a consumer that is in no group.
-fn asker(body: &offset_commit::Request) -> Asker {
+fn requester(body: &offset_commit::Request) -> Requester {
     if body.generation_id_or_member_epoch >= 0 {
-        Asker::Member
+        Requester::Member
     } else {
-        Asker::Other
+        Requester::Other
     }
 }
 
@@ -184,30 +186,38 @@ fn codes_of(response: &offset_commit::Response) -> server::Outcome {
     outcome(partitions.map(|partition| partition.error_code))
 }
 
-pub(in crate::handlers) async fn offset_delete(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: offset_delete::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn offset_delete(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: offset_delete::Request = decode(request)?;
     let version = request.version;
     let group: GroupId = match parse(&body.group_id) {
         Ok(group) => group,
-        Err(code) => return answer(&undeleted(code.code()), version, outcome([code.code()])),
+        Err(code) => return respond(&undeleted(code.code()), version, outcome([code.code()])),
     };
     let (verdicts, partitions) = judge_deletion(&shard.image(), &body);
     let delete = OffsetDelete {
         group: group.clone(),
         partitions,
     };
-    let asked = ask(shard, &group, GroupRequest::OffsetDelete(delete)).await;
-    Reply::later(async move {
-        let response = match asked.answer().await {
+    let asked = submit(
+        shard,
+        coordinators,
+        &group,
+        GroupRequest::OffsetDelete(delete),
+    )
+    .await;
+    Ok(Reply::later(async move {
+        let response = match asked.response().await {
             Ok(GroupResponse::OffsetDelete(Ok(each))) => deleted(body.topics, verdicts, each),
             Ok(GroupResponse::OffsetDelete(Err(error))) | Err(error) => undeleted(code(error)),
             Ok(_) => undeleted(ErrorCode::UnknownServerError.code()),
         };
-        answer_later(&response, version, outcome([response.error_code]))
-    })
+        respond_later(&response, version, outcome([response.error_code]))
+    }))
 }
 
 fn judge_deletion(

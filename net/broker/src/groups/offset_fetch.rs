@@ -18,12 +18,14 @@ use wire::messages::offset_fetch::{
     PartitionResult, Request as Body, Response, TopicResult,
 };
 
-use crate::drivers::coordinator::{Asked, ask, still_coordinates};
-use crate::handlers::bounds::{Allowance, drop_repeated, seldom_repeated};
-use crate::handlers::message::{answer_later, decode, outcome};
+use super::coordinators::Coordinators;
+use super::error::{code, parse};
+use super::routing::{PendingResponse, still_coordinates, submit};
+use crate::api::{
+    Budget, HandlerResult, RequestContext, decode, drop_repeated, outcome, respond_later,
+    seldom_repeated,
+};
 use crate::shard::Shard;
-
-use super::words::{code, parse};
 
 /// From this version on a request names many groups (KIP-709).
 const MANY_GROUPS_VERSION: i16 = 8;
@@ -33,11 +35,13 @@ const TOPIC_ID_VERSION: i16 = 10;
 const GROUP_ERROR_VERSION: i16 = 2;
 
 /// Answers the offsets of groups.
-pub(in crate::handlers) async fn offset_fetch(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: Body = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn offset_fetch(
+    context: &RequestContext<'_>,
+    coordinators: &Coordinators,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: Body = decode(request)?;
     let version = request.version;
     let stability = if body.require_stable {
         Stability::Required
@@ -51,20 +55,20 @@ pub(in crate::handlers) async fn offset_fetch(shard: &Rc<Shard>, request: &Reque
     };
     let groups = seldom_repeated(groups, |group| group.group_id.clone());
     let mut asked = Vec::with_capacity(groups.len());
-    let mut repeats = Allowance::for_repeats();
+    let mut repeats = Budget::for_repeats();
     for mut group in groups {
         let topics = group.topics.iter_mut().flatten();
         let lists = topics.map(|it| ((it.name.clone(), it.topic_id), &mut it.partition_indexes));
         drop_repeated(lists, &mut repeats);
-        let question = ask_one(shard, &group, stability, version).await;
+        let question = ask_one(shard, coordinators, &group, stability, version).await;
         asked.push((group, question));
     }
     let shard = Rc::clone(shard);
-    Reply::later(async move {
+    Ok(Reply::later(async move {
         let mut fetched = Vec::with_capacity(asked.len());
         for (group, question) in asked {
             let offsets = match question {
-                Ok(asked) => match asked.answer().await {
+                Ok(asked) => match asked.response().await {
                     Ok(GroupResponse::OffsetFetch(result)) => result.map_err(code),
                     Ok(_) => Err(code(GroupError::NotAvailable)),
                     Err(error) => Err(code(error)),
@@ -92,8 +96,8 @@ pub(in crate::handlers) async fn offset_fetch(shard: &Rc<Shard>, request: &Reque
             let result = results.pop().expect("one group was asked for");
             single_response(result, version)
         };
-        answer_later(&response, version, codes)
-    })
+        respond_later(&response, version, codes)
+    }))
 }
 
 /// The one group of an early version, in the form of the later ones.
@@ -112,10 +116,11 @@ fn single(body: Body) -> Group {
 
 async fn ask_one(
     shard: &Shard,
+    coordinators: &Coordinators,
     group: &Group,
     stability: Stability,
     version: i16,
-) -> Result<Asked, ErrorCode> {
+) -> Result<PendingResponse, ErrorCode> {
     let id: GroupId = parse(&group.group_id)?;
     let wanted = match &group.topics {
         None => Wanted::All,
@@ -126,7 +131,7 @@ async fn ask_one(
         wanted,
         stability,
     };
-    Ok(ask(shard, &id, GroupRequest::OffsetFetch(fetch)).await)
+    Ok(submit(shard, coordinators, &id, GroupRequest::OffsetFetch(fetch)).await)
 }
 
 /// What of a request a coordinator can know: topics that can be named, partitions that can be.
@@ -292,6 +297,7 @@ fn single_response(result: GroupResult, version: i16) -> Response {
 
 #[cfg(test)]
 mod tests {
+
     use controller::Record;
     use controller::record::TopicCreated;
     use types::{Incarnation, NodeId, TimestampMs};

@@ -1,17 +1,19 @@
-//! The way to the coordinator of a group from any shard, and to all of them.
+//! Routes a request from any shard to the coordinator of its group, or to all coordinators.
 
 use std::collections::BTreeSet;
 
+use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
-use runtime::Receiver;
-use types::{ShardId, TopicPartition};
+use runtime::{Queue, Receiver, Responder};
+use types::{PartitionIndex, ShardId, TopicPartition};
 
-use super::topic::partition_of;
-use crate::metrics::Committed;
+use super::coordinators::Coordinators;
+use super::lag::Committed;
+use crate::config::OFFSETS_TOPIC;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// A question to a coordinator that was asked and not answered yet.
-pub enum Asked {
+pub(super) enum PendingResponse {
     /// Of this shard.
     Here(Receiver<Response>),
     /// Of another one.
@@ -20,9 +22,9 @@ pub enum Asked {
     Refused(GroupError),
 }
 
-impl Asked {
+impl PendingResponse {
     /// Waits for the answer.
-    pub async fn answer(self) -> Result<Response, GroupError> {
+    pub(super) async fn response(self) -> Result<Response, GroupError> {
         match self {
             Self::Here(answer) => answer.await.map_err(|_| GroupError::NotCoordinator),
             Self::There(_, reply) => match reply.await {
@@ -32,34 +34,70 @@ impl Asked {
             Self::Refused(error) => Err(error),
         }
     }
+
+    /// Returns the shard that serves the request, unless it was refused.
+    pub(super) fn owner(&self, shard: &Shard) -> Option<ShardId> {
+        match self {
+            Self::Here(_) => Some(shard.id()),
+            Self::There(owner, _) => Some(*owner),
+            Self::Refused(_) => None,
+        }
+    }
 }
 
 /// Asks the coordinator of a group, whichever shard it is on. When this returns, the question has its
 /// place behind those asked before.
-pub async fn ask(shard: &Shard, group: &GroupId, request: Request) -> Asked {
+pub(super) async fn submit(
+    shard: &Shard,
+    coordinators: &Coordinators,
+    group: &GroupId,
+    request: Request,
+) -> PendingResponse {
     let Some(partition) = partition_of(&shard.image(), group) else {
-        return Asked::Refused(GroupError::NotCoordinator);
+        return PendingResponse::Refused(GroupError::NotCoordinator);
     };
     let index = partition.partition;
     let owner = shard.router.owner(partition);
     if owner == shard.id() {
-        return match shard.coordinators.ask(index, request) {
-            Ok(answer) => Asked::Here(answer),
-            Err(error) => Asked::Refused(error),
+        return match coordinators.submit(index, request) {
+            Ok(answer) => PendingResponse::Here(answer),
+            Err(error) => PendingResponse::Refused(error),
         };
     }
-    let ask = ShardRequest::Coordinate {
+    let message = ShardRequest::Coordinate {
         partition: index,
         request: Box::new(request),
     };
-    Asked::There(owner, shard.mesh.call(owner, ask).await)
+    PendingResponse::There(owner, shard.mesh.call(owner, message).await)
+}
+
+/// Serves a request that [`submit`] has sent from another shard.
+///
+/// It reaches the coordinator before this returns, so the requests of one shard keep their order.
+pub(crate) fn serve_request(
+    shard: &Shard,
+    coordinators: &Coordinators,
+    partition: PartitionIndex,
+    request: Request,
+    responder: Responder<ShardResponse>,
+) {
+    match coordinators.submit(partition, request) {
+        Ok(response) => shard.tasks.spawn(Queue::Latency, async move {
+            let response = response.await.map_err(|_| GroupError::NotCoordinator);
+            responder.respond(ShardResponse::Coordinated(response));
+        }),
+        Err(error) => responder.respond(ShardResponse::Coordinated(Err(error))),
+    }
 }
 
 /// Makes sure that this node coordinates groups, as it does if it leads their partitions: one that is cut off from
 /// the others may have been replaced, and does not know what was committed since.
 ///
 /// To be called after their answers were found, and before they are given.
-pub async fn still_coordinates(shard: &Shard, groups: impl Iterator<Item = GroupId>) -> bool {
+pub(super) async fn still_coordinates(
+    shard: &Shard,
+    groups: impl Iterator<Item = GroupId>,
+) -> bool {
     let partitions: BTreeSet<TopicPartition> = {
         let image = shard.image();
         let has_others = |id: &TopicPartition| {
@@ -72,8 +110,8 @@ pub async fn still_coordinates(shard: &Shard, groups: impl Iterator<Item = Group
     let mut replies = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let owner = shard.router.owner(partition);
-        let ask = ShardRequest::StillLead(partition);
-        replies.push(shard.mesh.call(owner, ask).await);
+        let submit = ShardRequest::StillLead(partition);
+        replies.push(shard.mesh.call(owner, submit).await);
     }
     for reply in replies {
         if !matches!(reply.await, Ok(ShardResponse::Leads(true))) {
@@ -84,11 +122,11 @@ pub async fn still_coordinates(shard: &Shard, groups: impl Iterator<Item = Group
 }
 
 /// Lists the groups of the whole node.
-pub async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
+pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
     let mut replies = Vec::new();
     for peer in shard.router.all() {
-        let ask = ShardRequest::ListGroups(list.clone());
-        replies.push(shard.mesh.call(peer, ask).await);
+        let submit = ShardRequest::ListGroups(list.clone());
+        replies.push(shard.mesh.call(peer, submit).await);
     }
     let mut all = Vec::new();
     for reply in replies {
@@ -101,7 +139,7 @@ pub async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> 
 }
 
 /// Returns what the groups of the whole node have committed; a shard that is gone is left out.
-pub async fn committed(shard: &Shard) -> Vec<Committed> {
+pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
     let mut replies = Vec::new();
     for peer in shard.router.all() {
         replies.push(shard.mesh.call(peer, ShardRequest::Committed).await);
@@ -113,4 +151,15 @@ pub async fn committed(shard: &Shard) -> Vec<Committed> {
         }
     }
     all
+}
+
+/// Returns the partition that is the log of a group's coordinator; `None` before the topic is there.
+pub(super) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
+    let topic = image.topic_named(OFFSETS_TOPIC)?;
+    let count = i32::try_from(topic.partitions.len()).ok()?;
+    let partition = group.partition(count);
+    Some(TopicPartition {
+        topic: topic.id,
+        partition,
+    })
 }

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use super::exposition::{Exposition, Family, Kind};
-use super::lag::{GroupLag, ROWS_AT_ONCE};
-use super::report::{NodeReport, PartitionReport, ShardReport};
-use super::text::traffic;
+use crate::groups::GroupLag;
+use crate::metrics::{
+    Exposition, Family, Kind, NodeReport, PartitionReport, ROWS_AT_ONCE, ShardReport, traffic,
+};
 
 macro_rules! aliases {
     ($($row:ident = $name:literal, $kind:ident, [$($label:literal),*], $help:literal;)+) => {
@@ -73,7 +73,7 @@ aliases! {
 /// Renders the page.
 ///
 /// *Cost*: linear in the partitions and the lags; others have their turn meanwhile.
-pub async fn render_as_kafka(
+pub(super) async fn render_as_kafka(
     node: &NodeReport,
     reports: &[ShardReport],
     lags: &[GroupLag],

@@ -8,13 +8,10 @@ use bytes::BytesMut;
 use runtime::{
     Accepted, Chunk, ConnectionLimits, Listener, Permit, Queue, Semaphore, Task, TaskGroup,
 };
-
 use types::ByteCount;
 
-use crate::node::StartError;
-
-use super::http::{Asked, Parsed, Part, REQUEST_SIZE_MAX, Response, parse};
 use super::pages::{Page, Pages};
+use super::protocol::{HttpRequest, Parsed, Part, REQUEST_SIZE_MAX, Response, parse};
 
 /// How many connections are open at a time; balancers keep some that they do not use.
 pub(crate) const CONNECTIONS_MAX: u64 = 256;
@@ -41,7 +38,7 @@ struct Site {
 
 impl Site {
     /// Builds a page; also returns the memory for its body.
-    async fn page(&self, asked: &Asked, peer: IpAddr) -> (Page, Option<Permit>) {
+    async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> (Page, Option<Permit>) {
         let _turn = match asked.path.as_str() {
             "/metrics" | "/metrics/kafka" | "/api/live" => self.metrics.acquire(1).await,
             "/healthz" => self.health.acquire(1).await,
@@ -60,23 +57,15 @@ impl Site {
 }
 
 /// The admin port of a node; dropping it closes it.
-pub struct Admin {
+pub(crate) struct Admin {
     address: SocketAddr,
     _serving: Task<()>,
 }
 
 impl Admin {
-    /// Serves pages at an address, if there is one.
-    pub async fn listen(
-        pages: Pages,
-        address: Option<SocketAddr>,
-    ) -> Result<Option<Self>, StartError> {
-        let Some(address) = address else {
-            return Ok(None);
-        };
-        let listener = runtime::bind_retrying(address)
-            .await
-            .map_err(|source| StartError::Listen { address, source })?;
+    /// Binds the admin port and serves it until the result is dropped.
+    pub(crate) async fn listen(pages: Pages, address: SocketAddr) -> std::io::Result<Self> {
+        let listener = runtime::bind_retrying(address).await?;
         let address = listener.local_addr();
         let site = Site {
             pages,
@@ -85,14 +74,14 @@ impl Admin {
             bodies: Semaphore::new(BODIES_SIZE_MAX.0),
         };
         let serving = runtime::spawn(Queue::Background, serve(Rc::new(site), listener));
-        Ok(Some(Self {
+        Ok(Self {
             address,
             _serving: serving,
-        }))
+        })
     }
 
     /// Returns the address listened on.
-    pub fn local_addr(&self) -> SocketAddr {
+    pub(crate) fn local_addr(&self) -> SocketAddr {
         self.address
     }
 }
@@ -132,12 +121,12 @@ async fn answer(site: &Site, accepted: Accepted) -> std::io::Result<()> {
         request.extend_from_slice(&bytes);
         let refusal = match parse(&request) {
             Parsed::Partial => continue,
-            Parsed::Asked(asked) => match site.page(&asked, peer).await {
+            Parsed::Complete(asked) => match site.page(&asked, peer).await {
                 (Page::Here(response), memory) => break (response, asked.part, memory),
                 (Page::Elsewhere(question), _) => {
                     let accepted = Accepted::reunite(reader, writer).await?;
                     if let Some(stream) = accepted.into_stream()? {
-                        site.pages.inquire(question, stream, asked.part);
+                        site.pages.serve_console(question, stream, asked.part);
                     }
                     return Ok(());
                 }

@@ -3,22 +3,27 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use controller::Image;
+use controller::image::{Broker, Partition, Reassignment, ReplicaState};
 use runtime::Watch;
 use server::Acceptor;
+use types::NodeId;
 
+use super::console::{ConsoleQuery, ConsoleRequest, Reply, live_document, static_file};
+use super::kafka_metrics::render_as_kafka;
+use super::metrics::render;
+use super::protocol::{HttpRequest, Part, Response};
 use crate::config::ConsoleUse;
-use crate::metrics::{ClusterReport, NodeReport, ShardReport, render, render_as_kafka};
-use crate::node::{Plan, Worker, unknown_logs};
-
-use super::http::{Asked, Part, Response};
-use super::lags::Lags;
-use super::question::{Inquiry, Question, Reply};
-use super::{files, live, readiness};
+use crate::controller::ControllerDriver;
+use crate::groups::LagMonitor;
+use crate::metrics::{ClusterReport, NodeReport, ShardReport};
+use crate::shard::Shard;
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const UNAVAILABLE: &str = "503 Service Unavailable";
@@ -27,43 +32,49 @@ const UNAVAILABLE: &str = "503 Service Unavailable";
 const PARTITIONS_NAMED_MAX: usize = 100;
 
 /// What becomes of a request.
-pub(super) enum Page {
+pub(crate) enum Page {
     /// The answer is there.
     Here(Response),
     /// Clients of the cluster can find it out.
-    Elsewhere(Question),
+    Elsewhere(ConsoleQuery),
 }
 
+/// Hands a console request to a thread that is not a shard.
+pub(crate) type ServeConsole = Box<dyn Fn(ConsoleRequest)>;
+
 /// The pages of a node.
-pub struct Pages {
-    node: Rc<Worker>,
+pub(crate) struct Pages {
+    shard: Rc<Shard>,
     acceptor: Rc<Acceptor>,
-    plan: Arc<Plan>,
+    serve_console: ServeConsole,
+    log_lines_lost: Arc<AtomicU64>,
     is_stopping: Rc<Watch<bool>>,
-    lags: Lags,
+    lags: LagMonitor,
 }
 
 impl Pages {
     /// Makes the pages.
-    pub fn new(
-        node: Rc<Worker>,
+    pub(crate) fn new(
+        shard: Rc<Shard>,
         acceptor: Rc<Acceptor>,
-        plan: Arc<Plan>,
+        serve_console: ServeConsole,
+        log_lines_lost: Arc<AtomicU64>,
         is_stopping: Rc<Watch<bool>>,
     ) -> Self {
         Self {
-            node,
+            shard,
             acceptor,
-            plan,
+            serve_console,
+            log_lines_lost,
             is_stopping,
-            lags: Lags::default(),
+            lags: LagMonitor::default(),
         }
     }
 
     /// Answers a request, or says what to ask the cluster for it.
-    pub(super) async fn page(&self, asked: &Asked, peer: IpAddr) -> Page {
+    pub(crate) async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> Page {
         let path = asked.path.as_str();
-        if let Some(file) = files::find(path) {
+        if let Some(file) = static_file(path) {
             return Page::Here(match self.refuses_console(asked, peer) {
                 Some(refusal) => refusal,
                 None => file,
@@ -74,11 +85,11 @@ impl Pages {
                 return Page::Here(refusal);
             }
             if path == "/api/live" {
-                let reports = self.node.shard.reports().await;
-                let document = live::document(&self.report().await, &reports, &self.node.shard);
+                let reports = self.shard.reports().await;
+                let document = live_document(&self.report().await, &reports, &self.shard);
                 return Page::Here(Response::json("200 OK", &document));
             }
-            if let Some(question) = Question::parse(path, &asked.query) {
+            if let Some(question) = ConsoleQuery::parse(path, &asked.query) {
                 return Page::Elsewhere(question);
             }
         }
@@ -87,13 +98,13 @@ impl Pages {
 
     /// Returns the answer to those who may not use the console. Pages of other servers are not to read it through a
     /// browser on this machine: they know it by another name.
-    fn refuses_console(&self, asked: &Asked, peer: IpAddr) -> Option<Response> {
+    fn refuses_console(&self, asked: &HttpRequest, peer: IpAddr) -> Option<Response> {
         let host = asked.host.as_str();
         let is_local = peer.to_canonical().is_loopback()
             && (host.is_empty()
                 || host.eq_ignore_ascii_case("localhost")
                 || host.parse::<IpAddr>().is_ok());
-        let is_allowed = match self.plan.config.admin_console {
+        let is_allowed = match self.shard.config.admin_console {
             ConsoleUse::Nobody => false,
             ConsoleUse::Local => is_local,
             ConsoleUse::All => true,
@@ -106,13 +117,13 @@ impl Pages {
     }
 
     /// Has the command line find out something about the cluster.
-    pub(super) fn inquire(&self, question: Question, stream: TcpStream, part: Part) {
-        let inquiry = Inquiry {
+    pub(crate) fn serve_console(&self, question: ConsoleQuery, stream: TcpStream, part: Part) {
+        let inquiry = ConsoleRequest {
             question,
             broker: self.acceptor.local_addrs()[0],
             reply: Reply { stream, part },
         };
-        (self.plan.inquire)(inquiry);
+        (self.serve_console)(inquiry);
     }
 
     async fn page_for_machines(&self, path: &str) -> Response {
@@ -137,7 +148,7 @@ impl Pages {
     }
 
     async fn metrics(&self) -> String {
-        let shard = &self.node.shard;
+        let shard = &self.shard;
         let reports = shard.reports().await;
         let lags = self.lags.measure(shard, &reports).await;
         let node = self.report().await;
@@ -146,14 +157,14 @@ impl Pages {
 
     /// The same facts under the names that dashboards for Kafka look for.
     async fn metrics_of_kafka(&self) -> String {
-        let shard = &self.node.shard;
+        let shard = &self.shard;
         let reports = shard.reports().await;
         let lags = self.lags.measure(shard, &reports).await;
         render_as_kafka(&self.report().await, &reports, &lags).await
     }
 
     async fn report(&self) -> NodeReport {
-        let shard = &self.node.shard;
+        let shard = &self.shard;
         let mut disks = Vec::new();
         for path in &shard.config.data_dirs {
             if let Ok(space) = runtime::disk_space(path).await {
@@ -163,19 +174,21 @@ impl Pages {
         NodeReport {
             memory_bytes: runtime::resident_memory().map_or(0, |memory| memory.0),
             usage: runtime::offload(runtime::process_usage).await,
-            log_lines_lost: self.plan.log_lines_lost.load(Ordering::Relaxed),
+            log_lines_lost: self.log_lines_lost.load(Ordering::Relaxed),
             disks,
             cluster: self.cluster(),
         }
     }
 
     fn cluster(&self) -> ClusterReport {
-        let shard = &self.node.shard;
+        let shard = &self.shard;
         let image = shard.image();
         let brokers_down = image.brokers().filter(|(_, it)| it.is_fenced).count();
         let partitions = image.topics().flat_map(|topic| &topic.partitions);
         ClusterReport {
-            controls: shard.controller.get().is_some_and(|it| it.leads()),
+            controls: shard
+                .try_service::<ControllerDriver>()
+                .is_some_and(|it| it.leads()),
             brokers_up: image.brokers().count() - brokers_down,
             brokers_down,
             partitions_without_leader: partitions.filter(|it| it.leader.is_none()).count(),
@@ -184,7 +197,7 @@ impl Pages {
 
     /// Answers whether everything is in service: for alerts.
     async fn health(&self) -> Response {
-        let problems = problems(&self.node.shard.reports().await);
+        let problems = problems(&self.shard.reports().await);
         if problems.is_empty() {
             Response::text("200 OK", format!("ok\n{}", self.unknown_logs().await))
         } else {
@@ -194,11 +207,11 @@ impl Pages {
 
     /// Tells of logs that were set aside: the node is well without them, its users may not be.
     async fn unknown_logs(&self) -> String {
-        let directories = self.node.shard.config.data_dirs.clone();
+        let directories = self.shard.config.data_dirs.clone();
         let notices = move || {
             let notices = directories
                 .iter()
-                .filter_map(|path| unknown_logs::notice(path));
+                .filter_map(|path| unknown_logs_notice(path));
             notices.map(|notice| notice + "\n").collect()
         };
         runtime::offload(notices).await
@@ -206,7 +219,7 @@ impl Pages {
 
     /// Responds whether clients are served, if only for some partitions, and the next node may be restarted.
     async fn readiness(&self) -> Response {
-        let shard = &self.node.shard;
+        let shard = &self.shard;
         let reports = shard.reports().await;
         let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
         if self.is_stopping.get() {
@@ -221,13 +234,15 @@ impl Pages {
     }
 
     fn obstacle_in_cluster(&self) -> Option<String> {
-        let shard = &self.node.shard;
-        let controller = shard.controller.get().filter(|_| shard.is_clustered())?;
+        let shard = &self.shard;
+        let controller = shard
+            .try_service::<ControllerDriver>()
+            .filter(|_| shard.is_clustered())?;
         let (staleness, timeout) = (
             controller.quorum().staleness(),
             shard.config.session_timeout,
         );
-        readiness::obstacle(&shard.image(), shard.node(), staleness, timeout)
+        readiness_obstacle(&shard.image(), shard.node(), staleness, timeout)
     }
 }
 
@@ -257,4 +272,47 @@ fn problems(reports: &[ShardReport]) -> String {
         writeln!(text, "and {unnamed} more partitions").expect("a string takes what is written");
     }
     text
+}
+
+/// Returns why a node that has started is not ready; `None` if it is.
+///
+/// `staleness` is the time since the node last had everything that the controller had committed.
+fn readiness_obstacle(
+    image: &Image,
+    node: NodeId,
+    staleness: Duration,
+    session_timeout: Duration,
+) -> Option<String> {
+    if staleness > session_timeout {
+        let seconds = staleness.as_secs();
+        return Some(format!("no metadata from the controller for {seconds} s"));
+    }
+    if !image.broker(node).is_some_and(Broker::is_active) {
+        return Some("the controller has fenced this broker".to_owned());
+    }
+    let partitions = image.topics().flat_map(|topic| &topic.partitions);
+    let lagging = partitions.filter(|it| is_missed(it, node)).count();
+    (lagging > 0).then(|| format!("replicas that are not in sync: {lagging}"))
+}
+
+/// Returns whether a partition has less redundancy than usual because of this node. No replica can catch up without a
+/// leader, and one that a reassignment adds was never counted on.
+fn is_missed(partition: &Partition, node: NodeId) -> bool {
+    let replica = partition.replica(node);
+    partition.leader.is_some()
+        && replica.is_some_and(|it| {
+            it.state != ReplicaState::InSync && it.reassignment != Some(Reassignment::Adding)
+        })
+}
+
+/// Says how many logs a data directory keeps so, and what to do with them; `None` if there are none.
+pub fn unknown_logs_notice(data_dir: &Path) -> Option<String> {
+    let directory = data_dir.join(storage::UNKNOWN_LOGS);
+    // Where it cannot be read there is nothing that could be told of it.
+    let count = std::fs::read_dir(&directory).ok()?.count();
+    let place = directory.display();
+    let how = storage::HOW_TO_READ;
+    (count > 0).then(|| {
+        format!("{count} logs of partitions missing from the metadata are in {place}: {how}")
+    })
 }

@@ -18,7 +18,7 @@ pub(super) enum Parsed {
     /// The request is not complete yet.
     Partial,
     /// A request for a path.
-    Asked(Asked),
+    Complete(HttpRequest),
     /// A method that is not served.
     Method,
     /// The head is larger than what is read.
@@ -29,20 +29,20 @@ pub(super) enum Parsed {
 
 /// What a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(crate) struct HttpRequest {
     /// The path, without a query.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// What stands behind the question mark.
     pub(super) query: String,
     /// The name of the server, as the client knows it, without its port.
-    pub(super) host: String,
+    pub(crate) host: String,
     /// What of the answer is wanted.
-    pub(super) part: Part,
+    pub(crate) part: Part,
 }
 
 /// What of an answer is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(crate) enum Part {
     /// All of it: GET.
     Whole,
     /// What stands before the body: HEAD.
@@ -68,7 +68,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
             let mut headers = request.headers.iter();
             let host = headers.find(|header| header.name.eq_ignore_ascii_case("host"));
             let host = host.map_or_else(Default::default, |it| String::from_utf8_lossy(it.value));
-            Parsed::Asked(Asked {
+            Parsed::Complete(HttpRequest {
                 path,
                 query,
                 host: without_port(host.trim()).to_owned(),
@@ -97,18 +97,18 @@ fn path_of(target: &str) -> &str {
 
 /// An answer.
 #[derive(Debug)]
-pub(super) struct Response {
+pub(crate) struct Response {
     /// The code and its name.
-    pub(super) status: &'static str,
+    pub(crate) status: &'static str,
     /// What the body is.
     pub(super) content_type: &'static str,
     /// The body, which may be long.
-    pub(super) body: Bytes,
+    pub(crate) body: Bytes,
 }
 
 impl Response {
     /// Makes one of text for people.
-    pub(super) fn text(status: &'static str, body: impl Into<Bytes>) -> Self {
+    pub(crate) fn text(status: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             status,
             content_type: "text/plain; charset=utf-8",
@@ -146,13 +146,14 @@ impl Response {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn asked(path: &str, part: Part) -> Parsed {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let (path, query) = (path.to_owned(), query.to_owned());
         let host = String::new();
-        Parsed::Asked(Asked {
+        Parsed::Complete(HttpRequest {
             path,
             query,
             host,
@@ -194,7 +195,7 @@ mod tests {
             ("127.0.0.1", "127.0.0.1"),
         ] {
             let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
-            let Parsed::Asked(asked) = parse(request.as_bytes()) else {
+            let Parsed::Complete(asked) = parse(request.as_bytes()) else {
                 panic!("{host}");
             };
             assert_eq!(asked.host, want);

@@ -1,17 +1,14 @@
 //! ApiVersions (18), DescribeCluster (60), DescribeQuorum (55).
 
-use std::rc::Rc;
-
-use controller::image::{Broker, Endpoint};
+use controller::image::Endpoint;
 use quorum::{Replica, Status, TICK};
-use server::{ClientSoftware, Outcome, Reply, Request, Session};
+use server::{ClientSoftware, Outcome, Request, Session};
 use types::{ErrorCode, NodeId, ShardId};
-use wire::messages::describe_cluster::{ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
-use wire::messages::{api_versions, describe_cluster, describe_quorum};
+use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
+use wire::messages::{api_versions, describe_quorum};
 
-use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::{features, voters};
-use crate::mutants::{Mutant, is_on};
+use crate::api::{Address, HandlerResult, RequestContext, address, decode, outcome, respond};
+use crate::controller::{features, members};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// The first version of ApiVersions in which a client says what it is made of.
@@ -37,12 +34,10 @@ const NO_NODE: i32 = -1;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Answers what is served.
-pub(crate) fn api_versions(shard: &Shard, session: &Rc<Session>, request: &Request) -> Reply {
+pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
     let version = request.version;
-    let body: api_versions::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+    let body: api_versions::Request = decode(request)?;
     if version >= SOFTWARE_VERSION {
         let (name, software) = (body.client_software_name, body.client_software_version);
         if !is_software(&name) || !is_software(&software) {
@@ -51,7 +46,7 @@ pub(crate) fn api_versions(shard: &Shard, session: &Rc<Session>, request: &Reque
                 error_code,
                 ..Default::default()
             };
-            return answer(&response, version, Outcome::Failed(error_code));
+            return respond(&response, version, Outcome::Failed(error_code));
         }
         session.set_software(ClientSoftware {
             name,
@@ -65,7 +60,7 @@ pub(crate) fn api_versions(shard: &Shard, session: &Rc<Session>, request: &Reque
         response.finalized_features_epoch = i64::try_from(revision).unwrap_or(i64::MAX);
         response.finalized_features = features::finalized(shard);
     }
-    answer(&response, version, Outcome::Served)
+    respond(&response, version, Outcome::Served)
 }
 
 /// *Source*: KIP-511: letters, digits, dots and dashes, the first and last a letter or digit.
@@ -78,64 +73,15 @@ fn is_software(text: &str) -> bool {
         && text.chars().all(inner)
 }
 
-/// A broker's address as this client shall dial it.
-pub(in crate::handlers) struct Address {
-    pub(in crate::handlers) host: String,
-    pub(in crate::handlers) port: u16,
-}
-
-/// Returns where a client finds a broker: what it registered for the client's listener, or what this client
-/// dialled.
-pub(in crate::handlers) fn address(
-    shard: &Shard,
-    session: &Session,
-    (node, broker): (NodeId, &Broker),
-) -> Address {
-    let listener = shard.config.listener_at(session.local().port());
-    let own = broker.endpoints.iter().find(|it| it.listener == listener);
-    // While listeners are renamed node by node, others have other names.
-    let any = || broker.endpoints.first().filter(|_| node != shard.node());
-    match own.or_else(any) {
-        Some(endpoint) => Address {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        },
-        None => dialled_address(session),
-    }
-}
-
-fn dialled_address(session: &Session) -> Address {
-    Address {
-        host: session.local().ip().to_canonical().to_string(),
-        port: session.local().port(),
-    }
-}
-
-/// Returns where a client finds this broker.
-pub(in crate::handlers) fn own_address(shard: &Shard, session: &Session) -> Address {
-    let image = shard.image();
-    let Some(broker) = image.broker(shard.node()) else {
-        // An operator has removed the broker while it stood still, and it is about to register again.
-        assert!(
-            !is_on(Mutant::OwnRegistrationExpected),
-            "a broker registers before it serves"
-        );
-        return dialled_address(session);
-    };
-    address(shard, session, (shard.node(), broker))
-}
-
 /// Returns the node whose controller decides, as the protocol says it.
 pub(super) fn controller_id(shard: &Shard) -> i32 {
     shard.controller_node.get().map_or(NO_NODE, |node| node.0)
 }
 
 /// Answers the cluster's id, controller and brokers.
-pub(crate) fn describe_cluster(shard: &Shard, session: &Rc<Session>, request: &Request) -> Reply {
-    let body: describe_cluster::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: describe_cluster::Request = decode(request)?;
     let mut response = describe_cluster::Response::default();
     if body.endpoint_type == ENDPOINT_BROKERS {
         shard.cluster_id().clone_into(&mut response.cluster_id);
@@ -165,7 +111,7 @@ pub(crate) fn describe_cluster(shard: &Shard, session: &Rc<Session>, request: &R
         response.error_message = Some("only brokers (endpoint type 1) can be described".to_owned());
     }
     let outcome = outcome([response.error_code]);
-    answer(&response, request.version, outcome)
+    respond(&response, request.version, outcome)
 }
 
 /// A broker as clients are told of it.
@@ -195,14 +141,11 @@ pub(super) fn brokers(shard: &Shard, session: &Session) -> impl Iterator<Item = 
 
 /// Answers who votes on metadata.
 pub(crate) async fn describe_quorum(
-    shard: &Shard,
-    session: &Rc<Session>,
+    context: &RequestContext<'_>,
     request: &Request,
-) -> Reply {
-    let body: describe_quorum::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: describe_quorum::Request = decode(request)?;
     let mut result = describe_quorum::PartitionResult {
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
         ..Default::default()
@@ -253,7 +196,7 @@ pub(crate) async fn describe_quorum(
         nodes,
         ..Default::default()
     };
-    answer(&response, request.version, outcome(codes))
+    respond(&response, request.version, outcome(codes))
 }
 
 /// Tells all addresses of a node, that for clients first.
@@ -291,7 +234,7 @@ fn quorum(shard: &Shard, status: &Status, version: i16) -> describe_quorum::Part
     // As Kafka, which names none where the voters are fixed.
     let directory = |replica: &Replica| {
         if shard.is_clustered() && version >= NODES_VERSION {
-            voters::directory_of(shard, replica.id)
+            members::directory_of(shard, replica.id)
         } else {
             [0; 16]
         }

@@ -1,18 +1,16 @@
 //! DescribeTopicPartitions (75): topics with their partitions, a page at a time.
 
 use controller::image::Topic;
-use server::{Outcome, Reply, Request};
+use server::{Outcome, Request};
 use types::ErrorCode;
 use wire::messages::describe_topic_partitions::{
-    Cursor, PartitionResult, Request as Body, Response, Topic as Asked, TopicResult,
+    Cursor, PartitionResult, Request as Body, Response, Topic as RequestTopic, TopicResult,
 };
 
+use super::topics::{PartitionState, TOPIC_OPERATIONS};
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 use crate::config::is_internal;
-use crate::handlers::message::{answer, decode, outcome};
 use crate::shard::Shard;
-
-use super::partition_state::PartitionState;
-use super::topics::TOPIC_OPERATIONS;
 
 /// The most partitions on one page, whatever a client asks for.
 ///
@@ -27,19 +25,20 @@ struct Page {
 }
 
 /// Answers topics in name order, from the cursor on.
-pub(crate) fn describe_topic_partitions(shard: &Shard, request: &Request) -> Reply {
-    let body: Body = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_topic_partitions(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: Body = decode(request)?;
     let asked = usize::try_from(body.response_partition_limit).unwrap_or(0);
     if asked == 0 {
         let response = Response::default();
-        return answer(&response, request.version, Outcome::Served);
+        return respond(&response, request.version, Outcome::Served);
     }
     if let Some(refused) = without_cursor(&body) {
         let codes = outcome(refused.topics.iter().map(|topic| topic.error_code));
-        return answer(&refused, request.version, codes);
+        return respond(&refused, request.version, codes);
     }
     let mut page = Page {
         left: asked.min(PAGE_PARTITIONS_MAX),
@@ -88,7 +87,7 @@ pub(crate) fn describe_topic_partitions(shard: &Shard, request: &Request) -> Rep
         next_cursor: page.next,
         ..Default::default()
     };
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// The answer to topics among which the cursor's is not.
@@ -101,7 +100,7 @@ fn without_cursor(body: &Body) -> Option<Response> {
     if body.topics.is_empty() || is_asked {
         return None;
     }
-    let refused = |topic: &Asked| TopicResult {
+    let refused = |topic: &RequestTopic| TopicResult {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(topic.name.clone()),
         ..Default::default()

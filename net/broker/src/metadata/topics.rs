@@ -2,22 +2,19 @@
 //! client and configuration allow that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
-use controller::image;
-use server::{Reply, Request, Session};
-use types::{ErrorCode, TopicId, TopicName};
+use controller::image::{self, Replica, ReplicaState};
+use server::Request;
+use types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
 use wire::messages::metadata::{
     Broker, OPERATIONS_NOT_ASKED, Partition, Request as Body, RequestTopic, Response, Topic,
 };
 
-use crate::config::is_internal;
-use crate::handlers::auto_create;
-use crate::handlers::message::{answer, decode, outcome};
-use crate::shard::Shard;
-
 use super::cluster::{CLUSTER_OPERATIONS, brokers, controller_id};
-use super::partition_state::PartitionState;
+use crate::admin::auto_create;
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use crate::config::is_internal;
+use crate::shard::Shard;
 
 /// From this version on a topic that nobody knows by its id has no name.
 const NAMELESS_VERSION: i16 = 12;
@@ -30,11 +27,9 @@ pub(super) const TOPIC_OPERATIONS: i32 =
     1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Answers brokers and topics.
-pub(crate) async fn metadata(shard: &Rc<Shard>, session: &Rc<Session>, request: &Request) -> Reply {
-    let body: Body = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: Body = decode(request)?;
     let version = request.version;
     let include = body.include_topic_authorized_operations;
     let topics = match asked(&body, version) {
@@ -86,7 +81,7 @@ pub(crate) async fn metadata(shard: &Rc<Shard>, session: &Rc<Session>, request: 
         },
         ..Default::default()
     };
-    answer(&response, version, codes)
+    respond(&response, version, codes)
 }
 
 /// The topics asked for; `None` for all: null, or in version 0 an empty list.
@@ -189,5 +184,69 @@ fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic
         partitions: partitions.collect(),
         topic_authorized_operations: operations(include_operations),
         ..Default::default()
+    }
+}
+
+/// The leader of a partition that has none.
+const NOBODY: NodeId = NodeId(-1);
+
+/// What Metadata and DescribeTopicPartitions tell of one partition, as their fields have it.
+pub(super) struct PartitionState {
+    /// 5 if there is no leader.
+    pub(super) error_code: i16,
+    pub(super) index: i32,
+    pub(super) leader: i32,
+    pub(super) leader_epoch: i32,
+    pub(super) replicas: Vec<i32>,
+    pub(super) in_sync: Vec<i32>,
+    /// The replicas that are out of service.
+    pub(super) offline: Vec<i32>,
+    /// The replicas that may lead while none is in sync.
+    pub(super) eligible: Vec<i32>,
+    /// Those that could until they lost data.
+    pub(super) last_known_eligible: Vec<i32>,
+}
+
+impl PartitionState {
+    /// Returns a topic's partitions in their order.
+    ///
+    /// Nobody leads one whose log is out of service here.
+    pub(super) fn of<'a>(
+        shard: &'a Shard,
+        topic: &'a image::Topic,
+    ) -> impl Iterator<Item = Self> + 'a {
+        let partitions = topic.partitions.iter().zip(0..);
+        partitions.map(move |(entry, index)| Self::one(shard, topic, entry, index))
+    }
+
+    fn one(shard: &Shard, topic: &image::Topic, entry: &image::Partition, index: i32) -> Self {
+        let partition = TopicPartition {
+            topic: topic.id,
+            partition: PartitionIndex::new(index).expect("partitions are counted from zero"),
+        };
+        let is_lost = shard.is_out_of_service(partition);
+        let (code, leader) = match entry.leader {
+            Some(leader) if !is_lost || leader != shard.node() => (ErrorCode::None, leader),
+            _ => (ErrorCode::LeaderNotAvailable, NOBODY),
+        };
+        let image = shard.image();
+        let is_offline = |replica: &Replica| {
+            let is_up = image.broker(replica.node).is_some_and(|it| !it.is_fenced);
+            let is_lost = is_lost && replica.node == shard.node();
+            !is_up || replica.is_offline || is_lost
+        };
+        let offline = entry.replicas.iter().filter(|&it| is_offline(it));
+        let in_state = |state| entry.in_state(state).map(|node| node.0).collect();
+        Self {
+            error_code: code.code(),
+            index,
+            leader: leader.0,
+            leader_epoch: entry.leader_epoch.get(),
+            replicas: entry.replicas.iter().map(|it| it.node.0).collect(),
+            in_sync: entry.isr().map(|node| node.0).collect(),
+            offline: offline.map(|it| it.node.0).collect(),
+            eligible: in_state(ReplicaState::Eligible),
+            last_known_eligible: in_state(ReplicaState::LastKnownEligible),
+        }
     }
 }

@@ -8,7 +8,7 @@ use types::Latencies;
 
 /// How a sample behaves over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// It only grows.
     Counter,
     /// It goes up and down.
@@ -29,44 +29,44 @@ impl Display for Kind {
 
 /// A metric with all its samples.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Family {
+pub(crate) struct Family {
     /// Its name, with its unit.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// How its samples behave.
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// The labels of each sample, in order.
-    pub(super) labels: &'static [&'static str],
+    pub(crate) labels: &'static [&'static str],
     /// What it means.
-    pub(super) help: &'static str,
+    pub(crate) help: &'static str,
     /// When somebody should look; empty if the metric alone does not tell.
     #[cfg_attr(
         not(test),
         expect(dead_code, reason = "for the documentation, which a test writes")
     )]
-    pub(super) alert: &'static str,
+    pub(crate) alert: &'static str,
 }
 
 /// A page in the making.
 #[derive(Debug, Default)]
-pub(super) struct Exposition {
+pub(crate) struct Exposition {
     text: String,
 }
 
 /// Writes the samples of one family.
 #[derive(Debug)]
-pub(super) struct Samples<'a> {
+pub(crate) struct Samples<'a> {
     page: &'a mut Exposition,
     family: &'a Family,
 }
 
 impl Samples<'_> {
     /// Writes one sample, with a value for each label of the family.
-    pub(super) fn add(&mut self, labels: &[&str], value: impl Display) {
+    pub(crate) fn add(&mut self, labels: &[&str], value: impl Display) {
         self.line("", labels, None, value);
     }
 
     /// Writes the samples of a histogram, with a value for each label of the family.
-    pub(super) fn add_histogram(&mut self, labels: &[&str], latencies: &Latencies) {
+    pub(crate) fn add_histogram(&mut self, labels: &[&str], latencies: &Latencies) {
         let mut below = 0;
         for (index, count) in latencies.counts().iter().enumerate() {
             below += count;
@@ -91,7 +91,7 @@ impl Samples<'_> {
 
 impl Exposition {
     /// Starts a family, whose samples follow.
-    pub(super) fn family<'a>(&'a mut self, family: &'a Family) -> Samples<'a> {
+    pub(crate) fn family<'a>(&'a mut self, family: &'a Family) -> Samples<'a> {
         let Family { name, help, .. } = family;
         self.line(format_args!("# HELP {name} {help}"));
         self.line(format_args!("# TYPE {name} {}", family.kind));
@@ -99,7 +99,7 @@ impl Exposition {
     }
 
     /// Ends the page.
-    pub(super) fn finish(self) -> String {
+    pub(crate) fn finish(self) -> String {
         self.text
     }
 

@@ -1,22 +1,16 @@
-//! What a node tells of itself: plain structs gathered from every shard, and their text form.
-//!
-//! Nothing here counts: each crate fills its own struct, a shard hands them over when it is asked.
+//! The Prometheus text format, and the reports that shards make. Each feature declares its own metric families.
 
-#[cfg(test)]
-mod document;
 mod exposition;
 mod families;
-mod kafka;
-mod lag;
-mod reading;
+mod parse;
+mod process;
 mod report;
-mod text;
 
-pub use kafka::render_as_kafka;
-pub use lag::{Committed, GroupLag, LogElsewhere, ROWS_AT_ONCE, lags};
-pub use reading::{Sample, samples};
-pub use report::{
-    ClusterReport, MemoryReport, NodeReport, PartitionFault, PartitionReport, PoolReport,
-    ReplicaCounts, ShardReport,
-};
-pub use text::render;
+pub(crate) use exposition::{Exposition, Family, Kind, Samples};
+pub(crate) use families::{ROWS_AT_ONCE, by_shard, families, traffic};
+pub use parse::{Sample, samples};
+#[cfg(test)]
+pub(crate) use process::PROCESS_METRICS;
+pub(crate) use process::{write_disk_metrics, write_process_metrics};
+pub(crate) use report::{ClusterReport, MemoryReport, NodeReport, PoolReport};
+pub use report::{PartitionFault, PartitionReport, ReplicaCounts, ShardReport};

@@ -77,6 +77,7 @@ fn quoted(rest: &mut Chars<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;

@@ -19,13 +19,13 @@ pub struct ShardReport {
     /// Whether it serves its partitions.
     pub ready: bool,
     /// Its connections.
-    pub server: server::Metrics,
+    pub(crate) server: server::Metrics,
     /// Its stores, once they are open, in the order of the data directories.
     pub stores: Vec<StoreMetrics>,
-    pub fetch_sessions: usize,
-    pub memory: MemoryReport,
+    pub(crate) fetch_sessions: usize,
+    pub(crate) memory: MemoryReport,
     /// How long clients with quotas were told to wait.
-    pub quota_waits: BTreeMap<QuotaKind, Latencies>,
+    pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
     /// How often it stopped turning.
     pub stalls: runtime::Stalls,
     /// Its partitions in service.
@@ -33,53 +33,53 @@ pub struct ShardReport {
     /// What is wrong with partitions, in service or not.
     pub faults: Vec<PartitionFault>,
     /// How often a partition with several replicas got another leader, as far as it has one here.
-    pub leader_changes: u64,
+    pub(crate) leader_changes: u64,
 }
 
 impl ShardReport {
     /// Returns the partitions that this node leads.
-    pub(super) fn led(&self) -> impl Iterator<Item = &PartitionReport> {
+    pub(crate) fn led(&self) -> impl Iterator<Item = &PartitionReport> {
         self.partitions.iter().filter(|partition| partition.leads)
     }
 }
 
 /// The memory pools of one shard.
 #[derive(Clone, Debug)]
-pub struct MemoryReport {
+pub(crate) struct MemoryReport {
     /// The budget of the whole node, of which they are a part.
-    pub budget: Option<ByteCount>,
-    pub pools: [PoolReport; Pool::ALL.len()],
+    pub(crate) budget: Option<ByteCount>,
+    pub(crate) pools: [PoolReport; Pool::ALL.len()],
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct PoolReport {
-    pub pool: Pool,
-    pub used: ByteCount,
-    pub size: ByteCount,
+pub(crate) struct PoolReport {
+    pub(crate) pool: Pool,
+    pub(crate) used: ByteCount,
+    pub(crate) size: ByteCount,
 }
 
 /// What a node tells as a whole.
 #[derive(Clone, Debug, Default)]
-pub struct NodeReport {
+pub(crate) struct NodeReport {
     /// Its resident memory.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// What else the process takes, if the kernel tells.
-    pub usage: Option<ProcessUsage>,
+    pub(crate) usage: Option<ProcessUsage>,
     /// Lines of the log that could not be written.
-    pub log_lines_lost: u64,
+    pub(crate) log_lines_lost: u64,
     /// The file systems of its data directories, as far as they answer.
-    pub disks: Vec<(PathBuf, DiskSpace)>,
-    pub cluster: ClusterReport,
+    pub(crate) disks: Vec<(PathBuf, DiskSpace)>,
+    pub(crate) cluster: ClusterReport,
 }
 
 /// What a node knows of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClusterReport {
+pub(crate) struct ClusterReport {
     /// Whether the controller of this node decides.
-    pub controls: bool,
-    pub brokers_up: usize,
-    pub brokers_down: usize,
-    pub partitions_without_leader: usize,
+    pub(crate) controls: bool,
+    pub(crate) brokers_up: usize,
+    pub(crate) brokers_down: usize,
+    pub(crate) partitions_without_leader: usize,
 }
 
 /// Something that keeps a partition, or some of it, from being served.
@@ -104,7 +104,7 @@ impl fmt::Display for PartitionFault {
 pub struct PartitionReport {
     /// The topic's name.
     pub topic: String,
-    pub topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     pub partition: PartitionIndex,
     /// The first offset.
     pub start: Offset,
@@ -115,7 +115,7 @@ pub struct PartitionReport {
     /// Whether this node leads it.
     pub leads: bool,
     pub replicas: ReplicaCounts,
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
 }
 
 /// What metadata says of the replicas of a partition.
@@ -124,20 +124,20 @@ pub struct ReplicaCounts {
     pub count: usize,
     pub in_sync: usize,
     /// How many must be in sync for writes with acks=all.
-    pub in_sync_min: usize,
+    pub(crate) in_sync_min: usize,
     pub leader: Option<NodeId>,
     /// The one that leads if nothing is wrong.
-    pub preferred: Option<NodeId>,
+    pub(crate) preferred: Option<NodeId>,
 }
 
 impl ReplicaCounts {
     /// Returns whether some are not in sync.
-    pub(super) fn is_incomplete(self) -> bool {
+    pub(crate) fn is_incomplete(self) -> bool {
         self.in_sync < self.count
     }
 
     /// Returns whether too few are in sync for writes with acks=all.
-    pub(super) fn are_too_few(self) -> bool {
+    pub(crate) fn are_too_few(self) -> bool {
         self.in_sync < self.in_sync_min.min(self.count)
     }
 }

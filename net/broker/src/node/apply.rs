@@ -1,26 +1,234 @@
-//! The topics and partitions that metadata records change, so that a shard visits no others.
+//! Applies committed metadata to a shard. It visits only the topics and partitions that the records change.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use controller::image::Topic;
 use controller::record::ConfigScope;
-use controller::{Image, Record};
+use controller::{Image, Record, image};
+use coordinator::TopicDeleted;
+use runtime::Queue;
+use storage::LogId;
 use types::{NodeId, TopicId, TopicPartition};
 
-use crate::config::{NodeConfig, TopicConfig, is_internal};
+use crate::config::{OFFSETS_TOPIC, TopicConfig};
+use crate::groups::Coordinators;
+use crate::partition::Partition;
+use crate::replication::Replicas;
+use crate::shard::{MetadataChange, Opening, Shard, Stores, TopicConfigs};
+
+/// Applies metadata to one shard: first to its image, then to its partitions, replicas and group coordinators.
+pub(super) struct Applier<'a> {
+    shard: &'a Shard,
+    image: Rc<RefCell<Image>>,
+    replicas: Rc<Replicas>,
+    coordinators: Rc<Coordinators>,
+}
+
+impl<'a> Applier<'a> {
+    pub(super) fn new(shard: &'a Shard) -> Self {
+        Self {
+            shard,
+            image: shard.shared_image(),
+            replicas: shard.service(),
+            coordinators: shard.service(),
+        }
+    }
+
+    /// Opens the logs of the shard and creates its partitions.
+    pub(super) async fn open(&self, opening: Opening) -> Result<(), storage::Error> {
+        self.restore(self.shard.open(opening).await?);
+        Ok(())
+    }
+
+    /// Takes over a change of the metadata: the image first, then what follows from it.
+    pub(super) fn follow(&self, change: &MetadataChange) {
+        if let Some(image) = &change.image {
+            self.restore(image.clone());
+        }
+        self.apply(&change.records);
+        self.shard.note_metadata_applied(change.leader);
+    }
+
+    /// Goes on with the image of a snapshot.
+    fn restore(&self, image: Image) {
+        let before = self.image.replace(image);
+        let mut deleted = Vec::new();
+        let mut touched = Touched {
+            defaults: true,
+            brokers: true,
+            ..Touched::default()
+        };
+        for topic in before.topics() {
+            if self.shard.image().topic(topic.id).is_none() {
+                touched.topics.insert(topic.id);
+                deleted.push(TopicDeleted {
+                    topic: topic.name.clone(),
+                    topic_id: topic.id,
+                    is_replaced: false,
+                });
+            }
+        }
+        self.agree(touched, deleted);
+    }
+
+    fn apply(&self, records: &[Record]) {
+        let mut touched = Touched::default();
+        let mut deleted = Vec::new();
+        for record in records {
+            touched.note(record, self.shard.node());
+            if let Record::TopicDeleted { topic } = record {
+                deleted.extend(self.shard.image().topic(*topic).map(|entry| TopicDeleted {
+                    topic: entry.name.clone(),
+                    topic_id: *topic,
+                    is_replaced: false,
+                }));
+            }
+            let applied = self.image.borrow_mut().apply(record);
+            applied.expect("the controller applied the same record to the same image");
+        }
+        self.agree(touched, deleted);
+    }
+
+    /// Lets everything here follow the image (invariant 1 of `shard/state.rs`).
+    ///
+    /// *Cost*: linear in what was touched. Only a change of brokers or of their configs visits all partitions.
+    fn agree(&self, mut touched: Touched, deleted: Vec<TopicDeleted>) {
+        if !deleted.is_empty() {
+            let gone: BTreeSet<TopicId> = deleted.iter().map(|it| it.topic_id).collect();
+            self.shard.forget_out_of_service(&gone);
+            self.forget_offsets_of(deleted);
+        }
+        let Some(stores) = self.shard.stores() else {
+            return;
+        };
+        let image = self.shard.image();
+        if touched.defaults {
+            touched.topics.extend(image.topics().map(|topic| topic.id));
+        }
+        let mut configs = TopicConfigs::new(&self.shard.config, &image);
+        let mut is_lost = false;
+        for &topic in &touched.topics {
+            let config = image.topic(topic).map(|entry| configs.of(entry));
+            is_lost |= self.agree_on_topic(stores, topic, config);
+        }
+        for &id in &touched.partitions {
+            if self.shard.router.owner(id) == self.shard.id() && !touched.topics.contains(&id.topic)
+            {
+                is_lost |= self.agree_on_partition(stores, id);
+            }
+        }
+        drop(image);
+        // What is lost from the start is told once the shard serves.
+        if is_lost && self.shard.is_ready() {
+            let announcement = self.shard.announce_out_of_service();
+            self.shard.tasks.spawn(Queue::Background, announcement);
+        }
+        if touched.brokers {
+            // The others have just seen the new image.
+            self.replicas.brokers_changed(|id| !touched.contains(id));
+        }
+    }
+
+    /// Lets the groups here forget topics.
+    fn forget_offsets_of(&self, deleted: Vec<TopicDeleted>) {
+        if deleted.iter().any(|it| it.topic.as_str() == OFFSETS_TOPIC) {
+            self.coordinators.resign();
+        } else {
+            self.coordinators
+                .forget_topics(&deleted.into_iter().collect());
+        }
+    }
+
+    /// Makes a topic's configuration and partitions what the image says; a deleted topic has no configuration.
+    /// Returns whether a new partition is out of service.
+    fn agree_on_topic(
+        &self,
+        stores: &Stores,
+        topic: TopicId,
+        config: Option<Rc<TopicConfig>>,
+    ) -> bool {
+        self.shard.set_topic_config(topic, config);
+        let mut ids = BTreeSet::from_iter(self.shard.table.of_topic(topic));
+        if let Some(entry) = self.shard.image().topic(topic) {
+            ids.extend(self.shard.owned(entry).map(|(id, _)| id));
+        }
+        let mut is_lost = false;
+        for id in ids {
+            is_lost |= self.agree_on_partition(stores, id);
+        }
+        is_lost
+    }
+
+    /// Makes one partition of this shard what the image says. Returns whether it is new and out of service.
+    fn agree_on_partition(&self, stores: &Stores, id: TopicPartition) -> bool {
+        let image = self.shard.image();
+        let placed = image.partition(id).and_then(|state| {
+            let incarnation = state.replica(self.shard.node())?.incarnation;
+            Some((state, incarnation, self.shard.topic_config(id.topic)?))
+        });
+        let Some((state, incarnation, config)) = placed else {
+            self.drop_partition(stores, id);
+            return false;
+        };
+        if let Some(known) = self.shard.partition(id)
+            && known.log().id().incarnation == incarnation
+        {
+            known.set_config(&config);
+            self.give_role(&known, state);
+            return false;
+        }
+        self.drop_partition(stores, id);
+        let log_id = LogId {
+            partition: id,
+            incarnation,
+        };
+        let log = stores
+            .log(incarnation)
+            .unwrap_or_else(|| stores.create_log(log_id, config.log()));
+        let made = Rc::new(Partition::new(log, config, self.shard.long_work.clone()));
+        self.give_role(&made, state);
+        let is_lost = !made.is_in_service();
+        self.shard.table.insert(made);
+        is_lost
+    }
+
+    /// Has a partition take the part that the metadata gives to this node. One that has other replicas takes
+    /// it when it can.
+    fn give_role(&self, partition: &Rc<Partition>, state: &image::Partition) {
+        if state.replicas.len() > 1 || self.replicas.is_busy(partition) {
+            self.replicas.follow(partition);
+        } else {
+            self.replicas.forget(partition.id());
+            partition.follow(state, self.shard.node());
+        }
+        self.coordinators
+            .follow(partition, &self.image, &self.shard.config);
+    }
+
+    /// Removes a partition from this shard, if it is here, and deletes its log in the background.
+    fn drop_partition(&self, stores: &Stores, id: TopicPartition) {
+        let Some(partition) = self.shard.table.remove(id) else {
+            return;
+        };
+        partition.log().mark_removed();
+        self.replicas.forget(id);
+        self.coordinators.forget(&partition);
+        self.shard.delete_log(stores, partition.log().id());
+    }
+}
 
 /// What a shard must compare with the image after a batch of records.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Touched {
+struct Touched {
     /// Topics that are new, deleted, or have other configs or more partitions.
-    pub(super) topics: BTreeSet<TopicId>,
+    topics: BTreeSet<TopicId>,
     /// Partitions that have another leader or other replicas.
-    pub(super) partitions: BTreeSet<TopicPartition>,
+    partitions: BTreeSet<TopicPartition>,
     /// Whether the defaults of this node's topics have changed.
-    pub(super) defaults: bool,
+    defaults: bool,
     /// Whether a broker has registered, left, or was fenced or unfenced.
-    pub(super) brokers: bool,
+    brokers: bool,
 }
 
 impl Touched {
@@ -57,25 +265,112 @@ impl Touched {
     }
 }
 
-/// Works out the configuration of many topics of one image. All that set nothing share one value.
-pub(super) struct TopicConfigs<'a> {
-    node: &'a NodeConfig,
-    image: &'a Image,
-    plain: Option<Rc<TopicConfig>>,
-}
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use std::sync::Arc;
 
-impl<'a> TopicConfigs<'a> {
-    pub(super) fn new(node: &'a NodeConfig, image: &'a Image) -> Self {
-        let plain = None;
-        Self { node, image, plain }
+    use controller::image::Run;
+    use controller::request::{BrokerStep, Mode, NewTopic, Registration, TopicReference};
+    use controller::{Controller, Request, Settings};
+    use runtime::Mesh;
+    use runtime::sim::Simulation;
+    use types::TimestampMs;
+
+    use super::*;
+    use crate::config::{NodeConfig, Schema};
+    use crate::node::services::Services;
+    use crate::shard::{Directories, Directory, ShardRequest, ShardResponse};
+
+    /// The only shard of node 1, and the controller of a cluster of three.
+    struct Fixture {
+        shard: Shard,
+        controller: Controller,
     }
 
-    pub(super) fn of(&mut self, topic: &Topic) -> Rc<TopicConfig> {
-        let effective = || Rc::new(TopicConfig::effective(self.node, self.image, topic));
-        if topic.configs.is_empty() && !is_internal(topic.name.as_str()) {
-            Rc::clone(self.plain.get_or_insert_with(effective))
-        } else {
-            effective()
+    impl Fixture {
+        async fn new(mesh: Mesh<ShardRequest, ShardResponse>) -> Self {
+            let config = Arc::new(NodeConfig::default());
+            let schema = Box::new(Schema::new(Arc::clone(&config)));
+            let mut fixture = Self {
+                shard: Shard::new(mesh, config),
+                controller: Controller::new(Settings::default(), schema, Image::empty()),
+            };
+            // Logs in a directory that is out of service need no disk.
+            let directory = Directory {
+                path: "/missing".into(),
+                has_lost_power: false,
+                found: Err("there is no disk".to_owned()),
+            };
+            let opening = Opening {
+                directories: Directories {
+                    list: vec![directory],
+                    is_complete: true,
+                },
+                image: Image::empty(),
+                cluster_id: String::new(),
+                cluster: None,
+            };
+            Services::register(&fixture.shard);
+            Applier::new(&fixture.shard).open(opening).await.unwrap();
+            for node in 1..=3 {
+                let registration = Registration::new(NodeId(node), Run::default());
+                fixture.visits_of(&Request::RegisterBroker(registration));
+            }
+            fixture
         }
+
+        /// Executes a request, and returns how many partitions the shard visited for it.
+        fn visits_of(&mut self, request: &Request) -> usize {
+            let decision = self.controller.decide(TimestampMs(0), request).unwrap();
+            for record in &decision.records {
+                self.controller.apply(record).unwrap();
+            }
+            Applier::new(&self.shard).apply(&decision.records);
+            self.shard.table.visits.take()
+        }
+    }
+
+    fn topic_id(number: u128) -> TopicId {
+        TopicId(number.to_be_bytes())
+    }
+
+    fn creation(numbers: std::ops::Range<u128>) -> Request {
+        let topic = |number| NewTopic {
+            id: topic_id(number),
+            name: format!("t{number}").parse().unwrap(),
+            partition_count: 1,
+            replication_factor: 3,
+            assignments: Vec::new(),
+            configs: Vec::new(),
+        };
+        Request::CreateTopics {
+            topics: numbers.map(topic).collect(),
+            mode: Mode::Commit,
+        }
+    }
+
+    #[test]
+    fn a_shard_visits_only_the_partitions_that_change() {
+        let simulation = Simulation::new(1);
+        let node = simulation.spawn_node("node", 1, |mesh| async {
+            let mut fixture = Box::pin(Fixture::new(mesh)).await;
+            assert_eq!(fixture.visits_of(&creation(1..501)), 500);
+            assert_eq!(fixture.visits_of(&creation(501..502)), 1);
+            let node = NodeId(2);
+            let epoch = fixture.controller.image().broker(node).unwrap().epoch;
+            let step = BrokerStep::Fence;
+            assert_eq!(
+                fixture.visits_of(&Request::ChangeBroker { node, epoch, step }),
+                501
+            );
+            let deleted = (1..=10).map(|number| TopicReference::Id(topic_id(number)));
+            assert_eq!(
+                fixture.visits_of(&Request::DeleteTopics(deleted.collect())),
+                10
+            );
+            assert_eq!(fixture.shard.partitions().len(), 491);
+        });
+        simulation.join(&node);
     }
 }

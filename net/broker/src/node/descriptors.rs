@@ -14,7 +14,7 @@ use runtime::{Check, FILE_DESCRIPTORS, Outcome, SHARD_DESCRIPTORS};
 use types::ByteCount;
 
 use crate::config::NodeConfig;
-use crate::listeners::admin;
+use crate::http;
 
 /// Standard streams, locks of data directories, listeners, signals, the metadata log while it goes on to
 /// another file.
@@ -26,7 +26,7 @@ const CONNECTIONS_MIN: u64 = 64;
 
 /// What a node does with its descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shares {
+pub struct Shares {
     /// How many a node of this configuration takes before any segment file and any client.
     fixed: u64,
     /// How many segment files each shard may have open.
@@ -37,7 +37,7 @@ pub(crate) struct Shares {
 
 /// The process may not have as many descriptors as the smallest node takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TooFew {
+pub struct TooFew {
     limit: u64,
     needed: u64,
     shards: usize,
@@ -75,7 +75,7 @@ impl Shares {
     ///
     /// Segment files get what they may have, but half of what is left at most, unless connections do not
     /// need the other half.
-    pub(crate) fn new(config: &NodeConfig, shards: usize, limit: u64) -> Result<Self, TooFew> {
+    pub fn new(config: &NodeConfig, shards: usize, limit: u64) -> Result<Self, TooFew> {
         let number = |count: usize| ByteCount::from(count).0;
         let (shard_count, directories) = (number(shards), number(config.data_dirs.len()));
         let of_store = storage::StoreOptions {
@@ -83,7 +83,7 @@ impl Shares {
             ..config.store_options()
         };
         let of_shard = SHARD_DESCRIPTORS + directories * of_store.descriptors_max();
-        let fixed = NODE_DESCRIPTORS + admin::CONNECTIONS_MAX + shard_count * of_shard;
+        let fixed = NODE_DESCRIPTORS + http::CONNECTIONS_MAX + shard_count * of_shard;
 
         let of_file_each = shard_count * FILE_DESCRIPTORS;
         let files_wanted = number(config.segment_files_max);
@@ -110,7 +110,7 @@ impl Shares {
     }
 
     /// Makes a node keep to them.
-    pub(crate) fn apply(&self, config: &mut NodeConfig) {
+    pub fn apply(&self, config: &mut NodeConfig) {
         let number = |count: u64| ByteCount(count).as_usize();
         let connections = number(self.connections);
         if connections < config.connections_max && config.given("connections.max").is_some() {
@@ -125,7 +125,7 @@ impl Shares {
 }
 
 /// Says whether a node could start, as [`Shares::new`] decides.
-pub(crate) fn check(config: &NodeConfig, shards: usize) -> Check {
+pub fn check(config: &NodeConfig, shards: usize) -> Check {
     let limit = runtime::raise_limits();
     let outcome = match Shares::new(config, shards, limit) {
         Ok(shares) => Outcome::Ok {
@@ -147,6 +147,7 @@ pub(crate) fn check(config: &NodeConfig, shards: usize) -> Check {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     /// What a node takes at most of all parts.

@@ -7,8 +7,8 @@ use runtime::{PeerGone, Reply};
 use storage::{DataDir, DataDirs, KnownLogs, Replayed};
 use types::ShardId;
 
+use super::plan::StartError;
 use crate::causes::with_causes;
-use crate::node::StartError;
 use crate::shard::{Directories, Directory, Shard, ShardRequest, ShardResponse};
 
 /// Replays all journals, each on one shard, side by side, and writes down what was found.

@@ -1,148 +1,155 @@
-//! The one dispatch: from an API's key to its handler.
+//! Dispatches a request to the handler of its API.
 
 use std::rc::Rc;
 
 use server::{Reply, Request, Service, Session};
 use wire::api::ApiKey;
 
-use crate::handlers::{
-    acls, brokers, configs, cost, features, fetch, forwarding, groups, log_dirs, metadata, offsets,
-    passing, placement, produce, producers, quotas, scram, topics, transactions, voters,
-};
-use crate::quotas::Meter;
+use super::services::Services;
+use crate::api::{HandlerResult, RequestContext, cost};
 use crate::shard::Shard;
+use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
 
-/// Answers requests on one shard.
-pub struct Handlers {
+/// The request handlers of one shard.
+
+pub(super) struct Handlers {
     shard: Rc<Shard>,
-}
-
-impl Handlers {
-    /// Makes the handlers of a shard.
-    pub fn new(shard: Rc<Shard>) -> Self {
-        Self { shard }
-    }
+    services: Rc<Services>,
 }
 
 impl Service for Handlers {
     async fn call(&self, session: &Rc<Session>, request: Request) -> Reply {
-        let shard = &self.shard;
         if request.key != ApiKey::ApiVersions {
-            // Until the metadata is read no topic is known, which is no reason to deny that it exists.
-            shard.ready().await;
+            // Before the metadata is read, every topic would appear to be missing.
+            self.shard.ready().await;
         }
-        let meter = Meter::of(shard, session);
-        if meter.is_off() {
-            return serve(shard, session, &meter, request).await;
+        let context = RequestContext::new(&self.shard, session, &self.services.usage);
+        if context.meter.is_off() {
+            return self.serve(&context, request).await;
         }
-        // Boxed for the same reason as below.
+        // Boxed, like the futures in `serve`.
         let metered = Box::pin(async {
-            let reply = meter.timed(serve(shard, session, &meter, request)).await;
-            meter.settle(reply).await
+            let reply = context.meter.timed(self.serve(&context, request)).await;
+            context.meter.settle(reply).await
         });
         metered.await
     }
 }
 
-async fn serve(shard: &Rc<Shard>, session: &Rc<Session>, meter: &Meter, request: Request) -> Reply {
-    match request.key {
-        ApiKey::Fetch => {
-            session.settled();
-            fetch::fetch(shard, session, meter, request)
+impl Handlers {
+    pub(super) fn new(shard: Rc<Shard>, services: Rc<Services>) -> Self {
+        Self { shard, services }
+    }
+
+    /// This future is part of its connection's task. Handlers are boxed so that an idle connection stays small.
+    async fn serve(&self, context: &RequestContext<'_>, request: Request) -> Reply {
+        match request.key {
+            ApiKey::Fetch => {
+                context.session.settled();
+                fetch::fetch(context, &self.services.fetches, request).unwrap_or_else(Reply::Close)
+            }
+            ApiKey::Produce => {
+                let produced = Box::pin(async {
+                    match produce::pass_on(context, &request).await {
+                        Some(reply) => reply,
+                        None => produce::produce(context, request)
+                            .await
+                            .unwrap_or_else(Reply::Close),
+                    }
+                });
+                produced.await
+            }
+            _ => Box::pin(self.control_plane(context, request)).await,
         }
-        // Boxed: this future is part of its connection's task, and an idle connection is small.
-        ApiKey::Produce => {
-            let produced = Box::pin(async {
-                match passing::pass_on(shard, session, &request).await {
-                    Some(reply) => reply,
-                    None => produce::produce(shard, session, meter, request).await,
-                }
-            });
-            produced.await
-        }
-        _ => Box::pin(control_plane(shard, session, request)).await,
+    }
+
+    /// Serves any API but Produce and Fetch, here or at the controller.
+    async fn control_plane(&self, context: &RequestContext<'_>, request: Request) -> Reply {
+        let _memory = cost::reserve(context.shard, &request).await;
+        let result = match controller::forward(context.shard, &request).await {
+            Some(result) => result,
+            None => execute(context, &self.services, &request).await,
+        };
+        result.unwrap_or_else(Reply::Close)
+    }
+
+    /// Executes a request that another node has forwarded, and never forwards it again. Returns `None` for Fetch,
+    /// which nodes do not forward.
+    pub(super) async fn execute_forwarded(
+        &self,
+        session: &Rc<Session>,
+        request: Request,
+    ) -> Option<Reply> {
+        let context = RequestContext::new(&self.shard, session, &self.services.usage);
+        let result = match request.key {
+            ApiKey::Produce => Box::pin(produce::produce(&context, request)).await,
+            ApiKey::Fetch => return None,
+            _ => Box::pin(execute(&context, &self.services, &request)).await,
+        };
+        Some(result.unwrap_or_else(Reply::Close))
     }
 }
 
-async fn control_plane(shard: &Rc<Shard>, session: &Rc<Session>, request: Request) -> Reply {
-    let _memory = cost::reserve(shard, &request).await;
-    match forwarding::forward(shard, &request).await {
-        Some(reply) => reply,
-        None => carry_out(shard, session, request).await,
-    }
-}
-
-/// Serves a request that came over another node; `None` if nobody passes such a request on.
-pub async fn carry_out_for_another(
-    shard: &Rc<Shard>,
-    session: &Rc<Session>,
-    request: Request,
-) -> Option<Reply> {
+async fn execute(
+    context: &RequestContext<'_>,
+    services: &Services,
+    request: &Request,
+) -> HandlerResult {
+    let coordinators = &*services.coordinators;
+    let producer_ids = &services.producer_ids;
     match request.key {
-        ApiKey::Produce => {
-            let meter = Meter::of(shard, session);
-            Some(Box::pin(produce::produce(shard, session, &meter, request)).await)
-        }
-        ApiKey::Fetch => None,
-        _ => Some(Box::pin(carry_out(shard, session, request)).await),
-    }
-}
-
-/// Serves a request that is no matter of records on this node.
-async fn carry_out(shard: &Rc<Shard>, session: &Rc<Session>, request: Request) -> Reply {
-    match request.key {
-        ApiKey::ApiVersions => metadata::api_versions(shard, session, &request),
-        ApiKey::Metadata => metadata::metadata(shard, session, &request).await,
-        ApiKey::DescribeCluster => metadata::describe_cluster(shard, session, &request),
-        ApiKey::DescribeTopicPartitions => metadata::describe_topic_partitions(shard, &request),
-        ApiKey::DescribeQuorum => metadata::describe_quorum(shard, session, &request).await,
-        ApiKey::ListOffsets => offsets::list_offsets(shard, &request).await,
-        ApiKey::OffsetForLeaderEpoch => offsets::offset_for_leader_epoch(shard, &request).await,
-        ApiKey::DeleteRecords => offsets::delete_records(shard, &request).await,
-        ApiKey::InitProducerId => producers::init_producer_id(shard, &request).await,
-        ApiKey::DescribeProducers => producers::describe_producers(shard, &request).await,
-        ApiKey::CreateTopics => topics::create_topics(shard, &request).await,
-        ApiKey::DeleteTopics => topics::delete_topics(shard, &request).await,
-        ApiKey::CreatePartitions => topics::create_partitions(shard, &request).await,
-        ApiKey::DescribeConfigs => configs::describe_configs(shard, &request),
-        ApiKey::AlterConfigs => configs::alter_configs(shard, &request).await,
-        ApiKey::IncrementalAlterConfigs => {
-            configs::incremental_alter_configs(shard, &request).await
-        }
-        ApiKey::ListConfigResources => configs::list_config_resources(shard, &request),
-        ApiKey::DescribeClientQuotas => quotas::describe_client_quotas(shard, &request),
-        ApiKey::AlterClientQuotas => quotas::alter_client_quotas(shard, &request).await,
-        ApiKey::DescribeLogDirs => log_dirs::describe_log_dirs(shard, &request).await,
-        ApiKey::AlterReplicaLogDirs => log_dirs::alter_replica_log_dirs(shard, &request).await,
-        ApiKey::ElectLeaders => placement::elect_leaders(shard, &request).await,
+        ApiKey::ApiVersions => metadata::api_versions(context, request),
+        ApiKey::Metadata => metadata::metadata(context, request).await,
+        ApiKey::DescribeCluster => metadata::describe_cluster(context, request),
+        ApiKey::DescribeTopicPartitions => metadata::describe_topic_partitions(context, request),
+        ApiKey::DescribeQuorum => metadata::describe_quorum(context, request).await,
+        ApiKey::ListOffsets => fetch::list_offsets(context, request).await,
+        ApiKey::OffsetForLeaderEpoch => fetch::offset_for_leader_epoch(context, request).await,
+        ApiKey::DeleteRecords => fetch::delete_records(context, request).await,
+        ApiKey::InitProducerId => produce::init_producer_id(context, producer_ids, request).await,
+        ApiKey::DescribeProducers => produce::describe_producers(context, request).await,
+        ApiKey::CreateTopics => admin::create_topics(context, request).await,
+        ApiKey::DeleteTopics => admin::delete_topics(context, request).await,
+        ApiKey::CreatePartitions => admin::create_partitions(context, request).await,
+        ApiKey::DescribeConfigs => admin::describe_configs(context, request),
+        ApiKey::AlterConfigs => admin::alter_configs(context, request).await,
+        ApiKey::IncrementalAlterConfigs => admin::incremental_alter_configs(context, request).await,
+        ApiKey::ListConfigResources => admin::list_config_resources(context, request),
+        ApiKey::DescribeClientQuotas => admin::describe_client_quotas(context, request),
+        ApiKey::AlterClientQuotas => admin::alter_client_quotas(context, request).await,
+        ApiKey::DescribeLogDirs => admin::describe_log_dirs(context, request).await,
+        ApiKey::AlterReplicaLogDirs => admin::alter_replica_log_dirs(context, request).await,
+        ApiKey::ElectLeaders => admin::elect_leaders(context, request).await,
         ApiKey::AlterPartitionReassignments => {
-            placement::alter_partition_reassignments(shard, &request).await
+            admin::alter_partition_reassignments(context, request).await
         }
-        ApiKey::ListPartitionReassignments => {
-            placement::list_partition_reassignments(shard, &request)
+        ApiKey::ListPartitionReassignments => admin::list_partition_reassignments(context, request),
+        ApiKey::UpdateFeatures => controller::update_features(context, request).await,
+        ApiKey::UnregisterBroker => controller::unregister_broker(context, request).await,
+        ApiKey::AddRaftVoter => controller::add_raft_voter(context, request).await,
+        ApiKey::RemoveRaftVoter => controller::remove_raft_voter(context, request).await,
+        ApiKey::DescribeAcls => security::describe_acls(context, request),
+        ApiKey::CreateAcls => security::create_acls(context, request),
+        ApiKey::DeleteAcls => security::delete_acls(context, request),
+        ApiKey::DescribeUserScramCredentials => {
+            security::describe_user_scram_credentials(context, request)
         }
-        ApiKey::UpdateFeatures => features::update_features(shard, &request).await,
-        ApiKey::UnregisterBroker => brokers::unregister_broker(shard, &request).await,
-        ApiKey::AddRaftVoter => voters::add_raft_voter(shard, &request).await,
-        ApiKey::RemoveRaftVoter => voters::remove_raft_voter(shard, &request).await,
-        ApiKey::DescribeAcls => acls::describe_acls(&request),
-        ApiKey::CreateAcls => acls::create_acls(&request),
-        ApiKey::DeleteAcls => acls::delete_acls(&request),
-        ApiKey::DescribeUserScramCredentials => scram::describe_user_scram_credentials(&request),
-        ApiKey::AlterUserScramCredentials => scram::alter_user_scram_credentials(&request),
-        ApiKey::DescribeTransactions => transactions::describe_transactions(&request),
-        ApiKey::ListTransactions => transactions::list_transactions(&request),
-        ApiKey::FindCoordinator => groups::find_coordinator(shard, session, &request).await,
-        ApiKey::JoinGroup => groups::join_group(shard, session, &request).await,
-        ApiKey::SyncGroup => groups::sync_group(shard, &request).await,
-        ApiKey::Heartbeat => groups::heartbeat(shard, session, &request).await,
-        ApiKey::LeaveGroup => groups::leave_group(shard, &request).await,
-        ApiKey::OffsetCommit => groups::offset_commit(shard, session, &request).await,
-        ApiKey::OffsetFetch => groups::offset_fetch(shard, &request).await,
-        ApiKey::OffsetDelete => groups::offset_delete(shard, &request).await,
-        ApiKey::DescribeGroups => groups::describe_groups(shard, &request).await,
-        ApiKey::ListGroups => groups::list_groups(shard, &request).await,
-        ApiKey::DeleteGroups => groups::delete_groups(shard, &request).await,
+        ApiKey::AlterUserScramCredentials => {
+            security::alter_user_scram_credentials(context, request)
+        }
+        ApiKey::DescribeTransactions => transactions::describe_transactions(context, request),
+        ApiKey::ListTransactions => transactions::list_transactions(context, request),
+        ApiKey::FindCoordinator => groups::find_coordinator(context, request).await,
+        ApiKey::JoinGroup => groups::join_group(context, coordinators, request).await,
+        ApiKey::SyncGroup => groups::sync_group(context, coordinators, request).await,
+        ApiKey::Heartbeat => groups::heartbeat(context, coordinators, request).await,
+        ApiKey::LeaveGroup => groups::leave_group(context, coordinators, request).await,
+        ApiKey::OffsetCommit => groups::offset_commit(context, coordinators, request).await,
+        ApiKey::OffsetFetch => groups::offset_fetch(context, coordinators, request).await,
+        ApiKey::OffsetDelete => groups::offset_delete(context, coordinators, request).await,
+        ApiKey::DescribeGroups => groups::describe_groups(context, coordinators, request).await,
+        ApiKey::ListGroups => groups::list_groups(context, request).await,
+        ApiKey::DeleteGroups => groups::delete_groups(context, coordinators, request).await,
         ApiKey::Produce | ApiKey::Fetch => unreachable!("served by the data plane"),
     }
 }

@@ -1,12 +1,11 @@
 //! The start of a node that is one of several: it listens for the others, gets into the controller quorum,
 //! and registers its broker.
 
-use std::io;
-use std::iter;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use controller::image::{Endpoint, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
@@ -16,18 +15,16 @@ use types::quorum::{LogContent, Membership};
 use types::{Incarnation, NodeId, VoterId};
 use wire::cluster::calls::{self, RegisterBroker};
 
-use super::conditions::Conditions;
-use super::for_others::ForOthers;
-use super::metadata::metadata;
-use super::restored;
-use super::start_error::StartError;
+use super::peer_handler::PeerHandler;
+use super::plan::StartError;
 use super::worker::Worker;
-use crate::cluster::{
-    Beginning, Broker, Calls, ClusterSettings, Dialer, Links, NodeListener, NodeService, Office,
-    Shards, begin, introduce, registered_address, wanted_voters,
+use crate::controller::{
+    ActiveController, BrokerLifecycle, ControllerDriver, Links, Messages, NodeListener,
+    NodeService, QuorumDriver, Shards, StartMode, begin, initial_metadata, introduce,
+    wanted_voters,
 };
-use crate::drivers::controller::ControllerDriver;
-use crate::drivers::quorum::{Messages, QuorumDriver};
+use crate::replication::{Conditions, restored};
+use crate::rpc::{Calls, ClusterSettings, Dialer, registered_address};
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// So many messages between members of the controller quorum wait; more are lost.
@@ -49,8 +46,8 @@ pub(super) struct Joined {
     settings: Arc<ClusterSettings>,
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
-    office: Rc<Office>,
-    broker: Rc<Broker>,
+    active: Rc<ActiveController>,
+    broker: Rc<BrokerLifecycle>,
     addresses: Addresses,
     /// Whether it had no cluster before this start.
     is_new: bool,
@@ -88,7 +85,7 @@ impl Shards for ToShards {
 }
 
 /// The ways between this node and the others.
-struct Ways {
+struct Transport {
     dialer: Rc<Dialer>,
     service: Rc<NodeService>,
     calls: Rc<Calls>,
@@ -109,18 +106,18 @@ pub(super) async fn join(
     let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
     let is_blank =
         content.snapshot.membership == Membership::default() && content.entries.is_empty();
-    let ways = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
+    let transport = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
     let content = if is_blank {
-        get_in(&ways, data, id, &log).await?
+        get_in(&transport, data, id, &log).await?
     } else {
         content
     };
-    let controller = take_part(shard, &ways, id, (log, content))?;
+    let controller = take_part(shard, &transport, id, (log, content))?;
     let lease = shard.config.session_timeout;
-    let dialer = Rc::clone(&ways.dialer);
-    let office = Office::new(Rc::clone(&controller), dialer, &shard.config);
-    ways.service.open(Rc::clone(&office));
-    let calls = Rc::clone(&ways.calls);
+    let dialer = Rc::clone(&transport.dialer);
+    let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
+    transport.service.open(Rc::clone(&active));
+    let calls = Rc::clone(&transport.calls);
     let member = Rc::clone(&controller);
     shard.tasks.spawn(Queue::Background, async move {
         introduce(&calls, id, &member).await;
@@ -135,18 +132,18 @@ pub(super) async fn join(
     if let Either::Left(departure) = race(quorum.left(), entered).await {
         return Err(departure.into());
     }
-    let broker = Broker::new(
-        ways.calls,
-        Rc::clone(&ways.service),
+    let broker = BrokerLifecycle::new(
+        transport.calls,
+        Rc::clone(&transport.service),
         Rc::clone(&controller),
         lease,
     );
     Ok(Joined {
         controller,
         settings: Arc::clone(settings),
-        dialer: ways.dialer,
-        service: ways.service,
-        office,
+        dialer: transport.dialer,
+        service: transport.service,
+        active,
         broker: Rc::new(broker),
         addresses,
         is_new: is_blank,
@@ -192,7 +189,7 @@ async fn listen(
     shard: &Shard,
     settings: &Arc<ClusterSettings>,
     cluster: Option<[u8; 16]>,
-) -> Result<Ways, StartError> {
+) -> Result<Transport, StartError> {
     let identity = Identity {
         node: shard.node(),
         cluster,
@@ -210,7 +207,7 @@ async fn listen(
     );
     let bound = bind(settings).await?;
     shard.tasks.spawn(Queue::Latency, listener.serve(bound));
-    Ok(Ways {
+    Ok(Transport {
         calls: Rc::new(Calls::new(Rc::clone(&dialer))),
         dialer,
         service,
@@ -221,41 +218,41 @@ async fn listen(
 
 /// Finds the cluster of a node that has none, or founds it; returns the log that the node begins with.
 async fn get_in(
-    ways: &Ways,
+    transport: &Transport,
     data: &mut DataDir,
     id: VoterId,
     log: &MetadataLog,
 ) -> Result<LogContent, StartError> {
-    let content = match begin(&ways.calls, &ways.service, id).await {
-        Beginning::Founds => {
+    let content = match begin(&transport.calls, &transport.service, id).await {
+        StartMode::Bootstrap => {
             let content = LogContent::founded_by(id);
             log.replace(&content).await?;
             tracing::info!(cluster = %data.cluster_id(), "founded a cluster");
             content
         }
-        Beginning::Joins(cluster) => {
+        StartMode::Join(cluster) => {
             data.join_cluster(storage::Identity(cluster)).await?;
             tracing::info!(cluster = %data.cluster_id(), "joining a cluster");
             LogContent::default()
         }
     };
-    ways.dialer.set_cluster(data.cluster_id().0);
+    transport.dialer.set_cluster(data.cluster_id().0);
     Ok(content)
 }
 
 /// Runs this node's member of the quorum.
 fn take_part(
     shard: &Shard,
-    ways: &Ways,
+    transport: &Transport,
     id: VoterId,
     log: (MetadataLog, LogContent),
 ) -> Result<Rc<ControllerDriver>, StartError> {
     let tasks = &shard.tasks;
-    let outbox = Rc::clone(&ways.outbox);
-    let quorum = QuorumDriver::open(id, log, metadata(&shard.config), Rc::clone(&outbox))?;
-    quorum.start(tasks, Rc::clone(&ways.inbox));
+    let outbox = Rc::clone(&transport.outbox);
+    let quorum = QuorumDriver::open(id, log, initial_metadata(&shard.config), Rc::clone(&outbox))?;
+    quorum.start(tasks, Rc::clone(&transport.inbox));
     let ended = Rc::new(LocalQueue::new(ENDED_MAX));
-    let links = Links::new(id, Rc::clone(&ways.dialer), Rc::clone(&ended));
+    let links = Links::new(id, Rc::clone(&transport.dialer), Rc::clone(&ended));
     tasks.spawn(Queue::Latency, Rc::new(links).carry(outbox));
     let hearing = Rc::clone(&quorum);
     tasks.spawn(Queue::Latency, async move {
@@ -263,7 +260,8 @@ fn take_part(
     });
     let controller = Rc::new(ControllerDriver::new(quorum, shard.mesh.clone()));
     let registry = Rc::downgrade(&controller);
-    (ways.dialer).use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
+    (transport.dialer)
+        .use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
     Ok(controller)
 }
 
@@ -327,7 +325,7 @@ impl Joined {
         let shard = &node.shard;
         shard
             .tasks
-            .spawn(Queue::Latency, Rc::clone(&self.office).run());
+            .spawn(Queue::Latency, Rc::clone(&self.active).run());
         let timeout = shard.config.session_timeout;
         restored::succeed_later_run(&self.controller, start.data, timeout).await?;
         let message = RegisterBroker {
@@ -353,9 +351,8 @@ impl Joined {
             broker.keep_alive(again).await;
             is_rejected.set(true);
         });
-        self.service.work_with(Box::new(ForOthers::of(node)));
-        let opened = shard.broker.set(Rc::clone(&self.broker));
-        assert!(opened.is_ok(), "a node starts once");
+        self.service.work_with(Box::new(PeerHandler::of(node)));
+        shard.register(Rc::clone(&self.broker));
         if self.is_new {
             self.await_voters().await;
         }

@@ -1,4 +1,4 @@
-//! What other nodes have done here that needs partitions and handlers.
+//! The RPCs from other nodes that need partitions or request handlers.
 
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
@@ -10,25 +10,24 @@ use wire::api::ApiKey;
 use wire::cluster::calls::{self, Forward, Forwarded};
 
 use super::worker::Worker;
-use crate::cluster::{Done, NodeWork, place_message, place_of};
-use crate::handlers::carry_out_for_another;
-use crate::partition::{Finding, Inquiry};
+use crate::controller::{ControllerDriver, Done, NodeWork, place_message, place_of};
+use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{ShardRequest, ShardResponse, timestamps_of_all};
 
 /// What a forwarded answer may take.
 const ANSWER_MEMORY: ByteCount = ByteCount::mib(64);
 
 /// The first shard, as long as the node runs: it holds what is asked here.
-pub(super) struct ForOthers(Weak<Worker>);
+pub(super) struct PeerHandler(Weak<Worker>);
 
-impl ForOthers {
+impl PeerHandler {
     pub(super) fn of(worker: &Rc<Worker>) -> Self {
         Self(Rc::downgrade(worker))
     }
 }
 
-impl NodeWork for ForOthers {
-    fn carry_out(&self, request: Forward) -> Done<Forwarded> {
+impl NodeWork for PeerHandler {
+    fn execute(&self, request: Forward) -> Done<Forwarded> {
         let worker = self.0.upgrade();
         Box::pin(async move { forwarded(&worker?, request).await })
     }
@@ -40,7 +39,8 @@ impl NodeWork for ForOthers {
 
     fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
         let worker = self.0.upgrade()?;
-        let known = worker.shard.controller.get()?.image();
+        let controller = worker.shard.try_service::<ControllerDriver>()?;
+        let known = controller.image();
         Some(known.partition(partition)?.leader_epoch)
     }
 
@@ -67,17 +67,17 @@ async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::F
         topic: request.topic_id,
         partition: PartitionIndex::new(request.partition)?,
     };
-    let inquiry = Inquiry::Batches {
+    let op = PartitionOp::Batches {
         from: Offset::new(request.from)?,
         until: Offset::new(request.until)?,
     };
     let owner = shard.router.owner(partition);
-    let inquire = ShardRequest::Inquire(vec![(partition, inquiry)]);
+    let inquire = ShardRequest::Inquire(vec![(partition, op)]);
     let answer = shard.mesh.call(owner, inquire).await.await;
-    let Ok(ShardResponse::Found(mut findings)) = answer else {
+    let Ok(ShardResponse::Found(mut op_results)) = answer else {
         return None;
     };
-    let Some(Ok(Finding::Batches(found))) = findings.pop() else {
+    let Some(Ok(PartitionOpResult::Batches(found))) = op_results.pop() else {
         return None;
     };
     Some(calls::FoundBatches {
@@ -106,7 +106,7 @@ async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
         alone: true,
         room: Room::of(ANSWER_MEMORY),
     };
-    let response = match carry_out_for_another(shard, &session, request).await? {
+    let response = match worker.handlers.execute_forwarded(&session, request).await? {
         Reply::Now(response) => response,
         Reply::Later(answer) => match answer.await {
             Answer::Response(response) => response,
@@ -114,7 +114,7 @@ async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
         },
         Reply::None | Reply::Close(_) => return None,
     };
-    let revision = shard.controller.get()?.told_revision();
+    let revision = shard.try_service::<ControllerDriver>()?.told_revision();
     Some(Forwarded {
         revision: i64::try_from(revision).unwrap_or(i64::MAX),
         body: in_memory(&response)?,

@@ -7,11 +7,9 @@ use storage::{DataDirs, MetadataLog};
 use types::quorum::{EntryId, EntryKind, LogContent, Membership};
 use types::{NodeId, VoterId};
 
-use super::metadata::metadata;
-use super::start_error::StartError;
+use super::plan::StartError;
 use crate::config::NodeConfig;
-use crate::drivers::metadata::{Metadata, MetadataError};
-use crate::drivers::quorum::{RECOVERY_SHIFT, State as _};
+use crate::controller::{Metadata, MetadataError, RECOVERY_SHIFT, State as _, initial_metadata};
 use crate::mutants::{Mutant, is_on};
 
 /// Makes a node that does not run the only voter, with everything that its log has: whether all of it was committed,
@@ -26,7 +24,7 @@ pub async fn recover_quorum(config: &Arc<NodeConfig>) -> Result<NodeId, StartErr
     if content.snapshot.membership == Membership::default() && content.entries.is_empty() {
         return Err(StartError::NothingToRecover);
     }
-    let content = with_sole_voter(id, &content, &metadata(config))?;
+    let content = with_sole_voter(id, &content, &initial_metadata(config))?;
     log.replace(&content).await?;
     Ok(data.node())
 }

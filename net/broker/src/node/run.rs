@@ -31,19 +31,19 @@ use server::{Acceptor, Arrival, ConnectionBounds};
 use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
-use super::conditions::Conditions;
-use super::heartbeat::keep_beating;
 use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
-use super::metadata::metadata;
-use super::peers;
-use super::plan::{Milestone, Plan};
+use super::plan::{Milestone, Plan, StartError};
+use super::watchdog::keep_beating;
+use super::worker::Worker;
+use super::{directories, mesh};
 use crate::causes::with_causes;
 use crate::config::{ListenerAddress, NodeConfig};
-use crate::drivers::controller::ControllerDriver;
-use crate::drivers::quorum::{Messages, QuorumDriver};
-use crate::listeners::admin::{Admin, Pages};
+use crate::controller::{
+    BrokerLifecycle, ControllerDriver, Messages, QuorumDriver, initial_metadata,
+};
+use crate::http::{Admin, Pages};
 use crate::mutants::{Mutant, is_on};
-use crate::node::{StartError, Worker, directories};
+use crate::replication::Conditions;
 use crate::shard::{Opening, Shard, ShardRequest, ShardResponse};
 
 /// So many messages between members of the controller quorum wait; more are lost.
@@ -65,7 +65,7 @@ pub async fn run_shard(mesh: Mesh<ShardRequest, ShardResponse>, plan: Arc<Plan>)
 pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
     let node = Rc::new(Worker::new(Rc::clone(&shard)));
     node.start_background();
-    let peers = runtime::spawn(Queue::Latency, peers::serve(Rc::clone(&node)));
+    let peers = runtime::spawn(Queue::Latency, mesh::serve(Rc::clone(&node)));
     if shard.id() == ShardId(0)
         && let Err(error) = Box::pin(run_node(&node, &plan)).await
     {
@@ -84,13 +84,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
     let first = DataDirs::open_first(path, others, shard.node()).await?;
     let acceptor = Rc::new(listen(shard, plan).await?);
     let asked_to_stop = Rc::new(Watch::new(false));
-    let pages = Pages::new(
-        Rc::clone(node),
-        Rc::clone(&acceptor),
-        Arc::clone(plan),
-        Rc::clone(&asked_to_stop),
-    );
-    let admin = Admin::listen(pages, plan.admin).await?;
+    let admin = listen_admin(shard, plan, &acceptor, &asked_to_stop).await?;
     let listening = Listening {
         clients: acceptor.local_addrs(),
         admin: admin.as_ref().map(Admin::local_addr),
@@ -138,7 +132,7 @@ async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError>
         }
         return Ok(());
     }
-    if let Some(broker) = shard.broker.get() {
+    if let Some(broker) = shard.try_service::<BrokerLifecycle>() {
         hand_over(node).await;
         broker.leave().await;
         // The answers until then send producers to the new leaders.
@@ -225,6 +219,30 @@ async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
             .unwrap_or(usize::MAX),
     };
     Ok(Acceptor::new(listeners, bounds, shard.router.shards()))
+}
+
+/// Starts the admin port, if one is configured.
+async fn listen_admin(
+    shard: &Rc<Shard>,
+    plan: &Arc<Plan>,
+    acceptor: &Rc<Acceptor>,
+    is_stopping: &Rc<Watch<bool>>,
+) -> Result<Option<Admin>, StartError> {
+    let Some(address) = plan.admin else {
+        return Ok(None);
+    };
+    let shared = Arc::clone(plan);
+    let pages = Pages::new(
+        Rc::clone(shard),
+        Rc::clone(acceptor),
+        Box::new(move |request| (shared.serve_console)(request)),
+        Arc::clone(&plan.log_lines_lost),
+        Rc::clone(is_stopping),
+    );
+    match Admin::listen(pages, address).await {
+        Ok(admin) => Ok(Some(admin)),
+        Err(source) => Err(StartError::Listen { address, source }),
+    }
 }
 
 /// Takes the connections of all listeners, until what is returned is dropped.
@@ -381,8 +399,7 @@ async fn open_logs(
     )
     .await?;
     data.power_failure_reported().await?;
-    let started = shard.controller.set(driver);
-    assert!(started.is_ok(), "a node starts once");
+    shard.register(driver);
     // Not earlier: metadata without this broker would send its clients nowhere.
     let mut replies = Vec::new();
     for peer in shard.router.all() {
@@ -420,7 +437,7 @@ async fn register(
                 newest_log,
                 ..Registration::new(shard.node(), run)
             });
-            controller.carry_out(&registration).await?;
+            controller.execute(&registration).await?;
         }
         Member::OfSeveral(joined) => {
             let start = BrokerStart {
@@ -449,7 +466,7 @@ async fn open_controller(
     plan: &Plan,
     data: &DataDir,
 ) -> Result<Rc<ControllerDriver>, StartError> {
-    let metadata = metadata(&plan.config);
+    let metadata = initial_metadata(&plan.config);
     let id = VoterId::new(data.node(), data.directory_id().0);
     let log = MetadataLog::open(data.layout(), id).await?;
     // Nobody sends to the one, or is sent to from the other.

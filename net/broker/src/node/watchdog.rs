@@ -1,4 +1,4 @@
-//! Whether all shards still turn: one that hangs serves nobody, and only a restart helps.
+//! Shard watchdog. Only a restart recovers a hung shard.
 
 use std::time::Duration;
 

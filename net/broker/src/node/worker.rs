@@ -6,20 +6,19 @@ use std::time::Duration;
 
 use runtime::Queue;
 use server::{Arrival, Served, Server, ServerOptions};
-use storage::{Compactor, Offline, StoreMetrics};
+use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics};
 use types::{ByteCount, ShardId};
 
+use super::dispatch::Handlers;
+use super::services::Services;
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, Pool};
-use crate::handlers::Handlers;
 use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
-use crate::node::inspections::{inspect_unreadable, keep_inspected, until_full};
-use crate::node::repairs::{keep_led, keep_repaired};
 use crate::partition::Partition;
-use crate::shard::faults::{FaultyPartition, KnownFaults};
-use crate::shard::{Shard, ShardRequest, Stores};
+use crate::replication::{keep_led, keep_repaired};
+use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
 /// How long a stopping node waits for clients to take their last answers.
 const FAREWELL: Duration = Duration::from_secs(3);
@@ -28,8 +27,10 @@ const FAREWELL: Duration = Duration::from_secs(3);
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
 /// A shard and the connections it serves.
-pub struct Worker {
-    pub shard: Rc<Shard>,
+pub(super) struct Worker {
+    pub(super) services: Rc<Services>,
+    pub(super) handlers: Rc<Handlers>,
+    pub(super) shard: Rc<Shard>,
     server: Server<Handlers>,
 }
 
@@ -44,14 +45,20 @@ fn server_options(config: &NodeConfig) -> ServerOptions {
 
 impl Worker {
     /// Makes a shard's connections-to-be.
-    pub fn new(shard: Rc<Shard>) -> Self {
-        let handlers = Rc::new(Handlers::new(Rc::clone(&shard)));
-        let server = Server::new(handlers, server_options(&shard.config));
-        Self { shard, server }
+    pub(super) fn new(shard: Rc<Shard>) -> Self {
+        let services = Rc::new(Services::register(&shard));
+        let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
+        let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
+        Self {
+            services,
+            handlers,
+            shard,
+            server,
+        }
     }
 
     /// Serves one connection to its end, here or where it moves to.
-    pub async fn serve_connection(&self, arrival: Box<Arrival>) {
+    pub(super) async fn serve_connection(&self, arrival: Box<Arrival>) {
         // An error has been logged.
         if let Ok(Served::Moves { to, arrival }) = self.server.serve(arrival).await {
             Box::pin(self.hand_over(to, arrival)).await;
@@ -59,14 +66,14 @@ impl Worker {
     }
 
     /// Gives a connection to another shard, and waits for its end.
-    pub async fn hand_over(&self, to: ShardId, arrival: Box<Arrival>) {
+    pub(super) async fn hand_over(&self, to: ShardId, arrival: Box<Arrival>) {
         let reply = self.shard.mesh.call(to, ShardRequest::Adopt(arrival)).await;
         // A shard that is gone has closed its connections.
         let _over = reply.await;
     }
 
     /// Deletes what is too old or too much, for ever.
-    pub async fn keep_retention(self: Rc<Self>) {
+    pub(super) async fn keep_retention(self: Rc<Self>) {
         self.shard.ready().await;
         loop {
             let interval = runtime::sleep(self.shard.config.retention_interval);
@@ -175,7 +182,7 @@ impl Worker {
     }
 
     /// Starts what a shard does besides answering.
-    pub fn start_background(self: &Rc<Self>) {
+    pub(super) fn start_background(self: &Rc<Self>) {
         let tasks = &self.shard.tasks;
         tasks.spawn(Queue::Background, Rc::clone(self).keep_retention());
         tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
@@ -188,11 +195,11 @@ impl Worker {
 
     /// Ends the connections, then writes everything out and closes the logs; says how that went in each
     /// data directory.
-    pub async fn stop(&self) -> Vec<Result<(), storage::Error>> {
+    pub(super) async fn stop(&self) -> Vec<Result<(), storage::Error>> {
         // Members that wait for others would make the farewell as long as it may be.
-        self.shard.coordinators.resign();
-        self.shard.waits.stop();
-        let replicas = Rc::clone(&self.shard.replicas);
+        self.services.coordinators.resign();
+        self.shard.stop();
+        let replicas = Rc::clone(&self.services.replicas);
         let resigning = runtime::spawn(Queue::Latency, async move {
             runtime::sleep(REPLICATION_WAIT).await;
             replicas.resign();
@@ -213,8 +220,8 @@ impl Worker {
             Pool::Tail => sum(|it| it.tail_memory_bytes),
             Pool::Indexes => sum(|it| it.index_cache_bytes),
             Pool::Reads => sum(|it| it.read_buffer_bytes),
-            Pool::FetchSessions => shard.fetch_sessions.borrow().size(),
-            Pool::Replication => shard.replicas.memory(),
+            Pool::FetchSessions => self.services.fetches.sessions.borrow().size(),
+            Pool::Replication => self.services.replicas.memory(),
             Pool::Producers => Pool::of_producers(sum(|it| it.producers).0),
             Pool::Compaction => sum(|it| it.compaction.keys_bytes),
         };
@@ -229,7 +236,7 @@ impl Worker {
     }
 
     /// Returns what this shard counted.
-    pub fn report(&self) -> ShardReport {
+    pub(super) fn report(&self) -> ShardReport {
         let mut partitions = self.shard.partitions();
         let faults = partitions.iter().filter_map(|partition| {
             let id = partition.id();
@@ -278,12 +285,70 @@ impl Worker {
             memory: self.memory(&server, &stores),
             server,
             stores,
-            quota_waits: self.shard.usage.waits(),
+            quota_waits: self.services.usage.waits(),
             stalls: runtime::stalls(),
-            fetch_sessions: self.shard.fetch_sessions.borrow().count(),
+            fetch_sessions: self.services.fetches.sessions.borrow().count(),
             partitions: partitions.collect(),
             faults,
-            leader_changes: self.shard.leader_changes.get(),
+            leader_changes: self.services.replicas.leader_changes(),
         }
     }
+}
+
+/// The pause between two rounds over all logs of a store.
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// The pause after each log that has files, and again for every [`SEGMENTS_PER_PAUSE`] of its segments. So the cost
+/// does not grow with the number of logs.
+const LOG_PAUSE: Duration = Duration::from_millis(20);
+const SEGMENTS_PER_PAUSE: usize = 100;
+
+/// The pause after the logs that could not be read were inspected. Their readers retry, and fail again.
+const FAULT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Inspects the logs of a store in turn, for ever.
+async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
+    while store.offline().is_none() {
+        for log in logs(&shard, &store) {
+            // An error has become the log's fault.
+            let segments = log.inspect_files().await.unwrap_or(1);
+            let pauses = u32::try_from(segments.div_ceil(SEGMENTS_PER_PAUSE)).unwrap_or(u32::MAX);
+            if pauses > 0 {
+                runtime::sleep(LOG_PAUSE * pauses).await;
+            }
+            runtime::yield_if_due().await;
+        }
+        runtime::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// Inspects a log out of turn whenever it cannot be read, for ever.
+async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
+    while store.offline().is_none() {
+        let noted = store.fault_noted();
+        for log in logs(&shard, &store) {
+            if log.is_unreadable() {
+                let _noted = log.inspect_files().await;
+            }
+        }
+        runtime::sleep(FAULT_PAUSE).await;
+        noted.await;
+    }
+}
+
+/// Waits for a moment, and then until a disk is full: a shorter retention should free it without delay.
+async fn until_full(shard: &Shard) {
+    loop {
+        runtime::sleep(ROUND_PAUSE).await;
+        let stores = shard.stores();
+        if stores.is_some_and(|stores| stores.each().any(ShardStore::is_full)) {
+            return;
+        }
+    }
+}
+
+fn logs(shard: &Shard, store: &ShardStore) -> Vec<Rc<Log>> {
+    let partitions = shard.partitions().into_iter();
+    let logs = partitions.filter_map(|partition| store.log(partition.log().id().incarnation));
+    logs.collect()
 }

@@ -17,9 +17,10 @@ use storage::{
 };
 use types::{ByteCount, LeaderEpoch, Monotonic, NodeId, Offset, TimestampMs, TopicPartition};
 
+use super::role::{Role, Stall};
+use super::validator::{BatchValidator, ValidationError};
 use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
-use crate::partition::{Intake, Role, Stall, Unfit};
 
 /// A replica whose log is damaged gets so much of a healthy one at a time, or one batch.
 const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -49,12 +50,12 @@ pub struct Partition {
 
 /// What clients wrote to a partition and read of it since this node has it, in bytes of record batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
-    pub received: ByteCount,
-    pub sent: ByteCount,
+pub(crate) struct Traffic {
+    pub(crate) received: ByteCount,
+    pub(crate) sent: ByteCount,
 }
 
-pub type Place = (TopicPartition, Offset);
+pub type PartitionOffset = (TopicPartition, Offset);
 
 /// A batch in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,13 +65,13 @@ pub struct AppendedBatch {
     /// The offset behind its last record.
     pub end: Offset,
     /// The time that was stamped, on topics of log append time.
-    pub log_append_time: Option<TimestampMs>,
+    pub(crate) log_append_time: Option<TimestampMs>,
     /// The first offset of the log.
     pub log_start: Offset,
     /// Whether an earlier attempt had put it there.
-    pub repeated: Repeated,
+    pub(crate) repeated: Repeated,
     /// The epoch in which this node led when it took the batch: in any other, other records may stand there.
-    pub taken_in: LeaderEpoch,
+    pub(super) taken_in: LeaderEpoch,
 }
 
 /// Who must have a batch before it is acknowledged.
@@ -127,14 +128,14 @@ pub struct PartitionData {
     /// The first offset of the log.
     pub log_start: Offset,
     /// The bytes that were read from the disk and checked.
-    pub checked: ByteCount,
+    pub(crate) checked: ByteCount,
     /// The memory that the next batch needs, if it was left out for lack of it.
-    pub needs_memory: ByteCount,
+    pub(crate) needs_memory: ByteCount,
 }
 
 impl PartitionData {
     /// Returns the memory that it holds.
-    pub fn memory(&self) -> ByteCount {
+    pub(crate) fn memory(&self) -> ByteCount {
         ByteCount(self.chunks.iter().map(memory_of).sum())
     }
 
@@ -166,7 +167,7 @@ fn memory_of(chunk: &Chunk) -> u64 {
 
 /// Something to look up in a partition, or to cut off it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Inquiry {
+pub enum PartitionOp {
     /// Its first offset, which is known even while the high watermark is not.
     Start,
     /// Its high watermark.
@@ -201,31 +202,31 @@ pub enum Inquiry {
 
 /// What was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
-    /// To [`Inquiry::Start`] and [`Inquiry::End`].
+pub enum PartitionOpResult {
+    /// To [`PartitionOp::Start`] and [`PartitionOp::End`].
     Offset {
         offset: Offset,
         /// The epoch of the last record.
         epoch: LeaderEpoch,
     },
-    /// To [`Inquiry::AtTimestamp`] and [`Inquiry::MaxTimestamp`].
+    /// To [`PartitionOp::AtTimestamp`] and [`PartitionOp::MaxTimestamp`].
     At(Option<TimestampOffset>),
-    /// To [`Inquiry::EpochEnd`]; `None` if no such epoch is known.
+    /// To [`PartitionOp::EpochEnd`]; `None` if no such epoch is known.
     EpochEnd(Option<EpochEnd>),
-    /// To [`Inquiry::Producers`].
+    /// To [`PartitionOp::Producers`].
     Producers(Vec<ActiveProducer>),
-    /// To [`Inquiry::Size`].
+    /// To [`PartitionOp::Size`].
     Size {
         /// The data directory that it is in.
         directory: PathBuf,
         /// How much it takes.
         size: ByteCount,
     },
-    /// To [`Inquiry::Fault`]: the file and the cause, in one line.
+    /// To [`PartitionOp::Fault`]: the file and the cause, in one line.
     Fault(Option<String>),
-    /// To [`Inquiry::DeleteBelow`] and [`Inquiry::DeletedByAll`]: the new start.
+    /// To [`PartitionOp::DeleteBelow`] and [`PartitionOp::DeletedByAll`]: the new start.
     Start(Offset),
-    /// To [`Inquiry::Batches`].
+    /// To [`PartitionOp::Batches`].
     Batches(FoundBatches),
 }
 
@@ -277,7 +278,7 @@ impl Partition {
         }
     }
 
-    pub fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         self.traffic.get()
     }
 
@@ -293,7 +294,7 @@ impl Partition {
     }
 
     /// Takes the part that the metadata gives to a node that has a replica.
-    pub fn follow(&self, partition: &image::Partition, node: NodeId) {
+    pub(crate) fn follow(&self, partition: &image::Partition, node: NodeId) {
         let is_alone = partition.replicas.len() == 1;
         self.is_alone.set(is_alone);
         self.log.set_watermark(if is_alone {
@@ -311,13 +312,13 @@ impl Partition {
     }
 
     /// Makes it one of several replicas. What its part is, its driver says.
-    pub fn replicate(&self, when_moved: impl Fn() + 'static) {
+    pub(crate) fn replicate(&self, when_moved: impl Fn() + 'static) {
         self.is_alone.set(false);
         self.log.set_watermark(Watermark::Told);
         *self.when_moved.borrow_mut() = Some(Box::new(when_moved));
     }
 
-    pub fn set_role(&self, role: Role) {
+    pub(crate) fn set_role(&self, role: Role) {
         if self.role.get() != role {
             if let Role::Leader(epoch) = self.role.get() {
                 self.last_led.set(Some((epoch, self.high_watermark())));
@@ -327,28 +328,28 @@ impl Partition {
     }
 
     /// Returns whether other nodes have replicas.
-    pub fn has_others(&self) -> bool {
+    pub(crate) fn has_others(&self) -> bool {
         !self.is_alone.get()
     }
 
     /// Notes whether enough replicas are in sync for records to be committed.
-    pub fn set_enough_in_sync(&self, is_enough: bool) {
+    pub(crate) fn set_enough_in_sync(&self, is_enough: bool) {
         self.has_minimum.set(is_enough);
     }
 
-    pub fn note_stall(&self, stall: Stall) {
+    pub(crate) fn note_stall(&self, stall: Stall) {
         self.stall.set(Some(stall));
     }
 
     /// Returns the stall that was noted since the last call, if one was.
-    pub fn take_stall(&self) -> Option<Stall> {
+    pub(crate) fn take_stall(&self) -> Option<Stall> {
         self.stall.take()
     }
 
     /// Checks that enough replicas are in sync for records to be committed soon.
     ///
     /// *Errors*: [`AppendRefused::TooFewInSync`].
-    pub fn check_in_sync(&self) -> Result<(), AppendRefused> {
+    pub(crate) fn check_in_sync(&self) -> Result<(), AppendRefused> {
         let is_enough = self.has_minimum.get();
         is_enough.then_some(()).ok_or(AppendRefused::TooFewInSync)
     }
@@ -362,22 +363,22 @@ impl Partition {
     }
 
     /// Returns whether its log takes part in anything.
-    pub fn is_in_service(&self) -> bool {
+    pub(crate) fn is_in_service(&self) -> bool {
         self.log.check_online().is_ok()
     }
 
     /// Notes where the epoch of this leader started: earlier ones may have committed so much.
-    pub fn set_known_from(&self, start: Offset) {
+    pub(crate) fn set_known_from(&self, start: Offset) {
         self.known_from.set(start);
     }
 
     /// Returns whether old records are to be deleted here: followers delete what their leader has.
-    pub fn keeps_retention(&self) -> bool {
+    pub(crate) fn keeps_retention(&self) -> bool {
         self.is_in_service() && (self.is_alone.get() || self.role() != Role::Follower)
     }
 
     /// Deletes the records that have expired, and lets the followers know the new log start.
-    pub async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
+    pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
         let applied = self.log.apply_retention(now).await;
         if !mutants::is_on(Mutant::NewLogStartNotSent) {
             self.note_moved();
@@ -386,7 +387,7 @@ impl Partition {
     }
 
     /// Obeys other rules from now on.
-    pub fn set_config(&self, config: &Rc<TopicConfig>) {
+    pub(crate) fn set_config(&self, config: &Rc<TopicConfig>) {
         self.log.set_config(config.log());
         *self.config.borrow_mut() = Rc::clone(config);
     }
@@ -400,7 +401,7 @@ impl Partition {
     ///
     /// Waits while the shard's tail memory is spent, and for a large batch to be decompressed. Call in
     /// the order in which batches came, the next when this one is done.
-    pub async fn append(
+    pub(crate) async fn append(
         &self,
         records: &Bytes,
         now: TimestampMs,
@@ -417,11 +418,11 @@ impl Partition {
             ),
             keys: config.keys(),
         };
-        let intake = Intake {
+        let validator = BatchValidator {
             rules,
             compression: config.compression(),
         };
-        let batch = intake.take(records, &self.long_work).await?;
+        let batch = validator.take(records, &self.long_work).await?;
         let batch = batch.checked();
         loop {
             let Role::Leader(leader_epoch) = self.role.get() else {
@@ -458,7 +459,7 @@ impl Partition {
         }
     }
 
-    pub fn set_low_watermark(&self, offset: Offset) {
+    pub(crate) fn set_low_watermark(&self, offset: Offset) {
         if self.low_watermark.get() != offset {
             self.low_watermark.set(offset);
         }
@@ -504,7 +505,7 @@ impl Partition {
     }
 
     /// Waits until a batch in its place may be acknowledged.
-    pub async fn acknowledged(
+    pub(crate) async fn acknowledged(
         &self,
         placed: AppendedBatch,
         acks: Acks,
@@ -560,7 +561,7 @@ impl Partition {
     /// Says where the partition stands, and nothing of what it holds.
     ///
     /// *Errors*: it is out of service, and may never have been read: where it stands is not known.
-    pub fn nothing(&self) -> Result<PartitionData, PartitionError> {
+    pub(crate) fn nothing(&self) -> Result<PartitionData, PartitionError> {
         self.log.check_online()?;
         let positions = self.log.positions();
         Ok(PartitionData {
@@ -574,7 +575,7 @@ impl Partition {
     }
 
     /// Returns whether what a read begins with is in memory.
-    pub fn is_in_memory(&self, from: Offset) -> bool {
+    pub(crate) fn is_in_memory(&self, from: Offset) -> bool {
         self.log.is_in_memory(from)
     }
 
@@ -643,7 +644,7 @@ impl Partition {
     /// that no record is behind is left out.
     ///
     /// *Cost*: each batch that has such records is read and decompressed once.
-    pub async fn timestamps(
+    pub(crate) async fn timestamps(
         &self,
         offsets: &[Offset],
     ) -> Result<Vec<(Offset, TimestampMs)>, PartitionError> {
@@ -663,7 +664,7 @@ impl Partition {
     }
 
     /// Waits until there is something to read at `from`, or the log is gone.
-    pub async fn has_data(&self, from: Offset) {
+    pub(crate) async fn has_data(&self, from: Offset) {
         self.log
             .progress()
             .wait_until(|now| now.high_watermark > from || now.offline.is_some())
@@ -671,45 +672,51 @@ impl Partition {
     }
 
     /// Answers an inquiry.
-    pub async fn inquire(&self, inquiry: Inquiry) -> Result<Finding, PartitionError> {
+    pub async fn execute(&self, op: PartitionOp) -> Result<PartitionOpResult, PartitionError> {
         // What is wrong is told of a log out of service, and nothing else.
-        if inquiry != Inquiry::Fault {
+        if op != PartitionOp::Fault {
             self.log.check_online()?;
         }
-        if matches!(inquiry, Inquiry::DeleteBelow(_)) && self.role() == Role::Follower {
+        if matches!(op, PartitionOp::DeleteBelow(_)) && self.role() == Role::Follower {
             return Err(PartitionError::NotLeader);
         }
         let until = self.high_watermark();
         let is_about_the_end = matches!(
-            inquiry,
-            Inquiry::End | Inquiry::AtTimestamp(_) | Inquiry::MaxTimestamp
+            op,
+            PartitionOp::End | PartitionOp::AtTimestamp(_) | PartitionOp::MaxTimestamp
         );
         // Metadata may say that this node leads before its replica does.
         let does_not_lead_yet = self.has_others() && self.role() == Role::Follower;
         if is_about_the_end && (does_not_lead_yet || until < self.known_from.get()) {
             return Err(PartitionError::NotAvailable);
         }
-        Ok(match inquiry {
-            Inquiry::Start => Finding::Offset {
+        Ok(match op {
+            PartitionOp::Start => PartitionOpResult::Offset {
                 offset: self.log.positions().start,
                 epoch: self.log.latest_epoch(),
             },
-            Inquiry::End => Finding::Offset {
+            PartitionOp::End => PartitionOpResult::Offset {
                 offset: until,
                 epoch: self.log.latest_epoch(),
             },
-            Inquiry::AtTimestamp(timestamp) => {
-                Finding::At(self.log.offset_for_timestamp(timestamp, until).await?)
+            PartitionOp::AtTimestamp(timestamp) => {
+                PartitionOpResult::At(self.log.offset_for_timestamp(timestamp, until).await?)
             }
-            Inquiry::MaxTimestamp => Finding::At(self.log.max_timestamp(until).await?),
-            Inquiry::EpochEnd(epoch) => Finding::EpochEnd(self.log.epoch_end(epoch).await?),
-            Inquiry::Producers => Finding::Producers(self.log.producers().await?),
-            Inquiry::Size => Finding::Size {
+            PartitionOp::MaxTimestamp => {
+                PartitionOpResult::At(self.log.max_timestamp(until).await?)
+            }
+            PartitionOp::EpochEnd(epoch) => {
+                PartitionOpResult::EpochEnd(self.log.epoch_end(epoch).await?)
+            }
+            PartitionOp::Producers => PartitionOpResult::Producers(self.log.producers().await?),
+            PartitionOp::Size => PartitionOpResult::Size {
                 directory: self.log.directory().to_path_buf(),
                 size: self.log.size().await?,
             },
-            Inquiry::Fault => Finding::Fault(self.log.fault().map(|it| it.text.to_string())),
-            Inquiry::DeleteBelow(offset) => {
+            PartitionOp::Fault => {
+                PartitionOpResult::Fault(self.log.fault().map(|it| it.text.to_string()))
+            }
+            PartitionOp::DeleteBelow(offset) => {
                 let offset = offset.unwrap_or(until);
                 if offset > until {
                     return Err(PartitionError::BeyondHighWatermark {
@@ -721,30 +728,30 @@ impl Partition {
                 self.log.durable_to(offset).await?;
                 let start = self.log.delete_prefix(offset).await?;
                 self.note_moved();
-                Finding::Start(start)
+                PartitionOpResult::Start(start)
             }
-            Inquiry::AcceptLoss => {
+            PartitionOp::AcceptLoss => {
                 self.log.inspect_files().await?;
                 self.log.accept_loss();
                 // No follower has to confirm anything.
-                Finding::Start(Offset::ZERO)
+                PartitionOpResult::Start(Offset::ZERO)
             }
-            Inquiry::DeletedByAll { start, deadline } => {
+            PartitionOp::DeletedByAll { start, deadline } => {
                 self.deleted_by_all(start, deadline).await?;
-                Finding::Start(start)
+                PartitionOpResult::Start(start)
             }
-            Inquiry::Batches { from, until } => {
-                Finding::Batches(self.committed_batches(from, until).await?)
+            PartitionOp::Batches { from, until } => {
+                PartitionOpResult::Batches(self.committed_batches(from, until).await?)
             }
         })
     }
 }
 
-impl From<Unfit> for AppendRefused {
-    fn from(unfit: Unfit) -> Self {
+impl From<ValidationError> for AppendRefused {
+    fn from(unfit: ValidationError) -> Self {
         match unfit {
-            Unfit::Invalid(invalid) => Self::Invalid(invalid),
-            Unfit::Recompress(error) => Self::Recompress(error),
+            ValidationError::Invalid(invalid) => Self::Invalid(invalid),
+            ValidationError::Recompress(error) => Self::Recompress(error),
         }
     }
 }

@@ -1,14 +1,15 @@
 //! A partition: its log, and the rules of its topic.
 
 mod handle;
-mod intake;
 mod role;
 #[cfg(test)]
 mod tests;
+mod validator;
 
+pub(crate) use handle::Traffic;
 pub use handle::{
-    Acks, AppendRefused, AppendedBatch, Finding, Inquiry, Partition, PartitionData, PartitionError,
-    Place, Traffic,
+    Acks, AppendRefused, AppendedBatch, Partition, PartitionData, PartitionError, PartitionOffset,
+    PartitionOp, PartitionOpResult,
 };
-pub use intake::{Intake, Unfit};
-pub use role::{Role, Stall};
+pub use role::Role;
+pub(crate) use role::Stall;

@@ -26,7 +26,7 @@ impl Role {
 /// How damage in a log keeps an eligible replica from getting in sync. Until one does, the partition is below
 /// `min.insync.replicas`, and the high watermark that a repair needs stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stall {
+pub(crate) enum Stall {
     /// This node leads, and cannot read what a follower needs.
     Leader { follower: NodeId },
     /// This node follows, and may not remove the damage within which it diverges from its leader.

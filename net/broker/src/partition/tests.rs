@@ -15,7 +15,8 @@ use types::{
     TopicPartition,
 };
 
-use super::{Acks, AppendRefused, Inquiry, Partition, PartitionError, Role};
+use super::handle::{Acks, AppendRefused, Partition, PartitionError, PartitionOp};
+use super::role::Role;
 use crate::config::{NodeConfig, TopicConfig};
 
 const NOW: TimestampMs = TimestampMs(1_000);
@@ -105,7 +106,7 @@ fn a_partition_takes_appends_while_its_node_leads() {
         assert_eq!(partition.role(), Role::Follower);
         let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
         assert!(matches!(refused, Err(AppendRefused::NotLeader)));
-        let refused = partition.inquire(Inquiry::DeleteBelow(None)).await;
+        let refused = partition.execute(PartitionOp::DeleteBelow(None)).await;
         assert!(matches!(refused, Err(PartitionError::NotLeader)));
         store.close().await.unwrap();
     });
@@ -192,14 +193,14 @@ fn the_end_is_not_told_before_the_replica_leads() {
     on_uring("ends", |path| async move {
         let (_directory, store, partition) = open(path).await;
         partition.replicate(|| {});
-        assert!(partition.inquire(Inquiry::Start).await.is_ok());
-        let told = partition.inquire(Inquiry::End).await;
+        assert!(partition.execute(PartitionOp::Start).await.is_ok());
+        let told = partition.execute(PartitionOp::End).await;
         assert!(
             matches!(told, Err(PartitionError::NotAvailable)),
             "{told:?}"
         );
         partition.set_role(Role::Leader(LeaderEpoch::ZERO));
-        assert!(partition.inquire(Inquiry::End).await.is_ok());
+        assert!(partition.execute(PartitionOp::End).await.is_ok());
         store.close().await.unwrap();
     });
 }

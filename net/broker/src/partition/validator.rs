@@ -15,16 +15,16 @@ use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 
 /// What a topic asks of the batches that are produced to it.
 #[derive(Clone, Copy, Debug)]
-pub struct Intake {
+pub(super) struct BatchValidator {
     /// What must hold.
-    pub rules: Rules,
+    pub(super) rules: Rules,
     /// The codec that batches are stored in; `None` is the producer's.
-    pub compression: Option<Compression>,
+    pub(super) compression: Option<Compression>,
 }
 
 /// A batch is not what a log takes.
 #[derive(Debug, thiserror::Error)]
-pub enum Unfit {
+pub(super) enum ValidationError {
     /// The batch is not what a producer may send.
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -33,14 +33,18 @@ pub enum Unfit {
     Recompress(#[from] RecompressError),
 }
 
-impl Intake {
+impl BatchValidator {
     /// Checks what a client sent, and puts it into the topic's codec.
     ///
     /// *Cost*: one that is large once it is decompressed is begun in place, and begun again beside it.
-    pub async fn take(self, records: &Bytes, work: &LongWork) -> Result<OwnedBatch, Unfit> {
+    pub(super) async fn take(
+        self,
+        records: &Bytes,
+        work: &LongWork,
+    ) -> Result<OwnedBatch, ValidationError> {
         if let Some(max) = self.in_place_max(records) {
             match self.convert(records, max) {
-                Err(Unfit::Invalid(Invalid::DecompressedTooLarge { .. })) => {}
+                Err(ValidationError::Invalid(Invalid::DecompressedTooLarge { .. })) => {}
                 converted => return converted,
             }
         }
@@ -68,7 +72,11 @@ impl Intake {
         (ByteCount::of(batch.body()) <= max).then_some(max)
     }
 
-    fn convert(&self, records: &Bytes, decompressed_max: ByteCount) -> Result<OwnedBatch, Unfit> {
+    fn convert(
+        &self,
+        records: &Bytes,
+        decompressed_max: ByteCount,
+    ) -> Result<OwnedBatch, ValidationError> {
         let batch = validate_owned(records, &self.rules, decompressed_max)?;
         let recompressed = match self.compression {
             Some(target) => recompress(&batch.checked(), target)?,
@@ -97,6 +105,7 @@ fn recompressed_in_place_max(target: Compression) -> ByteCount {
 
 #[cfg(test)]
 mod tests {
+
     use record::{BatchBuilder, Keys, NewRecord, TimestampType, TimestampWindow};
     use runtime::testing::on_uring;
     use runtime::{Either, race};
@@ -104,8 +113,8 @@ mod tests {
 
     use super::*;
 
-    fn intake(compression: Option<Compression>) -> Intake {
-        Intake {
+    fn validator(compression: Option<Compression>) -> BatchValidator {
+        BatchValidator {
             rules: Rules {
                 batch_size_max: ByteCount::mib(2),
                 timestamp_type: TimestampType::CreateTime,
@@ -129,9 +138,9 @@ mod tests {
     }
 
     /// Whether another task of the shard has its turn before the batch is taken.
-    async fn lets_others_run(intake: Intake, records: &Bytes) -> bool {
+    async fn lets_others_run(validator: BatchValidator, records: &Bytes) -> bool {
         let work = LongWork::new();
-        let taken = race(intake.take(records, &work), async {}).await;
+        let taken = race(validator.take(records, &work), async {}).await;
         matches!(taken, Either::Right(()))
     }
 
@@ -157,11 +166,11 @@ mod tests {
                 let here = batch(source, &largest);
                 let beside = batch(source, &larger);
                 let name = format!("{source} to {target:?}");
-                assert!(!lets_others_run(intake(target), &here).await, "{name}");
-                assert!(lets_others_run(intake(target), &beside).await, "{name}");
+                assert!(!lets_others_run(validator(target), &here).await, "{name}");
+                assert!(lets_others_run(validator(target), &beside).await, "{name}");
                 for sent in [here, beside] {
                     let work = LongWork::new();
-                    let taken = intake(target).take(&sent, &work).await.unwrap();
+                    let taken = validator(target).take(&sent, &work).await.unwrap();
                     let compression = taken.checked().header().attributes().compression();
                     assert_eq!(compression, Ok(target.unwrap_or(source)), "{name}");
                 }
@@ -176,19 +185,22 @@ mod tests {
             let mut garbled = batch(Compression::Zstd, &vec![7; 5 << 20]).to_vec();
             let last = garbled.len() - 1;
             garbled[last] ^= 1;
-            let taken = intake(None).take(&garbled.into(), &work).await;
-            assert!(matches!(taken, Err(Unfit::Invalid(Invalid::Checksum(_)))));
-            let plain = Some(Compression::None);
-            let grown = batch(Compression::Zstd, &vec![7; 3 << 20]);
-            let taken = intake(plain).take(&grown, &work).await;
+            let taken = validator(None).take(&garbled.into(), &work).await;
             assert!(matches!(
                 taken,
-                Err(Unfit::Invalid(Invalid::TooLarge { .. }))
+                Err(ValidationError::Invalid(Invalid::Checksum(_)))
             ));
-            let nothing = intake(plain).take(&Bytes::new(), &work).await;
+            let plain = Some(Compression::None);
+            let grown = batch(Compression::Zstd, &vec![7; 3 << 20]);
+            let taken = validator(plain).take(&grown, &work).await;
+            assert!(matches!(
+                taken,
+                Err(ValidationError::Invalid(Invalid::TooLarge { .. }))
+            ));
+            let nothing = validator(plain).take(&Bytes::new(), &work).await;
             assert!(matches!(
                 nothing,
-                Err(Unfit::Invalid(Invalid::Malformed(_)))
+                Err(ValidationError::Invalid(Invalid::Malformed(_)))
             ));
         });
     }

@@ -1,13 +1,82 @@
 //! Appends to many partitions of one shard, for one request.
 
+use std::rc::Rc;
+
+use runtime::{LocalQueue, Queue, Responder};
 use types::TopicPartition;
 
-use super::messages::AppendPart;
-use super::state::Shard;
 use crate::partition::{Acks, AppendRefused, AppendedBatch};
+use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
+
+/// Appends of other shards that wait for their turn.
+const APPENDS_MAX: usize = 1_024;
+
+struct QueuedAppend {
+    parts: Vec<AppendPart>,
+    ack: AppendAck,
+    responder: Responder<ShardResponse>,
+}
+
+/// Appends that other shards have sent to this one.
+///
+/// They have their own queue, so an append that waits for memory delays later appends but no other request.
+pub(crate) struct AppendQueue(Rc<LocalQueue<QueuedAppend>>);
+
+impl AppendQueue {
+    /// Spawns the task that executes the appends in order.
+    pub(crate) fn start(shard: &Rc<Shard>) -> Self {
+        let queue = Rc::new(LocalQueue::new(APPENDS_MAX));
+        let appending = append_in_order(Rc::clone(shard), Rc::clone(&queue));
+        shard.tasks.spawn(Queue::Latency, appending);
+        Self(queue)
+    }
+
+    /// Queues an append, waiting while the queue is full. Returns false if the queue is closed.
+    pub(crate) async fn push(
+        &self,
+        parts: Vec<AppendPart>,
+        ack: AppendAck,
+        responder: Responder<ShardResponse>,
+    ) -> bool {
+        let queued = QueuedAppend {
+            parts,
+            ack,
+            responder,
+        };
+        self.0.push(queued).await.is_ok()
+    }
+
+    pub(crate) fn close(&self) {
+        self.0.close();
+    }
+}
+
+/// Takes queued appends one by one: their places are fixed in the order in which they were sent.
+async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>) {
+    while let Some(QueuedAppend {
+        parts,
+        ack,
+        responder,
+    }) = appends.pop().await
+    {
+        let placed = append_each(&shard, &parts).await;
+        match ack {
+            AppendAck::Appended => responder.respond(ShardResponse::Appended(placed)),
+            AppendAck::Acknowledged(acks) => {
+                let partitions: Vec<TopicPartition> =
+                    parts.iter().map(|part| part.partition).collect();
+                let waiting = Rc::clone(&shard);
+                shard.tasks.spawn(Queue::Latency, async move {
+                    let outcomes = acknowledge_each(&waiting, &partitions, placed, acks).await;
+                    responder.respond(ShardResponse::Appended(outcomes));
+                });
+            }
+        }
+    }
+}
 
 /// Puts each batch in its place, in order.
-pub async fn append_each(
+pub(super) async fn append_each(
     shard: &Shard,
     parts: &[AppendPart],
 ) -> Vec<Result<AppendedBatch, AppendRefused>> {
@@ -30,7 +99,7 @@ pub async fn append_each(
 }
 
 /// Waits until each batch in its place may be acknowledged.
-pub async fn acknowledge_each(
+pub(super) async fn acknowledge_each(
     shard: &Shard,
     partitions: &[TopicPartition],
     placed: Vec<Result<AppendedBatch, AppendRefused>>,

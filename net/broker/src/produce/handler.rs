@@ -15,18 +15,16 @@ use types::{ByteCount, ErrorCode, Monotonic, NodeId, PartitionIndex, ShardId, To
 use wire::messages::leader::NodeEndpoint;
 use wire::messages::produce::{LEADER_VERSION, PartitionResponse, RecordError, RequestView};
 
-use crate::config::is_internal;
-use crate::handlers::bounds::Allowance;
-use crate::handlers::by_owner::{ByOwner, Group};
-use crate::handlers::leaders::Leaders;
-use crate::handlers::message::outcome;
-use crate::handlers::resolve::{check_leader, resolve};
-use crate::handlers::{affinity, failure, gaps};
-use crate::partition::{Acks, AppendRefused, AppendedBatch};
-use crate::quotas::{Meter, throttle_ms};
-use crate::shard::{
-    AppendAnswer, AppendPart, Shard, ShardRequest, ShardResponse, acknowledge_each, append_each,
+use super::append::{acknowledge_each, append_each};
+use super::error::{append_code, record_errors};
+use super::sequences;
+use crate::api::{
+    Budget, ByOwner, Group, HandlerResult, Leaders, RequestContext, affinity, check_leader,
+    error_text, outcome, resolve, throttle_ms,
 };
+use crate::config::is_internal;
+use crate::partition::{Acks, AppendRefused, AppendedBatch};
+use crate::shard::{AppendAck, AppendPart, Shard, ShardRequest, ShardResponse};
 
 /// Produce below this version cannot carry zstd.
 const ZSTD_VERSION: i16 = 7;
@@ -51,31 +49,25 @@ enum Placing {
 }
 
 /// Serves one request.
-pub(super) async fn produce(
-    shard: &Rc<Shard>,
-    session: &Rc<Session>,
-    meter: &Meter,
-    request: Request,
-) -> Reply {
+pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> HandlerResult {
+    let RequestContext {
+        shard,
+        session,
+        ref meter,
+    } = *context;
     let size = ByteCount::of(&request.body);
-    let view = match RequestView::parse(request.body, request.version) {
-        Ok(view) => view,
-        Err(malformed) => return Reply::Close(Refusal::Malformed(malformed)),
-    };
+    let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
     let work = reserve_work(&view, size, &request.room).await;
-    let (mut outcomes, sorted) = match plan(shard, session, &view, request.received) {
-        Ok(planned) => planned,
-        Err(refusal) => return Reply::Close(refusal),
-    };
+    let (mut outcomes, sorted) = plan(shard, session, &view, request.received)?;
     affinity::note(
         shard,
         session,
         sorted.groups().iter().map(|group| group.owner),
     );
-    let answer = match view.acks() {
-        0 => AppendAnswer::Appended,
-        1 => AppendAnswer::Acknowledged(Acks::Leader),
-        _ => AppendAnswer::Acknowledged(in_sync(shard, &view, request.received)),
+    let ack = match view.acks() {
+        0 => AppendAck::Appended,
+        1 => AppendAck::Acknowledged(Acks::Leader),
+        _ => AppendAck::Acknowledged(in_sync(shard, &view, request.received)),
     };
     let mut placings = Vec::with_capacity(sorted.groups().len());
     for Group {
@@ -84,33 +76,33 @@ pub(super) async fn produce(
         parts,
     } in sorted.into_groups()
     {
-        placings.push((slots, place(shard, owner, parts, answer).await));
+        placings.push((slots, place(shard, owner, parts, ack).await));
     }
     // Here and not with the answer: the next request is not read before it is known to be allowed.
     let wait = meter.produced(size).await;
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
-    Reply::later(async move {
+    Ok(Reply::later(async move {
         let _work = work;
-        let mut texts = Allowance::for_texts();
+        let mut texts = Budget::for_texts();
         for (slots, placing) in placings {
-            let results = finish(&shard, placing, answer).await;
+            let results = finish(&shard, placing, ack).await;
             settle(&mut outcomes, &slots, results, &mut texts);
         }
-        match answer {
-            AppendAnswer::Acknowledged(_) => {
+        match ack {
+            AppendAck::Acknowledged(_) => {
                 let wait = wait.max(meter.time().await);
                 if outcomes.iter().any(|it| it.error_code != 0)
                     || !session.refused_batches().is_empty()
                     || !session.first_batches().is_empty()
                 {
-                    gaps::explain(&shard, &session, &view, outcomes.iter_mut());
+                    sequences::explain(&shard, &session, &view, outcomes.iter_mut());
                 }
                 let endpoints = name_leaders(&shard, &session, &view, &mut outcomes);
                 Answer::Response(respond(&view, &outcomes, wait, &endpoints))
             }
-            AppendAnswer::Appended => unanswered(&outcomes),
+            AppendAck::Appended => unanswered(&outcomes),
         }
-    })
+    }))
 }
 
 /// Reserves memory for a request that takes more of it than its frame of `size` bytes, which is charged already.
@@ -146,7 +138,7 @@ fn plan(
     let mut outcomes = Vec::new();
     let mut sorted = ByOwner::new();
     let image = shard.image();
-    let mut repeats = Allowance::for_repeats();
+    let mut repeats = Budget::for_repeats();
     let mut seen = BTreeSet::new();
     for topic in view.topics() {
         let resolved = resolve(&image, &topic.topic).and_then(|topic| {
@@ -172,7 +164,8 @@ fn plan(
                 outcome.error_code = code.code();
                 continue;
             }
-            let first_sequence = gaps::first_sequence(session, &topic.topic, &partition, received);
+            let first_sequence =
+                sequences::first_sequence(session, &topic.topic, &partition, received);
             let known = match &resolved {
                 Ok(topic) => locate(topic, partition.index, shard.node()),
                 Err(code) => Err(*code),
@@ -264,12 +257,7 @@ fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
 }
 
 /// Puts the batches of one owner in their places.
-async fn place(
-    shard: &Shard,
-    owner: ShardId,
-    parts: Vec<AppendPart>,
-    answer: AppendAnswer,
-) -> Placing {
+async fn place(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, ack: AppendAck) -> Placing {
     if owner == shard.id() {
         let placed = append_each(shard, &parts).await;
         return Placing::Here {
@@ -280,25 +268,25 @@ async fn place(
     Placing::There(
         shard
             .mesh
-            .call(owner, ShardRequest::Append { parts, answer })
+            .call(owner, ShardRequest::Append { parts, ack })
             .await,
     )
 }
 
-/// Waits for what `answer` asks for. *Errors*: the code for all batches of an owner that is gone or stuck.
+/// Waits for what `ack` asks for. *Errors*: the code for all batches of an owner that is gone or stuck.
 async fn finish(
     shard: &Shard,
     placing: Placing,
-    answer: AppendAnswer,
+    ack: AppendAck,
 ) -> Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode> {
     match placing {
-        Placing::Here { group, placed } => Ok(match answer {
-            AppendAnswer::Appended => placed,
-            AppendAnswer::Acknowledged(acks) => acknowledge_each(shard, &group, placed, acks).await,
+        Placing::Here { group, placed } => Ok(match ack {
+            AppendAck::Appended => placed,
+            AppendAck::Acknowledged(acks) => acknowledge_each(shard, &group, placed, acks).await,
         }),
         Placing::There(reply) => {
-            let reply = match answer {
-                AppendAnswer::Acknowledged(Acks::InSyncBy(deadline)) => {
+            let reply = match ack {
+                AppendAck::Acknowledged(Acks::InSyncBy(deadline)) => {
                     match race(reply, runtime::sleep_until(deadline.after(OWNER_GRACE))).await {
                         Either::Left(reply) => reply,
                         Either::Right(()) => return Err(ErrorCode::RequestTimedOut),
@@ -320,7 +308,7 @@ fn settle(
     outcomes: &mut [PartitionResponse],
     slots: &[usize],
     results: Result<Vec<Result<AppendedBatch, AppendRefused>>, ErrorCode>,
-    texts: &mut Allowance,
+    texts: &mut Budget,
 ) {
     let results = match results {
         Ok(results) => results,
@@ -344,10 +332,10 @@ fn settle(
     }
 }
 
-fn refuse(outcome: &mut PartitionResponse, refused: &AppendRefused, texts: &mut Allowance) {
-    outcome.error_code = failure::append_code(refused).code();
-    outcome.error_message = texts.take().then(|| failure::text(refused));
-    if let Some(errors) = failure::record_errors(refused) {
+fn refuse(outcome: &mut PartitionResponse, refused: &AppendRefused, texts: &mut Budget) {
+    outcome.error_code = append_code(refused).code();
+    outcome.error_message = texts.take().then(|| error_text(refused));
+    if let Some(errors) = record_errors(refused) {
         outcome.record_errors = errors
             .errors
             .iter()

@@ -16,11 +16,9 @@ use wire::cluster::calls::Forward;
 use wire::messages::produce::{self, RequestView};
 use wire::messages::topic::TopicRef;
 
-use crate::cluster::CallError;
-use crate::handlers::gaps;
-use crate::handlers::leaders::Leaders;
-use crate::handlers::message::outcome;
-use crate::handlers::resolve::resolve;
+use super::sequences;
+use crate::api::{Leaders, RequestContext, outcome, resolve};
+use crate::rpc::CallError;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// A larger request gets an error, which names the new leader too.
@@ -39,12 +37,9 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// Passes a request on if all its partitions get the same new leader; `None` if it is to be served here.
 ///
 /// Whoever awaits one request after the other keeps their order.
-pub(super) async fn pass_on(
-    shard: &Rc<Shard>,
-    session: &Rc<Session>,
-    request: &Request,
-) -> Option<Reply> {
-    if !shard.hands_over() || shard.waits.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
+pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> Option<Reply> {
+    let RequestContext { shard, session, .. } = *context;
+    if !shard.hands_over() || shard.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
         return None;
     }
     let view = RequestView::parse(request.body.clone(), request.version).ok()?;
@@ -86,7 +81,7 @@ fn respond(
 ) -> Answer {
     let topics = response.responses.iter_mut();
     let outcomes = topics.flat_map(|topic| &mut topic.partition_responses);
-    gaps::explain(shard, session, view, outcomes);
+    sequences::explain(shard, session, view, outcomes);
     name_leaders(shard, session, view, &mut response);
     let Ok(body) = response.encode(view.version()) else {
         return Answer::Close(Refusal::Unanswerable(ErrorCode::UnknownServerError));

@@ -1,30 +1,38 @@
 //! InitProducerId (22) and DescribeProducers (61): who produces.
+//!
+//! Producer ids to give out: a block of them at a time, durable at the controller before the first
+//! is used, so that no id is ever given twice.
 
-use std::rc::Rc;
+use std::cell::Cell;
 
-use server::{Outcome, Reply, Request};
-use types::{ErrorCode, PartitionIndex, TopicPartition};
+use controller::request::ProducerIdBlock;
+use controller::{Reply as Controlled, Request as Control};
+use runtime::{Mesh, Semaphore};
+use server::{Outcome, Request};
+use types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicPartition};
 use wire::messages::topic::TopicRef;
 use wire::messages::{describe_producers, init_producer_id};
 
-use crate::handlers::bounds::{Allowance, drop_repeated};
-use crate::handlers::failure;
-use crate::handlers::inquire::{Planned, inquire};
-use crate::handlers::message::{answer, decode, outcome};
-use crate::handlers::resolve::resolve;
-use crate::partition::{Finding, Inquiry};
-use crate::shard::Shard;
+use crate::api::{
+    Budget, HandlerResult, Planned, RequestContext, decode, drop_repeated, execute_all, outcome,
+    resolve, respond,
+};
+use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
+use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// What a client says that has no producer id yet, and no epoch.
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
 /// Gives an idempotent producer an id; transactions are not served.
-pub(super) async fn init_producer_id(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let body: init_producer_id::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn init_producer_id(
+    context: &RequestContext<'_>,
+    ids: &ProducerIds,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: init_producer_id::Request = decode(request)?;
     let given = if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
@@ -38,9 +46,9 @@ pub(super) async fn init_producer_id(shard: &Rc<Shard>, request: &Request) -> Re
         );
         Err(ErrorCode::TransactionalIdAuthorizationFailed)
     } else {
-        match shard.producer_ids.take(&shard.mesh, shard.node()).await {
+        match ids.take(&shard.mesh, shard.node()).await {
             Ok(id) => Ok(id),
-            Err(error) => Err(match failure::control_code(&error) {
+            Err(error) => Err(match control_code(&error) {
                 // As in Kafka: older clients treat the other two as fatal here.
                 ErrorCode::NotController | ErrorCode::RequestTimedOut => {
                     ErrorCode::CoordinatorLoadInProgress
@@ -66,7 +74,7 @@ pub(super) async fn init_producer_id(shard: &Rc<Shard>, request: &Request) -> Re
             (response, Outcome::Failed(code.code()))
         }
     };
-    answer(&response, request.version, outcome)
+    respond(&response, request.version, outcome)
 }
 
 /// Whether a transactional id is empty, or a producer has an id without an epoch or the reverse.
@@ -76,14 +84,15 @@ fn is_contradictory(body: &init_producer_id::Request) -> bool {
 }
 
 /// Answers which producers partitions remember.
-pub(super) async fn describe_producers(shard: &Rc<Shard>, request: &Request) -> Reply {
-    let mut body: describe_producers::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) async fn describe_producers(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let mut body: describe_producers::Request = decode(request)?;
     let topics = body.topics.iter_mut();
     let lists = topics.map(|it| (it.name.clone(), &mut it.partition_indexes));
-    drop_repeated(lists, &mut Allowance::for_repeats());
+    drop_repeated(lists, &mut Budget::for_repeats());
     let mut planned = Vec::new();
     for topic in &body.topics {
         for &index in &topic.partition_indexes {
@@ -92,13 +101,13 @@ pub(super) async fn describe_producers(shard: &Rc<Shard>, request: &Request) -> 
     }
     let faults = planned.iter().map(|planned| {
         let (partition, _) = planned.as_ref().map_err(|&code| code)?;
-        Ok((*partition, Inquiry::Fault))
+        Ok((*partition, PartitionOp::Fault))
     });
     let faults = faults.collect();
-    let mut findings = inquire(shard, planned).await.into_iter();
+    let mut op_results = execute_all(shard, planned).await.into_iter();
     // Some of a partition may be damaged while its producers are known.
-    let mut faults = inquire(shard, faults).await.into_iter();
-    let mut texts = Allowance::for_texts();
+    let mut faults = execute_all(shard, faults).await.into_iter();
+    let mut texts = Budget::for_texts();
     let mut codes = Vec::new();
     let topics = body
         .topics
@@ -108,12 +117,12 @@ pub(super) async fn describe_producers(shard: &Rc<Shard>, request: &Request) -> 
                 .partition_indexes
                 .iter()
                 .map(|&index| {
-                    let finding = findings.next().expect("one finding per partition");
+                    let op_result = op_results.next().expect("one finding per partition");
                     let fault = match faults.next() {
-                        Some(Ok(Finding::Fault(fault))) => fault,
+                        Some(Ok(PartitionOpResult::Fault(fault))) => fault,
                         _ => None,
                     };
-                    let mut result = described(index, finding);
+                    let mut result = described(index, op_result);
                     result.error_message = fault.filter(|_| texts.take());
                     codes.push(result.error_code);
                     result
@@ -126,7 +135,7 @@ pub(super) async fn describe_producers(shard: &Rc<Shard>, request: &Request) -> 
         topics,
         ..Default::default()
     };
-    answer(&response, request.version, outcome(codes))
+    respond(&response, request.version, outcome(codes))
 }
 
 fn plan(shard: &Shard, topic: &str, index: i32) -> Planned {
@@ -143,20 +152,20 @@ fn plan(shard: &Shard, topic: &str, index: i32) -> Planned {
             topic: topic.id,
             partition,
         },
-        Inquiry::Producers,
+        PartitionOp::Producers,
     ))
 }
 
 fn described(
     partition_index: i32,
-    finding: Result<Finding, ErrorCode>,
+    op_result: Result<PartitionOpResult, ErrorCode>,
 ) -> describe_producers::PartitionResult {
     let mut result = describe_producers::PartitionResult {
         partition_index,
         ..Default::default()
     };
-    match finding {
-        Ok(Finding::Producers(producers)) => {
+    match op_result {
+        Ok(PartitionOpResult::Producers(producers)) => {
             result.active_producers = producers
                 .into_iter()
                 .map(|producer| describe_producers::Producer {
@@ -173,4 +182,51 @@ fn described(
         Err(code) => result.error_code = code.code(),
     }
     result
+}
+
+/// What is left of this shard's block.
+pub(crate) struct ProducerIds {
+    next: Cell<i64>,
+    end: Cell<i64>,
+    /// One shard asks for one block at a time.
+    refill: Semaphore,
+}
+
+impl Default for ProducerIds {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl ProducerIds {
+    /// Starts without a block.
+    pub(crate) fn new() -> Self {
+        Self {
+            next: Cell::new(0),
+            end: Cell::new(0),
+            refill: Semaphore::new(1),
+        }
+    }
+
+    /// Takes an id that nobody ever had.
+    pub(crate) async fn take(
+        &self,
+        mesh: &Mesh<ShardRequest, ShardResponse>,
+        node: NodeId,
+    ) -> Result<ProducerId, ControlError> {
+        // Set before the wait for the turn, so that the waits of many producers do not add up.
+        let deadline = runtime::now().after(CONTROLLER_WAIT);
+        let _turn = self.refill.acquire(1).await;
+        if self.next.get() == self.end.get() {
+            let reply = control_until(mesh, Control::AllocateProducerIds(node), deadline).await?;
+            let Controlled::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {
+                return Err(ControlError::Stopping);
+            };
+            self.next.set(first.0);
+            self.end.set(first.0 + i64::from(count));
+        }
+        let id = self.next.get();
+        self.next.set(id + 1);
+        Ok(ProducerId(id))
+    }
 }

@@ -8,7 +8,7 @@ use types::{ErrorCode, Monotonic, PartitionIndex, Sequence, TopicPartition};
 use wire::messages::produce::{Partition, PartitionResponse, RequestView};
 use wire::messages::topic::TopicRef;
 
-use crate::handlers::resolve::resolve;
+use crate::api::resolve;
 use crate::shard::Shard;
 
 /// Returns what to ask of a batch if the log does not know its producer. Must see the requests of a connection in

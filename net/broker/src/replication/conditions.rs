@@ -1,28 +1,27 @@
-//! What a start found of the logs that metadata places on this node.
+//! The condition of the local logs at a start, which decides whether their replicas stay in the ISR.
 
 use controller::Image;
 use replica::{BrokerEpoch, Loss, Recovered, Shutdown, keeps_place};
 use types::{Incarnation, NodeId};
 
 use crate::config::{NodeConfig, TopicConfig};
-use crate::drivers::replication::durability;
 use crate::shard::Directories;
 
 /// The logs of a node by what became of them, each by its incarnation.
 #[derive(Debug, Default)]
-pub(super) struct Conditions {
-    pub(super) intact: Vec<i64>,
+pub(crate) struct Conditions {
+    pub(crate) intact: Vec<i64>,
     /// They may lack records.
-    pub(super) lost: Vec<i64>,
+    pub(crate) lost: Vec<i64>,
     /// Their directory is out of service.
-    pub(super) offline: Vec<i64>,
+    pub(crate) offline: Vec<i64>,
     /// They may lack what was not synced before a power failure.
-    pub(super) unsynced: Vec<i64>,
+    pub(crate) unsynced: Vec<i64>,
 }
 
 impl Conditions {
     /// Judges every log that metadata places on a node.
-    pub(super) fn of(
+    pub(crate) fn of(
         image: &Image,
         (node, config): (NodeId, &NodeConfig),
         directories: &Directories,
@@ -86,6 +85,14 @@ impl Conditions {
             Err(_) => &mut self.lost,
         };
         found.push(log.0.cast_signed());
+    }
+}
+
+/// Returns what a replica has done before it acknowledges.
+pub(super) fn durability(of_log: storage::Durability) -> replica::Durability {
+    match of_log {
+        storage::Durability::Group => replica::Durability::Synced,
+        storage::Durability::Os => replica::Durability::Written,
     }
 }
 

@@ -13,8 +13,8 @@ use wire::cluster::replication::{Answers, Fetches};
 use wire::cluster::{decode, encode};
 
 use super::buffers::{Buffers, Records};
-use super::fetches::{Asked, fetch_message, read_answer};
-use crate::cluster::Dialer;
+use super::messages::{FetchRequest, fetch_message, read_answer};
+use crate::rpc::Dialer;
 use crate::shard::Router;
 
 /// How long until a leader is tried again that cannot be reached.
@@ -24,21 +24,21 @@ const REDIAL_AFTER: Duration = Duration::from_millis(50);
 const FETCHES_MAX: usize = 1_000;
 
 /// The largest frame that is taken: records of any partition, at least one batch of each.
-pub(super) const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
+const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
 /// Who fetches: the replicas of the shard.
 pub(super) trait Followers {
     /// The broker's present registration.
     fn broker_epoch(&self) -> i64;
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Records);
+    fn answered(&self, asked: &FetchRequest, answer: &Answer, records: Records);
 
     /// The leader refuses a fetch, or the connection was lost.
-    fn refused(&self, asked: &Asked);
+    fn refused(&self, asked: &FetchRequest);
 }
 
 /// One node that leads.
-pub(super) struct Source {
+pub(super) struct ReplicaFetcher {
     node: NodeId,
     dialer: Rc<Dialer>,
     buffers: Rc<Buffers>,
@@ -53,17 +53,17 @@ pub(super) struct Source {
 struct Link {
     shard: ShardId,
     /// What is to be asked: for each partition the latest fetch that wants records, and what is promised.
-    waiting: RefCell<BTreeMap<TopicPartition, Asked>>,
-    promises: RefCell<BTreeMap<TopicPartition, Asked>>,
+    waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
+    promises: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     filled: Watch<()>,
     /// The fetches that have no answer yet, each with its number on the wire.
-    sent: RefCell<BTreeMap<TopicPartition, (u64, Asked)>>,
+    sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
     /// Numbers the fetches on the wire. Each follower counts its own from one, so with those numbers a late
     /// response to an earlier replica of the partition would pass for one to the present replica.
     sent_count: Cell<u64>,
 }
 
-impl Source {
+impl ReplicaFetcher {
     pub(super) fn new(
         node: NodeId,
         shards: u16,
@@ -83,7 +83,7 @@ impl Source {
     }
 
     /// Sends a fetch to the shard that has the partition.
-    pub(super) fn ask(self: &Rc<Self>, asked: Asked) {
+    pub(super) fn ask(self: &Rc<Self>, asked: FetchRequest) {
         let shard = Router::new(self.shards.get()).owner(asked.id);
         let link = {
             let mut links = self.links.borrow_mut();
@@ -95,9 +95,9 @@ impl Source {
 
     fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
         let link = Rc::new(Link::new(shard));
-        let (source, serving) = (Rc::clone(self), Rc::clone(&link));
+        let (fetcher, serving) = (Rc::clone(self), Rc::clone(&link));
         self.tasks.spawn(Queue::Latency, async move {
-            source.serve(&serving).await;
+            fetcher.serve(&serving).await;
         });
         link
     }
@@ -214,7 +214,7 @@ impl Link {
 
     /// Has a fetch sent. What the leader hears last must be the latest promise: of two fetches that wait for
     /// one partition, one is left.
-    fn add(&self, asked: Asked) {
+    fn add(&self, asked: FetchRequest) {
         let (mut waiting, mut promises) = (self.waiting.borrow_mut(), self.promises.borrow_mut());
         if asked.fetch.wants_records {
             promises.remove(&asked.id);
@@ -245,7 +245,7 @@ impl Link {
     }
 
     /// Takes fetches for one frame. What is promised goes first: producers wait for it.
-    fn take(&self) -> Vec<Asked> {
+    fn take(&self) -> Vec<FetchRequest> {
         let mut taken = Vec::new();
         for place in [&self.promises, &self.waiting] {
             let mut place = place.borrow_mut();
@@ -259,7 +259,7 @@ impl Link {
     }
 
     /// Gives a fetch its number on the wire. A promise has that of the fetch that waits for records.
-    fn numbered(&self, mut asked: Asked) -> Asked {
+    fn numbered(&self, mut asked: FetchRequest) -> FetchRequest {
         let mut sent = self.sent.borrow_mut();
         if asked.fetch.wants_records {
             self.sent_count.update(|count| count + 1);
@@ -270,7 +270,7 @@ impl Link {
     }
 
     /// Returns the fetch that a response is for, unless a later one has replaced it.
-    fn complete(&self, id: TopicPartition, number: u64) -> Option<Asked> {
+    fn complete(&self, id: TopicPartition, number: u64) -> Option<FetchRequest> {
         let mut sent = self.sent.borrow_mut();
         sent.get(&id).filter(|(latest, _)| *latest == number)?;
         sent.remove(&id).map(|(_, asked)| asked)
@@ -279,12 +279,13 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
+
     use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
     use super::*;
 
-    fn asked(number: u64, promised_end: i64, wants_records: bool) -> Asked {
-        Asked {
+    fn asked(number: u64, promised_end: i64, wants_records: bool) -> FetchRequest {
+        FetchRequest {
             id: TopicPartition {
                 topic: TopicId([1; 16]),
                 partition: PartitionIndex::new(0).unwrap(),
@@ -302,7 +303,7 @@ mod tests {
         }
     }
 
-    fn taken(all: &[Asked]) -> Vec<(i64, bool)> {
+    fn taken(all: &[FetchRequest]) -> Vec<(i64, bool)> {
         let link = Link::new(ShardId(0));
         for &one in all {
             link.add(one);

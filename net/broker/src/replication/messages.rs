@@ -1,6 +1,11 @@
-//! Fetches and answers as messages, and back. Nothing of them is believed that cannot be.
+//! Fetch requests and responses between replicas, and the queue of responses for one follower shard. Decoding
+//! rejects out-of-range values.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use replica::{Answer, EpochEnd, Fetch, LeaderMarks, Relation};
+use runtime::{Chunk, Permit, Watch};
 use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use wire::cluster::replication::{
     DIVERGES, MATCHES, PartitionAnswer, PartitionFetch, REFUSED, STARTS_LATER,
@@ -11,14 +16,14 @@ const NO_EPOCH: i32 = -1;
 
 /// A follower's question, and which log asks.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct FetchRequest {
     pub(super) id: TopicPartition,
     pub(super) incarnation: Incarnation,
     pub(super) fetch: Fetch,
 }
 
-pub(super) fn fetch_message(asked: &Asked) -> PartitionFetch {
-    let Asked {
+pub(super) fn fetch_message(asked: &FetchRequest) -> PartitionFetch {
+    let FetchRequest {
         id,
         incarnation,
         fetch,
@@ -37,8 +42,8 @@ pub(super) fn fetch_message(asked: &Asked) -> PartitionFetch {
     }
 }
 
-pub(super) fn read_fetch(message: &PartitionFetch) -> Option<Asked> {
-    Some(Asked {
+pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
+    Some(FetchRequest {
         id: TopicPartition {
             topic: message.topic_id,
             partition: PartitionIndex::new(message.partition)?,
@@ -107,4 +112,50 @@ pub(super) fn read_answer(message: &PartitionAnswer) -> Option<Answer> {
         tombstones_removed_to: Offset::new(message.tombstones_removed_to)?,
     };
     Some(Answer { relation, leader })
+}
+
+/// An answer, or where to get it.
+#[derive(Debug)]
+pub(super) enum Ready {
+    /// The fetch of this partition that waits can be answered.
+    Parked(TopicPartition),
+    /// With its records.
+    Answer(PartitionAnswer, Vec<Chunk>),
+    /// With records from the disk, and the memory for them.
+    Read(PartitionAnswer, Vec<Chunk>, Permit),
+}
+
+/// Bounded by the fetches that wait: one for each partition.
+#[derive(Debug)]
+pub(super) struct Mailbox {
+    ready: RefCell<VecDeque<Ready>>,
+    filled: Watch<()>,
+}
+
+impl Mailbox {
+    pub(super) fn new() -> Self {
+        Self {
+            ready: RefCell::default(),
+            filled: Watch::new(()),
+        }
+    }
+
+    pub(super) fn push(&self, ready: Ready) {
+        self.ready.borrow_mut().push_back(ready);
+        self.filled.set(());
+    }
+
+    pub(super) fn try_pop(&self) -> Option<Ready> {
+        self.ready.borrow_mut().pop_front()
+    }
+
+    pub(super) async fn pop(&self) -> Ready {
+        loop {
+            let filled = self.filled.changed();
+            if let Some(ready) = self.try_pop() {
+                return ready;
+            }
+            filled.await;
+        }
+    }
 }

@@ -13,10 +13,9 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition};
 use wire::cluster::calls::ReadBatches;
 
 use crate::causes::with_causes;
-use crate::cluster::Calls;
 use crate::partition::{Partition, Role, Stall};
-use crate::shard::faults::GATHER_TIME;
-use crate::shard::{Shard, ShardRequest};
+use crate::rpc::Calls;
+use crate::shard::{GATHER_TIME, Shard, ShardRequest};
 
 /// A repair is tried again after a quarter of the time for which it has failed, within these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
@@ -76,7 +75,7 @@ impl Attempts {
 }
 
 /// Repairs the logs of a store whenever damage is met, for ever.
-pub(super) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
+pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
     let mut left = BTreeMap::new();
     while store.offline().is_none() {
@@ -209,7 +208,7 @@ async fn find(
 }
 
 /// Has other nodes lead the partitions of a store while its disk is full or stands still, for ever.
-pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
+pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
     if !shard.is_clustered() {
         return;
     }
@@ -240,6 +239,7 @@ pub(super) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn leader(epoch: i32) -> Role {

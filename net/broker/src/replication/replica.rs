@@ -4,7 +4,7 @@
 //! 1. The role changes only while nothing is being done to the log that must come to its end.
 //! 2. The log's high watermark is what the leader or the follower says.
 
-mod leading;
+mod leader;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition}
 use wire::cluster::calls::LogEnd;
 
 use super::buffers::Records;
-use super::fetches::Asked;
-use super::mailbox::Mailbox;
-use super::{cuts, durability};
+use super::conditions::durability;
+use super::messages::{FetchRequest, Mailbox};
+use super::truncation;
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
 
@@ -49,7 +49,7 @@ const RESHAPE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// What a replica wants done by others.
 pub(super) trait Outlet {
     /// Asks the leader.
-    fn ask(&self, leader: NodeId, asked: Asked);
+    fn ask(&self, leader: NodeId, asked: FetchRequest);
 
     /// Asks the controller for other in-sync replicas.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
@@ -384,7 +384,7 @@ impl ReplicaDriver {
                 let fetch = follower.poll(now);
                 if let (Some(fetch), Some(leader)) = (fetch, follower.leader()) {
                     let incarnation = self.log().id().incarnation;
-                    let asked = Asked {
+                    let asked = FetchRequest {
                         id,
                         incarnation,
                         fetch,
@@ -486,7 +486,7 @@ impl ReplicaDriver {
         }
         // Answers that are under way are for the longer log.
         self.machine.replace(Machine::Waiting);
-        if let Err(error) = cuts::remove_damaged_end(self.log(), from).await {
+        if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
             self.tell_failure(&error);
             runtime::sleep(RETRY_AFTER).await;
         }
@@ -604,7 +604,7 @@ impl ReplicaDriver {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
-            let done = cuts::carry_out(driver.log(), step).await;
+            let done = truncation::execute(driver.log(), step).await;
             driver.is_busy.set(false);
             match done {
                 Ok(()) => {}

@@ -15,14 +15,13 @@ use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
 use wire::cluster::{calls, decode, encode};
 
 use super::buffers::{Buffers, Records};
-use super::fetches::{Asked, answer_message, read_fetch};
-use super::mailbox::{Mailbox, Ready};
+use super::fetcher::{Followers, ReplicaFetcher};
+use super::messages::{FetchRequest, Mailbox, Ready, answer_message, read_fetch};
 use super::replica::{Outlet, ReplicaDriver};
-use super::source::{Followers, Source};
 use super::throttle::{Schedule, Throttle};
-use crate::cluster::Dialer;
 use crate::config::leader_rate;
 use crate::partition::Partition;
+use crate::rpc::Dialer;
 use crate::shard::{ShardRequest, ShardResponse};
 
 /// A frame is sent when it has so many bytes of records.
@@ -44,7 +43,7 @@ const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
 
 /// Told that a partition has another role.
-pub(super) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
+pub(crate) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
 
 /// The reads from the disk for one shard of a follower.
 struct DiskReads {
@@ -55,18 +54,20 @@ struct DiskReads {
 }
 
 /// All that a shard has of partitions with several replicas.
-pub struct Replicas {
+pub(crate) struct Replicas {
     this: Weak<Self>,
     node: NodeId,
     shards: u16,
     image: Rc<RefCell<Image>>,
     lag_time_max: Duration,
     when_role_changes: WhenRoleChanges,
+    /// How often a replica here has changed its role.
+    leader_changes: Cell<u64>,
     /// Once the shard knows the cluster.
     dialer: OnceCell<Rc<Dialer>>,
     is_started: Cell<bool>,
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
-    sources: RefCell<BTreeMap<NodeId, Rc<Source>>>,
+    fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
     proposals: RefCell<Vec<calls::Proposal>>,
     has_proposals: Watch<()>,
     /// Partitions here that have no leader.
@@ -82,7 +83,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    pub fn new(
+    pub(crate) fn new(
         node: NodeId,
         mesh: Mesh<ShardRequest, ShardResponse>,
         image: Rc<RefCell<Image>>,
@@ -97,10 +98,11 @@ impl Replicas {
             image,
             lag_time_max,
             when_role_changes,
+            leader_changes: Cell::new(0),
             dialer: OnceCell::new(),
             is_started: Cell::new(false),
             drivers: RefCell::default(),
-            sources: RefCell::default(),
+            fetchers: RefCell::default(),
             proposals: RefCell::default(),
             has_proposals: Watch::new(()),
             leaderless: RefCell::default(),
@@ -115,7 +117,7 @@ impl Replicas {
     }
 
     /// Begins to take part: the broker has registered, and other nodes can be reached.
-    pub fn start(self: &Rc<Self>, dialer: Rc<Dialer>) {
+    pub(crate) fn start(self: &Rc<Self>, dialer: Rc<Dialer>) {
         let is_first = self.dialer.set(dialer).is_ok();
         assert!(is_first, "a shard starts once");
         self.is_started.set(true);
@@ -145,13 +147,13 @@ impl Replicas {
     }
 
     /// Returns the replica that sent a fetch, unless another log has replaced it.
-    fn sender_of(&self, asked: &Asked) -> Option<Rc<ReplicaDriver>> {
+    fn sender_of(&self, asked: &FetchRequest) -> Option<Rc<ReplicaDriver>> {
         let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
         driver.filter(|it| it.partition().log().id().incarnation == asked.incarnation)
     }
 
     /// Lets a partition follow what metadata says of its replicas.
-    pub fn follow(self: &Rc<Self>, partition: &Rc<Partition>) {
+    pub(crate) fn follow(self: &Rc<Self>, partition: &Rc<Partition>) {
         let id = partition.id();
         let known = self.drivers.borrow().get(&id).map(Rc::clone);
         if let Some(known) = known.filter(|known| Rc::ptr_eq(known.partition(), partition)) {
@@ -177,14 +179,14 @@ impl Replicas {
 
     /// Returns whether a partition needs its driver even without other replicas: a truncation that is dropped
     /// half-way takes the log offline.
-    pub fn is_busy(&self, partition: &Rc<Partition>) -> bool {
+    pub(crate) fn is_busy(&self, partition: &Rc<Partition>) -> bool {
         let drivers = self.drivers.borrow();
         let driver = drivers.get(&partition.id());
         driver.is_some_and(|it| Rc::ptr_eq(it.partition(), partition) && it.is_busy())
     }
 
     /// Forgets a partition that is gone here, or has one replica.
-    pub fn forget(&self, id: TopicPartition) {
+    pub(crate) fn forget(&self, id: TopicPartition) {
         let former = self.drivers.borrow_mut().remove(&id);
         if let Some(former) = former {
             former.stop();
@@ -194,24 +196,24 @@ impl Replicas {
 
     /// Returns who has to be asked before a leader can be sure that there is no newer one; `None` if this node
     /// does not lead the partition, or has its only replica.
-    pub fn rivals(&self, id: TopicPartition) -> Option<Rivals> {
+    pub(crate) fn rivals(&self, id: TopicPartition) -> Option<Rivals> {
         self.drivers.borrow().get(&id)?.rivals()
     }
 
     /// Stops leading, so that requests that wait for followers get an error: the node stops.
-    pub fn resign(&self) {
+    pub(crate) fn resign(&self) {
         for driver in self.all() {
             driver.resign();
         }
     }
 
     /// Returns the memory of the records that are on their way between replicas.
-    pub fn memory(&self) -> ByteCount {
+    pub(crate) fn memory(&self) -> ByteCount {
         self.buffers.size()
     }
 
     /// Tells the replicas that `is_outdated` selects that brokers have changed.
-    pub fn brokers_changed(&self, is_outdated: impl Fn(TopicPartition) -> bool) {
+    pub(crate) fn brokers_changed(&self, is_outdated: impl Fn(TopicPartition) -> bool) {
         let outdated: Vec<Rc<ReplicaDriver>> = {
             let drivers = self.drivers.borrow();
             let outdated = drivers.iter().filter(|(id, _)| is_outdated(**id));
@@ -223,7 +225,7 @@ impl Replicas {
     }
 
     /// Waits for in-sync replicas that leaders propose, and takes them.
-    pub async fn proposals(&self) -> Vec<calls::Proposal> {
+    pub(crate) async fn proposals(&self) -> Vec<calls::Proposal> {
         loop {
             let changed = self.has_proposals.changed();
             let proposals = std::mem::take(&mut *self.proposals.borrow_mut());
@@ -236,7 +238,7 @@ impl Replicas {
 
     /// Waits until partitions have no leader, and returns how far their logs reach here. To be told again and again:
     /// a new controller knows nothing of it.
-    pub async fn log_ends(&self) -> Vec<calls::LogEnd> {
+    pub(crate) async fn log_ends(&self) -> Vec<calls::LogEnd> {
         loop {
             let noted = self.has_leaderless.changed();
             if self.leaderless.borrow().is_empty() {
@@ -287,7 +289,7 @@ impl Replicas {
     }
 
     /// Serves one shard of a follower until its connection ends.
-    pub async fn serve(self: Rc<Self>, connected: Connected) {
+    pub(crate) async fn serve(self: Rc<Self>, connected: Connected) {
         let Connected {
             peer,
             version,
@@ -327,7 +329,7 @@ impl Replicas {
         }
     }
 
-    fn fetched(&self, from: Broker, asked: &Asked, mailbox: &Rc<Mailbox>) {
+    fn fetched(&self, from: Broker, asked: &FetchRequest, mailbox: &Rc<Mailbox>) {
         let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
         if let Some(driver) = driver {
             driver.fetched(from, *asked, mailbox);
@@ -428,7 +430,7 @@ impl Replicas {
     }
 
     /// Reserves the time of a throttled response of any shard; returns how long it has to wait.
-    pub fn reserve_throttled(&self, size: ByteCount, bytes_per_second: u64) -> Duration {
+    pub(crate) fn reserve_throttled(&self, size: ByteCount, bytes_per_second: u64) -> Duration {
         self.schedule
             .reserve(size, bytes_per_second, runtime::now())
     }
@@ -442,18 +444,22 @@ impl Replicas {
         }
         leader_rate(&image, self.node, id)
     }
+
+    pub(crate) fn leader_changes(&self) -> u64 {
+        self.leader_changes.get()
+    }
 }
 
 impl Outlet for Replicas {
-    fn ask(&self, leader: NodeId, asked: Asked) {
+    fn ask(&self, leader: NodeId, asked: FetchRequest) {
         let Some(dialer) = self.dialer.get() else {
             return;
         };
-        let source = {
-            let mut sources = self.sources.borrow_mut();
-            let source = sources.entry(leader).or_insert_with(|| {
+        let fetcher = {
+            let mut fetchers = self.fetchers.borrow_mut();
+            let fetcher = fetchers.entry(leader).or_insert_with(|| {
                 let followers: Weak<Self> = Weak::clone(&self.this);
-                Source::new(
+                ReplicaFetcher::new(
                     leader,
                     self.shards,
                     Rc::clone(dialer),
@@ -461,9 +467,9 @@ impl Outlet for Replicas {
                     followers,
                 )
             });
-            Rc::clone(source)
+            Rc::clone(fetcher)
         };
-        source.ask(asked);
+        fetcher.ask(asked);
     }
 
     fn propose(&self, id: TopicPartition, proposal: &Proposal) {
@@ -503,6 +509,7 @@ impl Outlet for Replicas {
     }
 
     fn role_changed(&self, partition: &Rc<Partition>) {
+        self.leader_changes.update(|count| count + 1);
         (self.when_role_changes)(partition);
     }
 }
@@ -513,13 +520,13 @@ impl Followers for Replicas {
         image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
     }
 
-    fn answered(&self, asked: &Asked, answer: &Answer, records: Records) {
+    fn answered(&self, asked: &FetchRequest, answer: &Answer, records: Records) {
         if let Some(driver) = self.sender_of(asked) {
             driver.answered(&asked.fetch, answer, records);
         }
     }
 
-    fn refused(&self, asked: &Asked) {
+    fn refused(&self, asked: &FetchRequest) {
         if let Some(driver) = self.sender_of(asked) {
             driver.refused(&asked.fetch);
         }

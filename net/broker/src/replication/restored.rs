@@ -13,7 +13,7 @@ use storage::{DataDirs, Layout};
 use types::{Incarnation, NodeId, PartitionEpoch};
 
 use crate::causes::with_causes;
-use crate::drivers::controller::ControllerDriver;
+use crate::controller::ControllerDriver;
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
@@ -23,7 +23,7 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns, for each data directory in service, the ID of the run that shut it down cleanly; zeros if none did.
-pub(super) async fn stopped_runs(data: &DataDirs) -> Vec<[u8; 16]> {
+pub(crate) async fn stopped_runs(data: &DataDirs) -> Vec<[u8; 16]> {
     let mut runs = Vec::new();
     if !mutants::is_on(Mutant::RestoredDiskTrusted) {
         for directory in data.all().filter_map(|(_, opened)| opened.ok()) {
@@ -36,7 +36,7 @@ pub(super) async fn stopped_runs(data: &DataDirs) -> Vec<[u8; 16]> {
 /// Keeps recording in every data directory which partitions have no other in-sync replica than this node's.
 ///
 /// Without that record, such a partition would have to wait for its other replicas after a crash.
-pub(super) fn record_sole_leaders(
+pub(crate) fn record_sole_leaders(
     shard: Rc<Shard>,
     data: &DataDirs,
 ) -> impl Future<Output = ()> + use<> {
@@ -90,7 +90,7 @@ fn degraded(image: &Image, node: NodeId) -> impl Iterator<Item = (Incarnation, &
 
 /// Returns the logs that cannot be compared with others now, and need not be: every data directory has recorded
 /// them as the only in-sync replica, and nothing but the fencing of this node has changed their partitions since.
-pub(super) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) -> Vec<i64> {
+pub(crate) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) -> Vec<i64> {
     let mut recorded: Vec<BTreeSet<(Incarnation, PartitionEpoch)>> = Vec::new();
     for directory in data.all().filter_map(|(_, opened)| opened.ok()) {
         recorded.push(
@@ -115,7 +115,7 @@ pub(super) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) 
 ///
 /// That waits until the registered run is fenced. If it stays active, the copy was started beside its original, and
 /// the controller refuses it.
-pub(super) async fn succeed_later_run(
+pub(crate) async fn succeed_later_run(
     controller: &ControllerDriver,
     data: &mut DataDirs,
     session_timeout: Duration,

@@ -80,6 +80,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@ use storage::{Error, Log};
 use types::Offset;
 
 /// Cuts a log, or begins it anew, as its follower has decided.
-pub(super) async fn carry_out(log: &Log, step: Step) -> Result<(), Error> {
+pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
     let partition = log.id().partition;
     match step {
         Step::Append => Ok(()),

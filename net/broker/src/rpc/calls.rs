@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use peer::{Caller, Purpose};
+use runtime::Seldom;
 use types::{NodeId, ShardId};
 use wire::cluster::calls::{NodeCall, NotDone, decode_response, encode_call};
 
@@ -53,7 +54,7 @@ impl Calls {
         }
     }
 
-    pub fn dialer(&self) -> &Rc<Dialer> {
+    pub(crate) fn dialer(&self) -> &Rc<Dialer> {
         &self.dialer
     }
 
@@ -75,7 +76,7 @@ impl Calls {
 
     /// Makes the next call to a node open a new connection: a node that does not respond may come back with
     /// another address.
-    pub fn forget(&self, node: NodeId) {
+    pub(crate) fn forget(&self, node: NodeId) {
         self.callers.borrow_mut().remove(&node);
     }
 
@@ -102,5 +103,31 @@ impl Calls {
         let caller = Rc::new(Caller::new(connected));
         self.callers.borrow_mut().insert(node, Rc::clone(&caller));
         Ok(caller)
+    }
+}
+
+/// Says one kind of thing about other nodes: each reason once, and then seldom.
+pub(crate) struct Warnings {
+    what: &'static str,
+    told: Seldom,
+    /// The last reason that was told.
+    last: RefCell<String>,
+}
+
+impl Warnings {
+    pub(crate) fn new(what: &'static str) -> Self {
+        Self {
+            what,
+            told: Seldom::default(),
+            last: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn tell(&self, node: &dyn std::fmt::Display, reason: String) {
+        let is_new = *self.last.borrow() != reason;
+        if is_new || self.told.is_due() {
+            tracing::warn!(%node, reason, "{}", self.what);
+            *self.last.borrow_mut() = reason;
+        }
     }
 }

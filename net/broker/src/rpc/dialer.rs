@@ -29,7 +29,7 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(5);
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A host name or IP address, and a port.
-type HostPort = (String, u16);
+pub(crate) type HostPort = (String, u16);
 
 type Registry = Box<dyn Fn(NodeId) -> Option<HostPort>>;
 
@@ -74,7 +74,7 @@ impl Dialer {
     }
 
     /// Notes the cluster that the node has founded or joined.
-    pub fn set_cluster(&self, cluster: [u8; 16]) {
+    pub(crate) fn set_cluster(&self, cluster: [u8; 16]) {
         let identity = self.identity.get();
         let cluster = Some(cluster);
         self.identity.set(Identity {
@@ -84,12 +84,12 @@ impl Dialer {
     }
 
     /// Takes registered addresses from elsewhere than the shard's image, which is empty until the logs are open.
-    pub fn use_registry(&self, registry: impl Fn(NodeId) -> Option<HostPort> + 'static) {
+    pub(crate) fn use_registry(&self, registry: impl Fn(NodeId) -> Option<HostPort> + 'static) {
         self.registry.get_or_init(|| Box::new(registry));
     }
 
     /// Notes the address that a node has given.
-    pub fn introduce(&self, node: NodeId, host: String, port: u16) {
+    pub(crate) fn introduce(&self, node: NodeId, host: String, port: u16) {
         self.introduced.borrow_mut().insert(node, (host, port));
     }
 
@@ -124,7 +124,7 @@ impl Dialer {
     /// Connects to a shard of a node, at whichever of its addresses it responds.
     ///
     /// *Errors*: [`Error`]: that of the last good address, or else the most telling one.
-    pub async fn dial(
+    pub(crate) async fn dial(
         &self,
         node: NodeId,
         purpose: Purpose,
@@ -199,13 +199,13 @@ impl Dialer {
 }
 
 /// Returns the address for other nodes that a broker has registered.
-pub fn registered_address(image: &Image, node: NodeId) -> Option<HostPort> {
+pub(crate) fn registered_address(image: &Image, node: NodeId) -> Option<HostPort> {
     let endpoint = image.broker(node)?.internal_endpoints.first()?;
     Some((endpoint.host.clone(), endpoint.port))
 }
 
 /// Returns whether nobody listens where a node should be: its process has ended.
-pub(super) fn is_refused(error: &Error) -> bool {
+pub(crate) fn is_refused(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 

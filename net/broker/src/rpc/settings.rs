@@ -14,7 +14,7 @@ pub struct ClusterSettings {
     /// Where this node listens for others.
     pub listen: Address,
     /// Where others reach it.
-    pub advertised: Address,
+    pub(crate) advertised: Address,
     pub voters: Vec<Voter>,
     pub secret: Secret,
 }
@@ -81,7 +81,7 @@ impl ClusterSettings {
     }
 
     /// Returns the request with which this node tells another one its address.
-    pub(super) fn introduction(&self, member: VoterId) -> Introduction {
+    pub(crate) fn introduction(&self, member: VoterId) -> Introduction {
         Introduction {
             member: member.get().cast_signed(),
             host: self.advertised.host().to_owned(),
@@ -91,7 +91,7 @@ impl ClusterSettings {
     }
 
     /// Returns the nodes that are to vote, in order.
-    pub fn voter_ids(&self) -> Vec<NodeId> {
+    pub(crate) fn voter_ids(&self) -> Vec<NodeId> {
         let mut ids: Vec<NodeId> = self.voters.iter().map(|voter| voter.node).collect();
         ids.sort_unstable();
         ids

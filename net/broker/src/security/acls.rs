@@ -2,11 +2,11 @@
 //!
 //! *Source*: the answers of Kafka 4.3 without an authorizer.
 
-use server::{Reply, Request};
+use server::Request;
 use types::ErrorCode;
 use wire::messages::{create_acls, delete_acls, describe_acls};
 
-use crate::handlers::message::{answer, decode, outcome};
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
 const DISABLED: i16 = ErrorCode::SecurityDisabled as i16;
 
@@ -14,24 +14,19 @@ const DISABLED: i16 = ErrorCode::SecurityDisabled as i16;
 const REASON: &str = "No Authorizer is configured.";
 
 /// Answers that there are no rules to tell.
-pub(super) fn describe_acls(request: &Request) -> Reply {
-    if let Err(refusal) = decode::<describe_acls::Request>(request) {
-        return refusal;
-    }
+pub(crate) fn describe_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    decode::<describe_acls::Request>(request)?;
     let response = describe_acls::Response {
         error_code: DISABLED,
         error_message: Some("No Authorizer is configured on the broker".to_owned()),
         ..Default::default()
     };
-    answer(&response, request.version, outcome([DISABLED]))
+    respond(&response, request.version, outcome([DISABLED]))
 }
 
 /// Answers that no rule can be added.
-pub(super) fn create_acls(request: &Request) -> Reply {
-    let body: create_acls::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn create_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let body: create_acls::Request = decode(request)?;
     let refused = |_| create_acls::CreationResult {
         error_code: DISABLED,
         error_message: Some(REASON.to_owned()),
@@ -41,15 +36,12 @@ pub(super) fn create_acls(request: &Request) -> Reply {
         ..Default::default()
     };
     let codes = outcome(response.results.iter().map(|result| result.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Answers that there are no rules to take away.
-pub(super) fn delete_acls(request: &Request) -> Reply {
-    let body: delete_acls::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn delete_acls(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let body: delete_acls::Request = decode(request)?;
     let refused = |_| delete_acls::FilterResult {
         error_code: DISABLED,
         error_message: Some(REASON.to_owned()),
@@ -60,5 +52,5 @@ pub(super) fn delete_acls(request: &Request) -> Reply {
         ..Default::default()
     };
     let codes = outcome(response.filter_results.iter().map(|it| it.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }

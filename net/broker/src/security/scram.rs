@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use server::{Reply, Request};
+use server::Request;
 use types::ErrorCode;
-use wire::messages::alter_user_scram_credentials as alter;
-use wire::messages::describe_user_scram_credentials as describe;
+use wire::messages::{
+    alter_user_scram_credentials as alter, describe_user_scram_credentials as describe,
+};
 
-use crate::handlers::message::{answer, decode, outcome};
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
 /// The numbers of SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: std::ops::RangeInclusive<i8> = 1..=2;
@@ -20,11 +21,11 @@ const ITERATIONS_MIN: i32 = 4_096;
 const ITERATIONS_MAX: i32 = 16_384;
 
 /// Answers that no user has a password.
-pub(super) fn describe_user_scram_credentials(request: &Request) -> Reply {
-    let body: describe::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_user_scram_credentials(
+    _context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: describe::Request = decode(request)?;
     let mut users: BTreeMap<&str, usize> = BTreeMap::new();
     for user in body.users.iter().flatten() {
         *users.entry(&user.name).or_default() += 1;
@@ -52,21 +53,21 @@ pub(super) fn describe_user_scram_credentials(request: &Request) -> Reply {
         ..Default::default()
     };
     let codes = outcome(response.results.iter().map(|result| result.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Answers why no user gets or loses a password.
-pub(super) fn alter_user_scram_credentials(request: &Request) -> Reply {
-    let body: alter::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn alter_user_scram_credentials(
+    _context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: alter::Request = decode(request)?;
     let response = alter::Response {
         results: refusals(&body),
         ..Default::default()
     };
     let codes = outcome(response.results.iter().map(|result| result.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// One refusal per user: the first reason that Kafka would find, else ours.

@@ -12,10 +12,10 @@ use storage::{FaultKind, LogFault};
 use types::TopicPartition;
 
 /// How long faults are gathered before they are logged: a lost disk shows in one partition after the other.
-pub const GATHER_TIME: Duration = Duration::from_secs(1);
+pub(crate) const GATHER_TIME: Duration = Duration::from_secs(1);
 
 /// The data directory that logs are told to be in that no directory has.
-pub const LOST: &str = "missing";
+pub(super) const LOST: &str = "missing";
 
 /// Faults of one kind in one data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,14 +44,14 @@ pub type FaultGroups = BTreeMap<(PathBuf, FaultKind), Faults>;
 
 /// A partition with a fault.
 #[derive(Clone, Debug)]
-pub struct FaultyPartition {
-    pub id: TopicPartition,
+pub(crate) struct FaultyPartition {
+    pub(crate) id: TopicPartition,
     /// The topic's name.
-    pub topic: String,
+    pub(crate) topic: String,
     /// The data directory that it is in.
-    pub directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// What is wrong.
-    pub fault: LogFault,
+    pub(crate) fault: LogFault,
 }
 
 /// A data directory that is offline.
@@ -64,14 +64,14 @@ pub struct OfflineDirectory {
 
 /// The faults of a shard when it last looked.
 #[derive(Debug, Default)]
-pub struct KnownFaults {
+pub(crate) struct KnownFaults {
     partitions: BTreeMap<TopicPartition, LogFault>,
     directories: BTreeSet<PathBuf>,
 }
 
 impl KnownFaults {
     /// Replaces them with the present ones, and returns those that are new.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         partitions: Vec<FaultyPartition>,
         directories: Vec<OfflineDirectory>,
@@ -156,13 +156,13 @@ impl FaultLog {
     }
 
     /// Returns whether a data directory is known to be offline.
-    pub fn has_offline(&self, directory: &Path) -> bool {
+    pub(crate) fn has_offline(&self, directory: &Path) -> bool {
         let key = (directory.to_path_buf(), FaultKind::Directory);
         self.groups.borrow().contains_key(&key)
     }
 
     /// Logs faults soon after they were noted, for ever.
-    pub async fn keep_writing(&self) {
+    pub(crate) async fn keep_writing(&self) {
         loop {
             self.is_due.wait_until(|&is_due| is_due).await;
             runtime::sleep(GATHER_TIME).await;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use controller::Image;
+use controller::quota::{QuotaEntity, QuotaKind};
 use controller::request::Resignation;
+use controller::{Image, Record};
 use coordinator::GroupError;
 use peer::{Admitted, Identity};
 use replica::Rivals;
@@ -20,16 +21,16 @@ use types::{
 };
 use wire::cluster::calls::{Forward, LogEnd, Proposal};
 
-use crate::cluster::{CallError, ClusterSettings};
-use crate::drivers::ControlError;
-use crate::drivers::metadata::MetadataChange;
-use crate::metrics::{Committed, ShardReport};
+use super::faults::FaultGroups;
+use super::stores::Directories;
+use crate::controller::ControlError;
+use crate::groups::Committed;
+use crate::metrics::ShardReport;
 use crate::partition::{
-    Acks, AppendRefused, AppendedBatch, Finding, Inquiry, PartitionData, PartitionError, Place,
+    Acks, AppendRefused, AppendedBatch, PartitionData, PartitionError, PartitionOffset,
+    PartitionOp, PartitionOpResult,
 };
-use crate::quotas::Charge;
-use crate::shard::Directories;
-use crate::shard::faults::FaultGroups;
+use crate::rpc::{CallError, ClusterSettings};
 
 /// What a shard needs to open its logs.
 #[derive(Clone, Debug)]
@@ -39,7 +40,7 @@ pub struct Opening {
     /// The metadata.
     pub image: Image,
     /// The cluster's id as text.
-    pub cluster_id: String,
+    pub(crate) cluster_id: String,
     /// What the shard needs to reach other nodes, if there are any.
     pub cluster: Option<(Arc<ClusterSettings>, Identity)>,
 }
@@ -55,7 +56,7 @@ pub enum ShardRequest {
         /// The batches.
         parts: Vec<AppendPart>,
         /// When to answer.
-        answer: AppendAnswer,
+        ack: AppendAck,
     },
     /// Read what is there now.
     Read {
@@ -74,7 +75,7 @@ pub enum ShardRequest {
     /// The asker needs the answer to this wait no more.
     EndWait(u64),
     /// Look something up in each of these partitions, or cut it.
-    Inquire(Vec<(TopicPartition, Inquiry)>),
+    Inquire(Vec<(TopicPartition, PartitionOp)>),
     /// Coordinate: a request to the groups of one partition of `__consumer_offsets`.
     Coordinate {
         partition: PartitionIndex,
@@ -139,7 +140,7 @@ pub enum ShardRequest {
     /// Tell what the groups whose coordinators you have committed.
     Committed,
     /// Tell when the first record at or behind each of these places was stamped.
-    Timestamps(Vec<Place>),
+    Timestamps(Vec<PartitionOffset>),
     /// End your connections, write everything out, close.
     Stop,
 }
@@ -154,7 +155,7 @@ pub enum ShardResponse {
     /// To [`ShardRequest::Read`], in order.
     Read(Vec<Result<PartitionData, PartitionError>>),
     /// To [`ShardRequest::Inquire`], in order.
-    Found(Vec<Result<Finding, PartitionError>>),
+    Found(Vec<Result<PartitionOpResult, PartitionError>>),
     /// To [`ShardRequest::Coordinate`].
     Coordinated(Result<coordinator::Response, GroupError>),
     /// To [`ShardRequest::ListGroups`].
@@ -182,12 +183,12 @@ pub enum ShardResponse {
     /// To [`ShardRequest::Committed`].
     Committed(Vec<Committed>),
     /// To [`ShardRequest::Timestamps`]: for the places where it is known.
-    Timestamps(Vec<(Place, TimestampMs)>),
+    Timestamps(Vec<(PartitionOffset, TimestampMs)>),
 }
 
 /// When an append is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AppendAnswer {
+pub enum AppendAck {
     /// When its place is fixed.
     Appended,
     /// When it may be acknowledged.
@@ -200,7 +201,7 @@ pub struct AppendPart {
     pub partition: TopicPartition,
     /// What the client sent for it, unchecked, sharing the memory of its frame.
     pub records: Bytes,
-    pub first_sequence: FirstSequence,
+    pub(crate) first_sequence: FirstSequence,
 }
 
 /// The limits of one shard's reads for one fetch. Once one is reached, further partitions give nothing.
@@ -209,9 +210,9 @@ pub struct ReadBudget {
     /// The bytes of all batches.
     pub size_max: ByteCount,
     /// The memory that they hold, which is shared with the tails for the most part.
-    pub shared_max: ByteCount,
+    pub(crate) shared_max: ByteCount,
     /// The bytes that are read from the disk into memory.
-    pub checked_max: ByteCount,
+    pub(crate) checked_max: ByteCount,
 }
 
 /// One partition to read from.
@@ -222,4 +223,30 @@ pub struct ReadPart {
     pub from: Offset,
     /// How much of it, except that one batch is always whole (KIP-74).
     pub size_max: ByteCount,
+}
+
+/// What a holder has used.
+#[derive(Debug)]
+pub struct Charge {
+    pub kind: QuotaKind,
+    pub(crate) holder: QuotaEntity,
+    /// How much it may use a second.
+    pub rate: f64,
+    /// How much it has used now.
+    pub(crate) amount: f64,
+}
+
+/// What changed since a shard was told last.
+#[derive(Clone, Debug, Default)]
+pub struct MetadataChange {
+    /// A snapshot took the place of all that the shard knows.
+    pub image: Option<Image>,
+    /// Committed records, in order.
+    pub records: Vec<Record>,
+    /// The node whose controller decides now.
+    pub leader: Option<NodeId>,
+    /// The last entry that this contains.
+    pub(crate) index: u64,
+    /// How many records the image has with this.
+    pub(crate) revision: u64,
 }

@@ -1,4 +1,4 @@
-//! Inquiries to many partitions of one shard, for one request.
+//! Operations other than append and read on many partitions of one shard.
 
 use std::collections::BTreeMap;
 
@@ -6,29 +6,32 @@ use types::{Offset, ShardId, TimestampMs, TopicPartition};
 
 use super::messages::{ShardRequest, ShardResponse};
 use super::state::Shard;
-use crate::partition::{Finding, Inquiry, PartitionError, Place};
+use crate::partition::{PartitionError, PartitionOffset, PartitionOp, PartitionOpResult};
 
 /// Answers each inquiry.
-pub async fn inquire_each(
+pub(crate) async fn execute_each(
     shard: &Shard,
-    inquiries: &[(TopicPartition, Inquiry)],
-) -> Vec<Result<Finding, PartitionError>> {
+    ops: &[(TopicPartition, PartitionOp)],
+) -> Vec<Result<PartitionOpResult, PartitionError>> {
     shard.ready().await;
-    let mut findings = Vec::with_capacity(inquiries.len());
-    for &(partition, inquiry) in inquiries {
-        findings.push(match shard.partition(partition) {
-            Some(partition) => partition.inquire(inquiry).await,
+    let mut op_results = Vec::with_capacity(ops.len());
+    for &(partition, op) in ops {
+        op_results.push(match shard.partition(partition) {
+            Some(partition) => partition.execute(op).await,
             None if shard.is_elsewhere(partition) => Err(PartitionError::NotLeader),
             None => Err(PartitionError::Gone),
         });
         runtime::yield_if_due().await;
     }
-    findings
+    op_results
 }
 
 /// Finds the timestamp of the first record at or behind each place, on the shards that have them.
-pub async fn timestamps_of_all(shard: &Shard, places: &[Place]) -> Vec<(Place, TimestampMs)> {
-    let mut by_owner: BTreeMap<ShardId, Vec<Place>> = BTreeMap::new();
+pub(crate) async fn timestamps_of_all(
+    shard: &Shard,
+    places: &[PartitionOffset],
+) -> Vec<(PartitionOffset, TimestampMs)> {
+    let mut by_owner: BTreeMap<ShardId, Vec<PartitionOffset>> = BTreeMap::new();
     for &place in places {
         let owner = shard.router.owner(place.0);
         by_owner.entry(owner).or_default().push(place);
@@ -49,7 +52,10 @@ pub async fn timestamps_of_all(shard: &Shard, places: &[Place]) -> Vec<(Place, T
 
 /// Finds the timestamp of the first record at or behind each place; a place where it cannot be read
 /// is left out.
-pub async fn timestamps_of_each(shard: &Shard, places: &[Place]) -> Vec<(Place, TimestampMs)> {
+pub(crate) async fn timestamps_of_each(
+    shard: &Shard,
+    places: &[PartitionOffset],
+) -> Vec<(PartitionOffset, TimestampMs)> {
     let mut all = Vec::with_capacity(places.len());
     for run in places.chunk_by(|(of, from), (next_of, next)| of == next_of && from <= next) {
         let Some(partition) = run.first().and_then(|&(of, _)| shard.partition(of)) else {

@@ -42,7 +42,7 @@ impl Router {
     }
 
     /// Returns the shard that counts what the holder of a quota uses.
-    pub fn keeper(self, holder: &QuotaEntity) -> ShardId {
+    pub(crate) fn keeper(self, holder: &QuotaEntity) -> ShardId {
         let names = holder
             .parts()
             .filter_map(|(_, name)| EntityName::as_named(name));
@@ -60,6 +60,7 @@ impl Router {
 
 #[cfg(test)]
 mod tests {
+
     use types::{PartitionIndex, TopicId};
 
     use super::*;

@@ -20,8 +20,8 @@ use storage::{
 };
 use types::{Incarnation, ShardId};
 
+use super::faults::{LOST, OfflineDirectory};
 use crate::causes::with_causes;
-use crate::shard::faults::{LOST, OfflineDirectory};
 
 /// The data directories of the node as a shard needs them. `Send`: one clone per shard.
 #[derive(Clone, Debug)]
@@ -29,12 +29,12 @@ pub struct Directories {
     /// In the order of the configuration; the first one is in service.
     pub list: Vec<Directory>,
     /// Whether the node has no others, and all of these are in service.
-    pub is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl Directories {
     /// Returns the newest log that a journal in any of them knows.
-    pub fn newest_log(&self) -> Option<Incarnation> {
+    pub(crate) fn newest_log(&self) -> Option<Incarnation> {
         let found = self.list.iter().filter_map(|it| it.found.as_ref().ok());
         found.filter_map(|(_, replayed)| replayed.newest()).max()
     }
@@ -49,18 +49,18 @@ impl Directories {
     }
 
     /// Returns whether logs may be gone that were written and not synced.
-    pub fn have_lost_power(&self) -> bool {
+    pub(crate) fn have_lost_power(&self) -> bool {
         self.list.iter().any(|it| it.has_lost_power)
     }
 
     /// Returns whether two directories have a log, so that neither can be believed.
-    pub fn has_twice(&self, log: Incarnation) -> bool {
+    pub(crate) fn has_twice(&self, log: Incarnation) -> bool {
         let known = self.list.iter().filter(|it| it.end_of(log).is_some());
         known.count() > 1
     }
 
     /// Returns whether the folder of a log is gone.
-    pub fn has_lost(&self, log: Incarnation) -> bool {
+    pub(crate) fn has_lost(&self, log: Incarnation) -> bool {
         self.list.iter().any(|it| it.has_lost(log))
     }
 }
@@ -70,7 +70,7 @@ impl Directories {
 pub struct Directory {
     pub path: PathBuf,
     /// Whether what was written and not synced may be gone.
-    pub has_lost_power: bool,
+    pub(crate) has_lost_power: bool,
     /// Its parts and the ends of its logs; else why it is out of service.
     pub found: Result<(Layout, Arc<Replayed>), String>,
 }
@@ -154,7 +154,7 @@ impl Stores {
     /// Makes an empty log, in the directory in service that has the fewest of this shard's.
     ///
     /// *Panics*: if the incarnation was used before.
-    pub fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
+    pub(crate) fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
         let in_service = self.stores.iter().enumerate();
         let in_service = in_service.filter(|(_, store)| store.offline().is_none());
         let counts = in_service.map(|(index, store)| (index, store.log_count()));
@@ -170,7 +170,7 @@ impl Stores {
     /// Deletes a log and its files; its deletion must be durable in the metadata before.
     ///
     /// *Errors*: what is left is removed at the next start.
-    pub async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
+    pub(super) async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
         for store in &self.stores {
             store.remove_log(incarnation).await?;
         }
@@ -186,7 +186,7 @@ impl Stores {
         outcomes
     }
 
-    pub fn each(&self) -> impl Iterator<Item = &ShardStore> {
+    pub(crate) fn each(&self) -> impl Iterator<Item = &ShardStore> {
         self.stores.iter()
     }
 
@@ -204,7 +204,7 @@ impl Stores {
     }
 
     /// Returns what each store counts.
-    pub fn metrics(&self) -> Vec<StoreMetrics> {
+    pub(crate) fn metrics(&self) -> Vec<StoreMetrics> {
         self.stores.iter().map(ShardStore::metrics).collect()
     }
 }

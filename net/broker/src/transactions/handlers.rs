@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use server::{Reply, Request};
+use server::Request;
 use types::ErrorCode;
 use wire::messages::{describe_transactions, list_transactions};
 
-use crate::handlers::message::{answer, decode, outcome};
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
 
 /// The states that a transaction can be in.
 ///
@@ -23,11 +23,11 @@ const STATES: &[&str] = &[
 ];
 
 /// Answers that nobody knows these transactions.
-pub(super) fn describe_transactions(request: &Request) -> Reply {
-    let body: describe_transactions::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn describe_transactions(
+    _context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let body: describe_transactions::Request = decode(request)?;
     let unknown = |id: String| describe_transactions::Transaction {
         error_code: if id.is_empty() {
             ErrorCode::InvalidRequest.code()
@@ -42,17 +42,14 @@ pub(super) fn describe_transactions(request: &Request) -> Reply {
         ..Default::default()
     };
     let codes = outcome(response.transaction_states.iter().map(|it| it.error_code));
-    answer(&response, request.version, codes)
+    respond(&response, request.version, codes)
 }
 
 /// Answers that no transaction is under way, and which states nobody knows.
 ///
 /// The pattern of transactional ids is not read: there is nothing for it to match.
-pub(super) fn list_transactions(request: &Request) -> Reply {
-    let body: list_transactions::Request = match decode(request) {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+pub(crate) fn list_transactions(_context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let body: list_transactions::Request = decode(request)?;
     let unknown: BTreeSet<String> = body
         .state_filters
         .into_iter()
@@ -62,5 +59,5 @@ pub(super) fn list_transactions(request: &Request) -> Reply {
         unknown_state_filters: unknown.into_iter().collect(),
         ..Default::default()
     };
-    answer(&response, request.version, outcome([]))
+    respond(&response, request.version, outcome([]))
 }

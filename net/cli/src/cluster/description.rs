@@ -9,11 +9,11 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
-use crate::cli::answer::Answer;
-use crate::cli::connect::trouble;
-use crate::cli::failure::Failure;
-use crate::cli::moves;
-use crate::cli::table::{Side, Table, or_dash};
+use crate::connect::trouble;
+use crate::failure::Failure;
+use crate::moves;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
 
 /// The directories of one broker, or why they are not told.
 type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
@@ -21,7 +21,7 @@ type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
 /// Whether brokers are kept free of new replicas, of those that say so.
 type Drained = BTreeMap<NodeId, bool>;
 
-pub(in crate::cli) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     let described = Admin::new(cluster).describe_cluster()?;
     let quorum = match Admin::new(cluster).quorum() {
         Ok(quorum) => quorum,

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use broker::config::OFFSETS_TOPIC;
 use client::admin::{Config, ConfigResource, Place};
 use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::NodeId;
 
 use super::problem::{Flaw, Problem, directory_problem, flaws};
-use crate::cli::answer::Answer;
-use crate::cli::connect::{places_of, trouble};
-use crate::cli::failure::Failure;
-use crate::config::OFFSETS_TOPIC;
+use crate::connect::{places_of, trouble};
+use crate::failure::Failure;
+use crate::output::Answer;
 
 /// The key that says how many replicas must be in sync.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -24,7 +24,7 @@ const DURABILITY: &str = "durability";
 
 /// How a cluster is.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Health {
+pub(crate) struct Health {
     brokers: usize,
     topics: usize,
     partitions: usize,
@@ -32,12 +32,12 @@ pub(in crate::cli) struct Health {
     /// The brokers that have responded.
     responding: Vec<NodeId>,
     /// What is wrong; nothing, if it is healthy.
-    pub(super) problems: Vec<Problem>,
+    pub(crate) problems: Vec<Problem>,
 }
 
 impl Health {
     /// Looks at everything.
-    pub(in crate::cli) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
+    pub(crate) fn of(cluster: &mut Cluster) -> Result<Self, Failure> {
         cluster.refresh(None, false)?;
         let mut health = Self::default();
         health.look_at_controller(cluster)?;
@@ -177,7 +177,7 @@ impl Health {
     }
 
     /// Says how it is.
-    pub(in crate::cli) fn answer(&self) -> Answer {
+    pub(crate) fn answer(&self) -> Answer {
         let extent = format!(
             "{}, {}, {}, {}",
             counted(self.brokers, "broker", "brokers"),

@@ -2,10 +2,10 @@
 
 mod command;
 mod description;
-pub(super) mod health;
+pub(crate) mod health;
 mod movement;
 mod problem;
-pub(super) mod quorum;
+pub(crate) mod quorum;
 
-pub(super) use command::run;
-pub(super) use description::describe;
+pub(crate) use command::{Cluster, run};
+pub(crate) use description::describe;

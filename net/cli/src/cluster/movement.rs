@@ -8,10 +8,10 @@ use controller::image::DRAINED;
 use serde_json::json;
 use types::NodeId;
 
-use crate::cli::answer::Answer;
-use crate::cli::failure::Failure;
-use crate::cli::moves::{brokers_up, carry_out, replicas_of, without_drained};
-use crate::cli::placement::{Placement, Replicas};
+use crate::failure::Failure;
+use crate::moves::{brokers_up, carry_out, replicas_of, without_drained};
+use crate::output::Answer;
+use crate::placement::{Placement, Replicas};
 
 /// Moves every replica off a broker, and keeps it free of new ones. Running it again starts only the moves that
 /// are missing, and waits for all of them.

@@ -9,7 +9,7 @@ use types::{ByteCount, NodeId};
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Problem {
+pub(crate) enum Problem {
     /// No controller decides.
     NoController,
     /// A broker is registered and not up.
@@ -61,7 +61,7 @@ pub(super) enum Problem {
 
 /// What may be wrong with a partition; the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
+pub(crate) enum Flaw {
     /// It has no leader: nobody can write or read it.
     Leaderless,
     /// One of its replicas cannot read all of it.
@@ -110,7 +110,7 @@ pub(super) fn flaws(partition: &metadata::Partition, min_in_sync: Option<usize>)
 
 impl Problem {
     /// Writes it for a machine.
-    pub(super) fn document(&self) -> Value {
+    pub(crate) fn document(&self) -> Value {
         let kind = self.kind();
         match self {
             Self::NoController => json!({ "kind": kind }),
@@ -223,6 +223,7 @@ impl fmt::Display for Flaw {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn partition(leader: Option<i32>, replicas: i32, in_sync: i32) -> metadata::Partition {

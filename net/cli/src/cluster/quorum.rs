@@ -1,17 +1,18 @@
 //! `riverrun cluster quorum`: who votes on metadata, and how far each has come.
 
+use std::time::Duration;
+
 use client::admin::QuorumMember;
 use client::blocking::{Admin, Cluster, wall_clock};
 use indicatif::HumanDuration;
 use serde_json::{Value, json};
-use std::time::Duration;
 use types::{NodeId, TimestampMs};
 
-use crate::cli::answer::Answer;
-use crate::cli::failure::Failure;
-use crate::cli::table::{Side, Table, or_dash};
+use crate::failure::Failure;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
 
-pub(in crate::cli) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
     let quorum = Admin::new(cluster).quorum()?;
     let now = wall_clock();
     let leader = quorum.leader.map(|node| node.0);

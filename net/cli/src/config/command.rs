@@ -1,25 +1,25 @@
 //! `riverrun config`: what the keys mean, and what they are set to in a cluster.
 
+use broker::config::{explain, explain_all};
+use clap::Subcommand;
 use client::admin::{Config as Configuration, ConfigChange, ConfigResource, ConfigSource};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Map, Value, json};
+use types::NodeId;
 
-use super::answer::Answer;
-use super::args::{Config, ConfigPlace};
-use super::config_changes::{changes, document, told};
-use super::config_file;
-use super::config_keys::{name, unknown, unknown_key};
-use super::connect::{connect, missing};
-use super::failure::Failure;
-use super::stdout::Stdout;
-use super::table::{Side, Table, or_dash};
-use crate::config::{explain, explain_all};
+use super::changes::{changes, document, name, told, unknown, unknown_key};
+use super::file::{self, ConfigCheck};
+use crate::args::{Bootstrap, OutputFormat, Setting};
+use crate::connect::{connect, missing};
+use crate::failure::Failure;
+use crate::output::{Answer, Stdout};
+use crate::table::{Side, Table, or_dash};
 
 /// Carries out one action.
-pub(super) fn run(command: &Config) -> Result<(), Failure> {
+pub(crate) fn run(command: &Config) -> Result<(), Failure> {
     match command {
         Config::Explain { key } => explained(key.as_deref()),
-        Config::Check(command) => config_file::check(command),
+        Config::Check(command) => file::check(command),
         Config::Get { place, keys, all } => get(place, keys, *all),
         Config::Set { place, settings } => alter(place, &changes(settings, &[])),
         Config::Unset { place, keys } => alter(place, &changes(&[], keys)),
@@ -125,7 +125,7 @@ fn alter(place: &ConfigPlace, changes: &[ConfigChange]) -> Result<(), Failure> {
     Ok(answer.print(place.output)?)
 }
 
-pub(super) fn source(source: ConfigSource) -> &'static str {
+pub(crate) fn source(source: ConfigSource) -> &'static str {
     match source {
         ConfigSource::Topic => "topic",
         ConfigSource::Broker => "broker",
@@ -150,9 +150,95 @@ fn absent(cluster: &Cluster, resource: &ConfigResource, error: client::Error) ->
     }
 }
 
+/// `riverrun config`
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Describe a key of riverrun's configuration, with its unit, default and range
+    Explain {
+        /// The key [default: all keys]
+        key: Option<String>,
+    },
+    /// Check the configuration file of a node, and show what it sets
+    Check(ConfigCheck),
+    /// Show configurations of a topic or of brokers, with their source and default
+    Get {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys [default: those that differ from their default]
+        #[arg(value_name = "KEY")]
+        keys: Vec<String>,
+        /// Include configurations that have their default value
+        #[arg(short, long, conflicts_with = "keys")]
+        all: bool,
+    },
+    /// Set configurations of a topic or of brokers
+    Set {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys and their new values
+        #[arg(value_name = "KEY=VALUE", required = true)]
+        settings: Vec<Setting>,
+    },
+    /// Remove configurations of a topic or of brokers, so that their defaults apply
+    Unset {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys
+        #[arg(value_name = "KEY", required = true)]
+        keys: Vec<String>,
+    },
+}
+
+/// Whose configurations are meant, and how to reach them.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigPlace {
+    /// Whose configurations.
+    #[command(flatten)]
+    pub(crate) owner: ConfigOwner,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
+
+/// Whose configurations are meant.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct ConfigOwner {
+    /// A topic
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) topic: Option<String>,
+    /// One broker
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
+    pub(crate) broker: Option<i32>,
+    /// All brokers without a value of their own
+    #[arg(long)]
+    pub(crate) brokers: bool,
+}
+
+impl ConfigOwner {
+    /// Returns what was typed as the protocol has it.
+    pub(crate) fn resource(&self) -> ConfigResource {
+        match (&self.topic, self.broker) {
+            (Some(name), _) => ConfigResource::Topic(name.clone()),
+            (None, Some(id)) => ConfigResource::Broker(NodeId(id)),
+            (None, None) => ConfigResource::Brokers,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
+    use clap::Parser as _;
+
     use super::*;
+    use crate::run::{Args, Command};
 
     #[test]
     fn values_are_shown_with_source_and_default() {
@@ -179,5 +265,40 @@ mod tests {
              secret  (hidden)  topic  1\n"
         );
         assert!(text(&topic, &[]).contains("--all"));
+    }
+
+    fn resource(typed: &str) -> Option<ConfigResource> {
+        let words = ["riverrun", "config"]
+            .into_iter()
+            .chain(typed.split_whitespace());
+        match Args::try_parse_from(words).ok()?.command {
+            Command::Config(
+                Config::Get { place, .. } | Config::Set { place, .. } | Config::Unset { place, .. },
+            ) => Some(place.owner.resource()),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn configurations_belong_to_a_topic_a_broker_or_all_brokers() {
+        let topic = Some(ConfigResource::Topic("t".into()));
+        assert_eq!(resource("get --topic t"), topic);
+        assert_eq!(resource("get -t t retention.ms segment.ms"), topic);
+        assert_eq!(resource("get -t t --all -b h:1 -o json"), topic);
+        assert_eq!(resource("set -t t retention.ms=1 segment.ms="), topic);
+        let broker = Some(ConfigResource::Broker(NodeId(7)));
+        assert_eq!(resource("unset --broker 7 num.io.threads"), broker);
+        assert_eq!(resource("get --brokers"), Some(ConfigResource::Brokers));
+        for bad in [
+            "get",
+            "get --topic t --brokers",
+            "get --broker -1",
+            "get -t t --all retention.ms",
+            "set -t t",
+            "set -t t retention.ms",
+            "unset -t t",
+        ] {
+            assert_eq!(resource(bad), None, "{bad}");
+        }
     }
 }

@@ -3,14 +3,27 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use broker::config::{ConfigText, Ignored, NodeConfig, NodeConfigError, VARIABLE_PREFIX};
+use broker::rpc::ClusterSettings;
 use serde_json::json;
 
-use super::answer::Answer;
-use super::args::ConfigCheck;
-use super::failure::Failure;
-use super::table::{Side, Table};
-use crate::cluster::ClusterSettings;
-use crate::config::{ConfigText, Ignored, NodeConfig, NodeConfigError, VARIABLE_PREFIX};
+use crate::args::OutputFormat;
+use crate::failure::Failure;
+use crate::output::Answer;
+use crate::table::{Side, Table};
+
+/// `riverrun config check`
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigCheck {
+    /// The file: TOML, or a server.properties of Kafka
+    pub(crate) file: PathBuf,
+    /// Set a configuration key; overrides the file
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
 
 /// The configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -31,14 +44,14 @@ enum ConfigFile {
 
 /// A configuration, and what of it has no effect.
 #[derive(Debug)]
-pub(super) struct Loaded {
-    pub(super) config: NodeConfig,
+pub(crate) struct Loaded {
+    pub(crate) config: NodeConfig,
     ignored: Vec<Ignored>,
 }
 
 impl Loaded {
     /// Logs what has no effect; the log must have been started.
-    pub(super) fn warn(&self) {
+    pub(crate) fn warn(&self) {
         for ignored in &self.ignored {
             tracing::warn!("{ignored}");
         }
@@ -48,7 +61,7 @@ impl Loaded {
 /// Reads a file, if there is one, then the environment and the settings.
 ///
 /// *Layout*: a file whose name ends in `.properties` is one of Kafka's.
-pub(super) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failure> {
+pub(crate) fn load(path: Option<&Path>, set: &[String]) -> Result<Loaded, Failure> {
     let environment = environment();
     let Some(path) = path else {
         let (config, ignored) = NodeConfig::load(ConfigText::Toml(b""), &environment, set)?;

@@ -1,15 +1,9 @@
-//! `riverrun consume`: records in, lines out.
-//!
-//! ```text
-//! command ─┬─► plan, reading   partitions as they were typed ─┬─► printer, silence
-//!          └─► member          partitions as a group gives ───┘
-//! ```
+//! `riverrun consume`: prints the records of a topic.
 
+mod args;
 mod command;
-mod member;
 mod plan;
 mod printer;
-mod reading;
-mod silence;
 
-pub(super) use command::run;
+pub(crate) use args::Consume;
+pub(crate) use command::run;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use client::consumer::Start;
 use types::{Offset, OffsetRange};
 
-use crate::cli::args::Consume;
+use super::args::Consume;
 
 /// What is to be read of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,10 +99,11 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+
     use types::TimestampMs;
 
     use super::*;
-    use crate::cli::args::{Args, Command};
+    use crate::run::{Args, Command};
 
     fn plan(typed: &str) -> Result<Plan, NoPlan> {
         let words = ["riverrun", "consume", "t"]

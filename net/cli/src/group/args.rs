@@ -1,4 +1,4 @@
-//! `riverrun group`
+//! Arguments of `riverrun group`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -6,27 +6,27 @@ use std::time::Duration;
 use clap::Subcommand;
 use types::{Offset, TimestampMs};
 
-use super::shared::{Bootstrap, OutputFormat};
-use crate::cli::{duration, rfc3339, start_at};
+use crate::args::{Bootstrap, OutputFormat};
+use crate::{duration, rfc3339, start_at};
 
 /// `riverrun group`
 #[derive(Debug, clap::Args)]
 #[command(arg_required_else_help = true)]
-pub struct Group {
+pub(crate) struct Group {
     /// What to do with which group.
     #[command(subcommand)]
-    pub action: GroupAction,
+    pub(crate) action: GroupAction,
     /// How to reach the cluster.
     #[command(flatten)]
-    pub bootstrap: Bootstrap,
+    pub(crate) bootstrap: Bootstrap,
     /// The output format
     #[arg(short, long, value_enum, default_value = "text", global = true)]
-    pub output: OutputFormat,
+    pub(crate) output: OutputFormat,
 }
 
 /// What may be done with groups.
 #[derive(Debug, Subcommand)]
-pub enum GroupAction {
+pub(crate) enum GroupAction {
     /// List the groups
     List,
     /// Show a group's state, its members and their partitions
@@ -61,57 +61,57 @@ Examples:
 /// `riverrun group reset`
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESET_HELP)]
-pub struct Reset {
+pub(crate) struct Reset {
     /// The group
-    pub name: String,
+    pub(crate) name: String,
     /// Which partitions.
     #[command(flatten)]
-    pub scope: ResetScope,
+    pub(super) scope: ResetScope,
     /// Where to.
     #[command(flatten)]
-    pub target: ResetTarget,
+    pub(crate) target: ResetTarget,
     /// Apply the changes
     #[arg(long)]
-    pub execute: bool,
+    pub(super) execute: bool,
 }
 
 /// Which partitions are reset.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub struct ResetScope {
+pub(super) struct ResetScope {
     /// A topic, or some of its partitions; can be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:N,N...]")]
-    pub topics: Vec<TopicPart>,
+    pub(super) topics: Vec<TopicPart>,
     /// Every partition for which the group has a committed offset
     #[arg(long)]
-    pub all_topics: bool,
+    pub(super) all_topics: bool,
 }
 
 /// Where a group is reset to.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub struct ResetTarget {
+pub(crate) struct ResetTarget {
     /// To the start of the log
     #[arg(long)]
-    pub to_earliest: bool,
+    pub(super) to_earliest: bool,
     /// To the end of the log
     #[arg(long)]
-    pub to_latest: bool,
+    pub(super) to_latest: bool,
     /// To this offset
     #[arg(long, value_name = "N", value_parser = offset, allow_negative_numbers = true)]
-    pub to_offset: Option<Offset>,
+    pub(super) to_offset: Option<Offset>,
     /// To the first record at or after this time (RFC 3339)
     #[arg(long, value_name = "TIME", value_parser = time)]
-    pub to_datetime: Option<TimestampMs>,
+    pub(super) to_datetime: Option<TimestampMs>,
     /// The same, in milliseconds since 1970
     #[arg(long, value_name = "MS", value_parser = milliseconds, allow_negative_numbers = true)]
-    pub to_timestamp: Option<TimestampMs>,
+    pub(super) to_timestamp: Option<TimestampMs>,
     /// To the first record that is not older than this
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
-    pub by_duration: Option<Duration>,
+    pub(super) by_duration: Option<Duration>,
     /// Forward by N records, or back if N is negative
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    pub shift_by: Option<i64>,
+    pub(super) shift_by: Option<i64>,
 }
 
 /// Something typed that is not what is wanted.
@@ -141,17 +141,17 @@ fn milliseconds(text: &str) -> Result<TimestampMs, Unclear> {
 
 /// A topic, or some of its partitions, typed as `TOPIC` or `TOPIC:N,N`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicPart {
+pub(super) struct TopicPart {
     /// The topic; not empty.
-    pub topic: String,
+    pub(super) topic: String,
     /// The partitions; `None` for all of them.
-    pub partitions: Option<Vec<i32>>,
+    pub(super) partitions: Option<Vec<i32>>,
 }
 
 /// What is neither a topic nor partitions of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected TOPIC, or TOPIC:N,N with partition numbers")]
-pub struct InvalidTopicPart;
+pub(super) struct InvalidTopicPart;
 
 impl FromStr for TopicPart {
     type Err = InvalidTopicPart;
@@ -177,10 +177,11 @@ impl FromStr for TopicPart {
 
 #[cfg(test)]
 mod tests {
+
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::args::Args;
+    use crate::run::Args;
 
     #[test]
     fn a_topic_may_be_followed_by_partitions() {

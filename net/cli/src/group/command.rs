@@ -4,17 +4,17 @@ use client::blocking::{Admin, Cluster};
 use serde_json::json;
 use types::ErrorCode;
 
+use super::args::{Group, GroupAction};
 use super::lag::lag;
-use super::standing::{Standing, no_such_group};
+use super::state::{Standing, no_such_group};
 use super::{description, reset};
-use crate::cli::answer::Answer;
-use crate::cli::args::{Group, GroupAction};
-use crate::cli::connect::connect;
-use crate::cli::failure::Failure;
-use crate::cli::table::{Side, Table, or_dash};
+use crate::connect::connect;
+use crate::failure::Failure;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
 
 /// Carries out one action.
-pub(in crate::cli) fn run(command: &Group) -> Result<(), Failure> {
+pub(crate) fn run(command: &Group) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let answer = match &command.action {
         GroupAction::List => list(&mut cluster)?,

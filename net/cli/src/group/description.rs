@@ -7,13 +7,13 @@ use client::admin::{GroupMember, Place};
 use client::blocking::Cluster;
 use serde_json::json;
 
-use super::standing::{Standing, host, no_such_group};
-use crate::cli::answer::Answer;
-use crate::cli::failure::Failure;
-use crate::cli::table::{Side, Table, or_dash};
+use super::state::{Standing, host, no_such_group};
+use crate::failure::Failure;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
 
 /// Describes one group.
-pub(in crate::cli) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     let group = match Standing::of(cluster, name)? {
         Standing::Absent => return Err(no_such_group(name)),
         Standing::Other { state, kind } => {
@@ -98,6 +98,7 @@ fn listed(places: Vec<Place>) -> String {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

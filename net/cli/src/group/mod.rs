@@ -1,19 +1,13 @@
 //! `riverrun group`: list, describe, lag, reset and delete.
-//!
-//! ```text
-//! command ─┬─► description, lag ─► standing
-//!          └─► reset ─► plan, standing
-//! lag ─► ages
-//! ```
 
-mod ages;
+mod args;
 mod command;
 mod description;
 mod lag;
-mod plan;
 mod reset;
-mod standing;
+mod state;
 
-pub(super) use command::run;
-pub(super) use description::describe;
-pub(super) use lag::lag;
+pub(crate) use args::Group;
+pub(crate) use command::run;
+pub(crate) use description::describe;
+pub(crate) use lag::lag;

@@ -6,7 +6,7 @@ use client::admin::{DescribedGroup, GroupMember};
 use client::blocking::{Admin, Cluster};
 use types::ErrorCode;
 
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// How many members a refusal names.
 const NAMED_MAX: usize = 10;
@@ -139,6 +139,7 @@ impl fmt::Display for Named<'_> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     fn group(state: &str, members: usize) -> Standing {

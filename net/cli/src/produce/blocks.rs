@@ -18,7 +18,7 @@ const READ_SIZE: usize = 256 * 1024;
 const BLOCKS_MAX: usize = 8;
 
 /// The longest line that is read; no topic takes a record of this size.
-pub(super) const LINE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
+const LINE_SIZE_MAX: ByteCount = FRAME_SIZE_MAX;
 
 /// Why reading ended early.
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +122,7 @@ impl<R: Read> Cutter<R> {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;

@@ -5,27 +5,27 @@ use std::io::{self, IsTerminal as _, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use broker::causes::with_causes;
 use client::blocking::{Admin, Cluster, Producer};
 use client::producer::ProducerOptions;
 use record::Compression;
 use serde_json::json;
 use types::{ByteCount, ErrorCode, Monotonic};
 
+use super::args::{Codec, Produce};
 use super::blocks::Blocks;
 use super::form::Form;
 use super::session::Session;
-use super::tally::Extent;
-use super::written::{Refused, Written};
-use crate::causes::with_causes;
-use crate::cli::args::{Codec, OutputFormat, Produce};
-use crate::cli::connect::{connect, reach_topic};
-use crate::cli::failure::Failure;
-use crate::cli::interrupt::{Interrupt, Stopped};
-use crate::cli::progress::{Progress, Unit};
-use crate::cli::stdout::Stdout;
+use super::written::{Extent, Refused, Written};
+use crate::args::OutputFormat;
+use crate::connect::{connect, reach_topic};
+use crate::failure::Failure;
+use crate::interrupt::{Interrupt, Stopped};
+use crate::output::Stdout;
+use crate::progress::{Progress, Unit};
 
 /// Writes what comes in to a topic.
-pub(in crate::cli) fn run(args: &Produce) -> Result<(), Failure> {
+pub(crate) fn run(args: &Produce) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
     let input = Input::open(args.from.as_deref())?;
     let mut cluster = connect(&args.bootstrap)?;

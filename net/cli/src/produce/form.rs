@@ -1,14 +1,15 @@
 //! What a line holds, and whether a topic could take it.
 
+use broker::causes::with_causes;
 use record::Header;
 use types::ByteCount;
 
+use super::args::Produce;
 use super::blocks::{Arrived, Blocks, IDLE_WAIT, InputFault};
-use crate::causes::with_causes;
-use crate::cli::args::{Produce, RecordFormat};
-use crate::cli::failure::Failure;
-use crate::cli::interrupt::{Interrupt, Stopped};
-use crate::cli::json_record::{self, Typed};
+use crate::args::RecordFormat;
+use crate::failure::Failure;
+use crate::interrupt::{Interrupt, Stopped};
+use crate::json_record::{self, Typed};
 
 /// How lines are read.
 #[derive(Clone, Copy)]
@@ -125,6 +126,7 @@ fn cut<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

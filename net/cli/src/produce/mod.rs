@@ -8,12 +8,12 @@
 //!
 //! A thread of its own reads, so that records which were typed are sent while the next is awaited.
 
+mod args;
 mod blocks;
 mod command;
 mod form;
-mod lines;
 mod session;
-mod tally;
 mod written;
 
-pub(super) use command::run;
+pub(crate) use args::Produce;
+pub(crate) use command::run;

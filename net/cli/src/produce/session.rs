@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker::causes::with_causes;
 use client::Error;
 use client::blocking::Producer;
 use record::{Header, NewRecord};
@@ -11,14 +12,12 @@ use types::{ByteCount, ErrorCode, Monotonic, TimestampMs};
 
 use super::blocks::{Arrived, Blocks, IDLE_WAIT};
 use super::form::{Form, lines};
-use super::lines::Lines;
-use super::tally::Tally;
-use super::written::Written;
-use crate::cli::args::RecordFormat;
-use crate::cli::connect::{check_faults, missing, places_of};
-use crate::cli::failure::Failure;
-use crate::cli::interrupt::{Interrupt, Stopped};
-use crate::cli::progress::Progress;
+use super::written::{Lines, Tally, Written};
+use crate::args::RecordFormat;
+use crate::connect::{check_faults, missing, places_of, trouble};
+use crate::failure::Failure;
+use crate::interrupt::{Interrupt, Stopped};
+use crate::progress::Progress;
 
 /// How long input is waited for while answers are.
 const BUSY_WAIT: Duration = Duration::from_millis(1);
@@ -247,7 +246,7 @@ impl<'a> Session<'a> {
         if cause.is::<Stopped>() || cause.is::<Lost>() {
             return cause;
         }
-        let cause = crate::causes::with_causes(cause.as_ref());
+        let cause = with_causes(cause.as_ref());
         format!("line {}: {cause}", self.lines.of(self.pushed)).into()
     }
 
@@ -299,18 +298,19 @@ impl<'a> Session<'a> {
 }
 
 /// Says why records are still not written.
-fn trying(trouble: Option<&Error>) -> String {
-    match trouble {
+fn trying(error: Option<&Error>) -> String {
+    match error {
         None => "the broker does not respond; still trying".to_owned(),
         Some(Error::Refused { refusal, .. }) => {
             format!("the broker refused the records: {refusal}; still trying")
         }
-        Some(error) => format!("{}; still trying", crate::cli::connect::trouble(error)),
+        Some(error) => format!("{}; still trying", trouble(error)),
     }
 }
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

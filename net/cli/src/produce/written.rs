@@ -1,6 +1,8 @@
 //! What became of the records so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::BrokerError;
 use client::producer::Outcome;
@@ -73,8 +75,100 @@ impl Written {
     }
 }
 
+/// How many places with blank lines are remembered: more than there are between the record that is read
+/// and the oldest that has no answer yet, but in odd files.
+const GAPS_MAX: usize = 65_536;
+
+/// Lines that were read, and those among them that are no records.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    /// The number of each record before which lines were passed over, and how many there were up to it.
+    gaps: VecDeque<(u64, u64)>,
+}
+
+impl Lines {
+    /// Notes a line that is no record, in front of a record.
+    pub(super) fn pass(&mut self, record: u64) {
+        let passed = self.gaps.back().map_or(0, |&(_, passed)| passed) + 1;
+        match self.gaps.back_mut() {
+            Some(last) if last.0 == record => last.1 = passed,
+            _ => self.gaps.push_back((record, passed)),
+        }
+        if self.gaps.len() > GAPS_MAX {
+            self.gaps.pop_front();
+        }
+    }
+
+    /// Returns the line of a record; both are counted, the line from 1 and the record from 0.
+    pub(super) fn of(&self, record: u64) -> u64 {
+        let before = self.gaps.partition_point(|&(next, _)| next <= record);
+        let last = before.checked_sub(1).and_then(|last| self.gaps.get(last));
+        record + 1 + last.map_or(0, |&(_, passed)| passed)
+    }
+}
+
+/// Counts of records.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pushed: AtomicU64,
+    written: AtomicU64,
+    settled: AtomicU64,
+}
+
+impl Tally {
+    /// Notes how many were sent, or are about to be.
+    pub(super) fn note_pushed(&self, pushed: u64) {
+        self.pushed.store(pushed, Ordering::Relaxed);
+    }
+
+    /// Notes how many are written, and how many have their outcome.
+    pub(super) fn note(&self, written: u64, settled: u64) {
+        self.written.store(written, Ordering::Relaxed);
+        self.settled.store(settled, Ordering::Relaxed);
+    }
+}
+
+/// What is said of a command that was interrupted.
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [pushed, written, settled] =
+            [&self.pushed, &self.written, &self.settled].map(|it| it.load(Ordering::Relaxed));
+        write!(
+            f,
+            "interrupted; {}",
+            Extent {
+                pushed,
+                written,
+                settled
+            }
+        )
+    }
+}
+
+/// How many records are written, and of how many nobody knows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub(super) pushed: u64,
+    pub(super) written: u64,
+    pub(super) settled: u64,
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.written {
+            1 => f.write_str("1 record written")?,
+            count => write!(f, "{count} records written")?,
+        }
+        match self.pushed.saturating_sub(self.settled) {
+            0 => Ok(()),
+            unknown => write!(f, ", {unknown} not acknowledged"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
     use client::producer::RecordNumber;
 
     use super::*;
@@ -128,5 +222,27 @@ mod tests {
         let refused = written.refused.expect("some were refused");
         assert_eq!((refused.record, refused.refusal.code), (3, 7));
         assert_eq!((written.records, written.settled), (0, 5));
+    }
+
+    #[test]
+    fn blank_lines_count_and_are_no_records() {
+        let mut lines = Lines::default();
+        assert_eq!(lines.of(0), 1);
+        // "", a, b, "", "", c
+        for record in [0, 2, 2] {
+            lines.pass(record);
+        }
+        assert_eq!([0, 1, 2].map(|record| lines.of(record)), [2, 3, 6]);
+    }
+
+    #[test]
+    fn what_is_not_acknowledged_is_told_if_there_is_any() {
+        let tally = Tally::default();
+        tally.note_pushed(3);
+        tally.note(1, 2);
+        let told = "interrupted; 1 record written, 1 not acknowledged";
+        assert_eq!(tally.to_string(), told);
+        tally.note(3, 3);
+        assert_eq!(tally.to_string(), "interrupted; 3 records written");
     }
 }

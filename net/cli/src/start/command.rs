@@ -1,6 +1,13 @@
 //! `riverrun dev` and `riverrun serve`: from words to a running node.
+//!
+//! Tells a service manager how far the node is.
+//!
+//! *Source*: sd_notify(3): a datagram to the socket that `NOTIFY_SOCKET` names. sd_watchdog_enabled(3): the
+//! manager restarts a service that did not send `WATCHDOG=1` for `WATCHDOG_USEC` microseconds.
 
+use std::io::{self, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,26 +15,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use broker::causes::with_causes;
+use broker::config::{Address, NodeConfig};
+use broker::node::{Milestone, Plan, Shares, StartError, run_shard};
+use broker::rpc::ClusterSettings;
 use runtime::{LaunchOptions, Pinning};
 
-use crate::causes::with_causes;
-use crate::cluster::ClusterSettings;
-use crate::config::{Address, NodeConfig};
-use crate::node::descriptors::Shares;
-use crate::node::{Milestone, Plan, StartError, run_shard};
-
 use super::args::{Dev, Serve};
-use super::config_file::{Loaded, load};
-use super::console::Console;
-use super::failure::{Failure, complain, complaint};
-use super::greeting::Greeting;
-use super::logging::Logging;
-use super::{mounts, nodes, port_owner, ready, web};
+use super::logging::{Console, Logging};
+use super::{dev_cluster, mounts};
+use crate::config::{Loaded, load};
+use crate::failure::{Failure, complain, complaint};
+use crate::{port_owner, web};
 
 /// Runs a node for development.
-pub(super) fn dev(args: &Dev) -> Result<(), Failure> {
+pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
     if let Some(count) = args.nodes {
-        return nodes::run(args, count);
+        return dev_cluster::run(args, count);
     }
     let scratch = args.ephemeral.then(Scratch::new).transpose()?;
     let data = scratch.as_ref().map(|scratch| &scratch.0);
@@ -79,9 +83,9 @@ pub(super) fn dev(args: &Dev) -> Result<(), Failure> {
 }
 
 /// Runs a node from a configuration file.
-pub(super) fn serve(args: &Serve) -> Result<(), Failure> {
+pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
     let loaded = load(args.config.as_deref(), &args.set)?;
-    let heartbeat = ready::heartbeat();
+    let heartbeat = watchdog_interval();
     run_node(
         loaded,
         TYPED_TO_SERVE,
@@ -90,12 +94,12 @@ pub(super) fn serve(args: &Serve) -> Result<(), Failure> {
             Milestone::Listening { address, .. } => tracing::info!(%address, "listening"),
             Milestone::Ready => {
                 tracing::info!("ready");
-                ready::tell("READY=1");
+                notify_systemd("READY=1");
             }
-            Milestone::Turning => ready::tell("WATCHDOG=1"),
+            Milestone::Turning => notify_systemd("WATCHDOG=1"),
             Milestone::Stopping => {
                 tracing::info!("stopping");
-                ready::tell("STOPPING=1");
+                notify_systemd("STOPPING=1");
             }
             Milestone::StoppingAtOnce => tracing::warn!("second signal: stopping at once"),
         },
@@ -174,7 +178,7 @@ fn run_node(
         listen,
         admin,
         announce: Box::new(announce),
-        inquire: Box::new(web::start()?),
+        serve_console: Box::new(web::start()?),
         heartbeat,
         failure: Mutex::new(None),
         log_lines_lost,
@@ -226,8 +230,8 @@ fn restart(console: &Console) -> Failure {
 fn is_denied(error: &StartError) -> bool {
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
-        let io = error.downcast_ref::<std::io::Error>();
-        if io.is_some_and(|io| io.kind() == std::io::ErrorKind::PermissionDenied) {
+        let io = error.downcast_ref::<io::Error>();
+        if io.is_some_and(|io| io.kind() == io::ErrorKind::PermissionDenied) {
             return true;
         }
         cause = error.source();
@@ -241,7 +245,7 @@ fn is_denied(error: &StartError) -> bool {
 struct DataDirectory {
     path: PathBuf,
     #[source]
-    source: std::io::Error,
+    source: io::Error,
 }
 
 /// The name of an address does not resolve.
@@ -250,7 +254,7 @@ struct DataDirectory {
 struct Unresolved {
     address: String,
     #[source]
-    source: Option<std::io::Error>,
+    source: Option<io::Error>,
 }
 
 fn resolve(address: &Address) -> Result<SocketAddr, Unresolved> {
@@ -321,18 +325,18 @@ fn cannot_listen(
     plan: &Plan,
     options: ListenOptions,
     address: SocketAddr,
-    source: std::io::Error,
+    source: io::Error,
 ) -> Failure {
     match (source.kind(), &plan.config.tcp_congestion) {
-        (std::io::ErrorKind::AddrInUse, _) if plan.admin == Some(address) => {
+        (io::ErrorKind::AddrInUse, _) if plan.admin == Some(address) => {
             taken(address, options.admin)
         }
-        (std::io::ErrorKind::AddrInUse, _) if plan.listen.len() > 1 => {
+        (io::ErrorKind::AddrInUse, _) if plan.listen.len() > 1 => {
             taken(address, "the listener's address in ")
         }
-        (std::io::ErrorKind::AddrInUse, _) => taken(address, options.clients),
+        (io::ErrorKind::AddrInUse, _) => taken(address, options.clients),
         // The only thing about a listener that the kernel may not have.
-        (std::io::ErrorKind::NotFound, Some(name)) => no_congestion_control(name),
+        (io::ErrorKind::NotFound, Some(name)) => no_congestion_control(name),
         _ => StartError::Listen { address, source }.into(),
     }
 }
@@ -364,7 +368,7 @@ fn taken(address: SocketAddr, option: &str) -> Failure {
 struct Scratch(PathBuf);
 
 impl Scratch {
-    fn new() -> std::io::Result<Self> {
+    fn new() -> io::Result<Self> {
         let path = std::env::temp_dir().join(format!("riverrun-{}", std::process::id()));
         std::fs::create_dir_all(&path)?;
         Ok(Self(path))
@@ -379,5 +383,125 @@ impl Drop for Scratch {
                 self.0.display()
             ));
         }
+    }
+}
+
+/// What is said.
+#[derive(Debug)]
+struct Greeting {
+    /// How many shards there are.
+    shards: usize,
+    data: Vec<PathBuf>,
+    /// The durability of topics that have none of their own.
+    durability: String,
+}
+
+impl Greeting {
+    /// Says it on standard output. The address comes last: who waits for it may stop reading.
+    ///
+    /// *Errors*: nobody reads.
+    pub(super) fn say(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
+        let promise = match self.durability.as_str() {
+            "os" => "written, and on disk within 50 ms",
+            _ => "on disk",
+        };
+        let shards = match self.shards {
+            1 => "1 shard".to_owned(),
+            count => format!("{count} shards"),
+        };
+        let version = env!("CARGO_PKG_VERSION");
+        let data = self.data.iter().map(|path| path.display().to_string());
+        let data = data.collect::<Vec<_>>().join(", ");
+        let mut stdout = io::stdout().lock();
+        writeln!(stdout, "riverrun {version}, {shards}, data in {data}")?;
+        let durability = &self.durability;
+        writeln!(
+            stdout,
+            "durability {durability}: an acknowledged record is {promise}"
+        )?;
+        if let Some(admin) = admin {
+            writeln!(stdout, "admin http://{admin}")?;
+        }
+        writeln!(
+            stdout,
+            "produce: echo hello | riverrun produce greetings -b {address}"
+        )?;
+        writeln!(
+            stdout,
+            "         echo hello | kcat -P -b {address} -t greetings"
+        )?;
+        writeln!(stdout, "consume: riverrun consume greetings -b {address}")?;
+        writeln!(stdout, "         kcat -C -b {address} -t greetings")?;
+        writeln!(stdout, "press ctrl-c to stop")?;
+        writeln!(stdout, "listening on {address}")
+    }
+}
+
+/// Sends one state, if a manager asked for it.
+fn notify_systemd(state: &str) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
+    if let Err(error) = send(&socket, state) {
+        tracing::warn!(%error, state, "cannot notify the service manager");
+    }
+}
+
+/// Returns how often to say that the node is alive, if a manager asked for it: twice in its time limit.
+fn watchdog_interval() -> Option<Duration> {
+    let limit = std::env::var("WATCHDOG_USEC").ok()?;
+    // Set for the process that the manager started, which may have been a shell around this one.
+    let process = std::env::var("WATCHDOG_PID").ok();
+    if process.is_some_and(|process| process != std::process::id().to_string()) {
+        return None;
+    }
+    let interval = half(&limit);
+    if interval.is_none() {
+        tracing::warn!(WATCHDOG_USEC = limit, "not a time in microseconds");
+    }
+    interval
+}
+
+fn half(limit: &str) -> Option<Duration> {
+    let limit = limit.parse().ok().filter(|&limit| limit > 1)?;
+    Some(Duration::from_micros(limit) / 2)
+}
+
+fn send(socket: &std::ffi::OsStr, state: &str) -> io::Result<()> {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::ffi::OsStrExt as _;
+    use std::os::unix::net::SocketAddr;
+
+    let datagram = UnixDatagram::unbound()?;
+    // A name that starts with @ lives in the abstract namespace.
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    datagram.send_to_addr(state.as_bytes(), &address)?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_limit_is_halved() {
+        assert_eq!(half("30000000"), Some(Duration::from_secs(15)));
+        assert_eq!(["", "0", "1", "-5", "3s"].map(half), [None; 5]);
+    }
+
+    #[test]
+    fn a_state_arrives_as_one_datagram() {
+        use std::os::linux::net::SocketAddrExt as _;
+        let name = format!("riverrun-ready-{}", std::process::id());
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name.as_bytes()).unwrap();
+        let manager = UnixDatagram::bind_addr(&address).unwrap();
+        send(std::ffi::OsStr::new(&format!("@{name}")), "READY=1").unwrap();
+        let mut buffer = [0; 64];
+        let length = manager.recv(&mut buffer).unwrap();
+        assert_eq!(&buffer[..length], b"READY=1");
     }
 }

@@ -6,7 +6,6 @@
 //! ```
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
@@ -14,16 +13,16 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
+use std::{fs, thread};
 
+use broker::config::{ListenerAddress, NodeConfig};
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level;
 
 use super::args::Dev;
-use super::failure::{Failure, complain};
-use super::stdout::Stdout;
-use crate::config::{ListenerAddress, NodeConfig};
+use crate::failure::{Failure, complain};
+use crate::output::Stdout;
 
 /// The names of the files that all nodes share.
 const CONFIG_FILE: &str = "cluster.toml";
@@ -363,8 +362,10 @@ fn greet(nodes: &[Node], base: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+
+    use broker::config::Voter;
+
     use super::*;
-    use crate::config::Voter;
 
     fn voters(path: &Path) -> Vec<Voter> {
         let text = fs::read(path).unwrap();

@@ -1,12 +1,24 @@
 //! Logs on standard error: for people by default, JSON on request.
+//!
+//! Standard error of a running node: nobody waits for who reads it.
+//!
+//! A thread of its own writes. What it cannot write, or has no room for, is lost and counted; the count
+//! is told with the next line that is written.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, IsTerminal as _};
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Write};
+use std::os::fd::AsFd as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
 
+use broker::config::{LogFormat, NodeConfig};
+use rustix::event::{PollFd, PollFlags, poll};
 use tracing_subscriber::EnvFilter;
-
-use super::console::Console;
-use crate::config::{LogFormat, NodeConfig};
+use types::ByteCount;
 
 /// A log that is written; what is left of it is when this goes.
 pub(super) struct Logging(pub(super) Console);
@@ -57,4 +69,211 @@ fn tell_panics(console: Console) {
 fn is_coloured() -> bool {
     let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     io::stderr().is_terminal() && !is_refused
+}
+
+/// What may wait to be written.
+const WAITING_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// How long [`Console::flush`] waits.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Standard error without waiting. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct Console(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+    lost: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    waiting: VecDeque<Vec<u8>>,
+    waiting_size: ByteCount,
+    /// Whether the thread has nothing in hand.
+    is_idle: bool,
+}
+
+impl Console {
+    /// Starts the thread.
+    pub(super) fn open() -> io::Result<Self> {
+        // Past the lock of the standard library, which a write that hangs would hold.
+        let output = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+        Self::writing_to(output)
+    }
+
+    fn writing_to(output: File) -> io::Result<Self> {
+        let console = Self(Arc::new(Shared {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            lost: Arc::default(),
+        }));
+        let writing = console.clone();
+        let builder = thread::Builder::new().name("console".to_owned());
+        builder.spawn(move || {
+            // Signals are for the shards, and none may stop or end the process from here.
+            if let Err(error) = runtime::hold_signals() {
+                tracing::warn!(%error, "the thread that writes the log may be interrupted");
+            }
+            writing.write_all_lines(output);
+        })?;
+        Ok(console)
+    }
+
+    /// Returns how many lines were lost since the start, as it grows.
+    pub(super) fn lost(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.0.lost)
+    }
+
+    /// Hands over a line with its newline.
+    pub(super) fn push(&self, line: Vec<u8>) {
+        let mut state = self.state();
+        let size = ByteCount(state.waiting_size.0 + ByteCount::of(&line).0);
+        if size > WAITING_SIZE_MAX {
+            self.lose_one();
+            return;
+        }
+        state.waiting_size = size;
+        state.waiting.push_back(line);
+        drop(state);
+        self.0.changed.notify_all();
+    }
+
+    /// Waits until everything is written, but not for long: a process must be able to end.
+    pub(super) fn flush(&self) {
+        let is_busy = |state: &mut State| !state.is_idle || !state.waiting.is_empty();
+        let changed = &self.0.changed;
+        // What nobody has taken by then is lost with the process.
+        let _waited = changed.wait_timeout_while(self.state(), FLUSH_TIME_MAX, is_busy);
+    }
+
+    fn write_all_lines(&self, mut output: File) {
+        let mut told = 0;
+        let mut is_torn = false;
+        loop {
+            let line = self.next_line();
+            if write_line(&mut output, &line, &mut is_torn).is_err() {
+                self.lose_one();
+                continue;
+            }
+            let lost = self.0.lost.load(Ordering::Relaxed);
+            if lost > told {
+                told = lost;
+                tracing::error!(
+                    lost,
+                    "log lines were lost: standard error was blocked, or its disk was full"
+                );
+            }
+        }
+    }
+
+    fn next_line(&self) -> Vec<u8> {
+        let mut state = self.state();
+        loop {
+            if let Some(line) = state.waiting.pop_front() {
+                state.waiting_size.0 -= ByteCount::of(&line).0;
+                state.is_idle = false;
+                return line;
+            }
+            state.is_idle = true;
+            self.0.changed.notify_all();
+            let waited = self.0.changed.wait(state);
+            state = waited.unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn lose_one(&self) {
+        self.0.lost.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        let state = self.0.state.lock();
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes lines as a log formats them: each in one piece.
+impl Write for Console {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.push(line.to_vec());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes a line; one behind a line that was cut short begins anew.
+fn write_line(output: &mut File, line: &[u8], is_torn: &mut bool) -> io::Result<()> {
+    if *is_torn {
+        output.write_all(b"\n")?;
+        *is_torn = false;
+    }
+    let mut left = line;
+    while !left.is_empty() {
+        match output.write(left) {
+            Ok(length) => left = left.get(length..).unwrap_or_default(),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // Whoever shares the descriptor may have made it so.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                poll(&mut [PollFd::new(output, PollFlags::OUT)], None)?;
+            }
+            Err(error) => {
+                *is_torn = left.len() < line.len();
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, PipeReader};
+    use std::os::fd::OwnedFd;
+
+    use super::*;
+
+    fn piped() -> (Console, PipeReader) {
+        let (reader, writer) = io::pipe().unwrap();
+        let console = Console::writing_to(OwnedFd::from(writer).into());
+        (console.unwrap(), reader)
+    }
+
+    fn lost(console: &Console) -> u64 {
+        console.lost().load(Ordering::Relaxed)
+    }
+
+    #[test]
+    fn what_nobody_reads_is_lost_and_counted() {
+        let (console, reader) = piped();
+        drop(reader);
+        for _ in 0..3 {
+            console.push(b"line\n".to_vec());
+        }
+        console.flush();
+        assert_eq!(lost(&console), 3);
+    }
+
+    #[test]
+    fn who_does_not_read_on_keeps_nobody() {
+        let (console, reader) = piped();
+        let line = [&[b'x'; 1023][..], b"\n"].concat();
+        let count = 2 * WAITING_SIZE_MAX.0 / 1024;
+        for _ in 0..count {
+            console.push(line.clone());
+        }
+        assert!(lost(&console) > 0);
+        // What found room comes, whole and in order.
+        let kept = count - lost(&console);
+        let mut lines = BufReader::new(reader).lines();
+        for _ in 0..kept {
+            assert_eq!(lines.next().unwrap().unwrap().len(), 1023);
+        }
+        console.push(b"later\n".to_vec());
+        assert_eq!(lines.next().unwrap().unwrap(), "later");
+    }
 }

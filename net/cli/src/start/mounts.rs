@@ -71,6 +71,7 @@ fn is_mount(place: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]
@@ -85,7 +86,7 @@ mod tests {
         ] {
             assert!(is_mounted(Path::new(mounted)).unwrap(), "{mounted}");
         }
-        let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/config");
+        let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/start");
         for bare in [Path::new("/"), Path::new("/new"), &own, &own.join("a/b")] {
             assert!(!is_mounted(bare).unwrap(), "{}", bare.display());
         }

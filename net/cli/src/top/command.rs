@@ -10,12 +10,26 @@ use types::NodeId;
 
 use super::counters::Counters;
 use super::view::{Look, text};
-use crate::cli::args::Top;
-use crate::cli::connect::connect;
-use crate::cli::failure::Failure;
-use crate::cli::http;
-use crate::cli::interrupt::Interrupt;
-use crate::cli::stdout::Stdout;
+use crate::args::Bootstrap;
+use crate::connect::connect;
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::output::Stdout;
+use crate::{duration, http};
+
+/// `riverrun top`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Top {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// How often to look
+    #[arg(short, long, value_name = "TIME", default_value = "2s", value_parser = duration::parse)]
+    pub(crate) interval: Duration,
+    /// Print the first look and end
+    #[arg(long)]
+    pub(crate) once: bool,
+}
 
 /// What a node calls the listener that has its metrics.
 const ADMIN_LISTENER: &str = "ADMIN";
@@ -31,7 +45,7 @@ const WIPE_LINE: &str = "\x1b[K\n";
 const WIPE_REST: &[u8] = b"\x1b[J";
 
 /// Shows what the nodes do until somebody ends it.
-pub(in crate::cli) fn run(command: &Top) -> Result<(), Failure> {
+pub(crate) fn run(command: &Top) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let interrupt = Interrupt::listen()?;
     let is_watched = std::io::stdout().is_terminal() && !command.once;
@@ -70,7 +84,7 @@ pub(in crate::cli) fn run(command: &Top) -> Result<(), Failure> {
 }
 
 /// Returns where each node serves its metrics, if it does.
-pub(in crate::cli) fn admin_addresses(
+pub(crate) fn admin_addresses(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
     let nodes = Admin::new(cluster).quorum()?.listeners;

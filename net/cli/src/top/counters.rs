@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use broker::metrics::samples;
 use types::Monotonic;
 
-use crate::metrics::samples;
-
 /// How often something took so long: the end of each bucket in seconds, and the count up to there.
-type Histogram = BTreeMap<u64, (f64, f64)>;
+pub(super) type Histogram = BTreeMap<u64, (f64, f64)>;
 
 /// The metrics of a node that are shown.
 #[derive(Clone, Debug, Default)]

@@ -4,4 +4,4 @@ mod command;
 mod counters;
 mod view;
 
-pub(super) use command::{admin_addresses, run};
+pub(crate) use command::{Top, admin_addresses, run};

@@ -7,8 +7,8 @@ use indicatif::HumanBytes;
 use types::NodeId;
 
 use super::counters::{Counters, percentile};
-use crate::cli::duration;
-use crate::cli::table::{Side, Table, or_dash};
+use crate::duration;
+use crate::table::{Side, Table, or_dash};
 
 /// How many topics are shown.
 const TOPICS_MAX: usize = 15;

@@ -3,26 +3,25 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use broker::config::kafka_text;
+use clap::Subcommand;
 use client::admin::{ConfigChange, ConfigResource, NewTopic};
 use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::NodeId;
 
-use super::description::describe;
+use super::description::{describe, extent, known_id, size};
 use super::recovery::recover;
-use super::words::{extent, known_id, size};
-use crate::cli::answer::Answer;
-use crate::cli::args::{Setting, Topic, TopicAction};
-use crate::cli::config_changes::{changes, document, told};
-use crate::cli::config_keys::unknown_key;
-use crate::cli::connect::{connect, find_topic, missing};
-use crate::cli::failure::Failure;
-use crate::cli::moves::{self, brokers_up, carry_out, replicas_of, without_drained};
-use crate::cli::placement::Placement;
-use crate::config::kafka_text;
+use crate::args::{Bootstrap, OutputFormat, Setting};
+use crate::config::{changes, document, told, unknown_key};
+use crate::connect::{connect, find_topic, missing};
+use crate::failure::Failure;
+use crate::moves::{self, brokers_up, carry_out, replicas_of, without_drained};
+use crate::output::Answer;
+use crate::placement::Placement;
 
 /// Carries out one action.
-pub(in crate::cli) fn run(command: &Topic) -> Result<(), Failure> {
+pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
     let mut cluster = connect(&command.bootstrap)?;
     let answer = match &command.action {
         TopicAction::Create {
@@ -209,4 +208,110 @@ fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
 fn missing_or(name: &str, refusal: client::BrokerError) -> Failure {
     let subject = name.to_owned();
     missing(name, client::Error::Refused { subject, refusal })
+}
+
+/// `riverrun topic`
+#[derive(Debug, clap::Args)]
+#[command(arg_required_else_help = true)]
+pub(crate) struct Topic {
+    /// What to do with which topic.
+    #[command(subcommand)]
+    pub(crate) action: TopicAction,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text", global = true)]
+    pub(crate) output: OutputFormat,
+}
+
+/// What may be done with topics.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicAction {
+    /// Create a topic
+    Create {
+        /// Its name
+        name: String,
+        /// The number of partitions [default: set by the broker]
+        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+        partitions: Option<i32>,
+        /// The number of replicas of each partition [default: set by the broker]
+        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+        replication: Option<i16>,
+        /// A topic configuration; can be repeated
+        #[arg(short, long = "config", value_name = "KEY=VALUE")]
+        configs: Vec<Setting>,
+    },
+    /// List the topics
+    List,
+    /// Show a topic's partitions, offsets and configuration
+    Describe {
+        /// Its name
+        name: String,
+    },
+    /// Change a topic's configuration or partition count
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Alter {
+        /// Its name
+        name: String,
+        /// A topic configuration to set; can be repeated
+        #[arg(short, long = "config", value_name = "KEY=VALUE", group = "change")]
+        configs: Vec<Setting>,
+        /// A topic configuration to reset to its default; can be repeated
+        #[arg(short, long = "unset", value_name = "KEY", group = "change")]
+        unset: Vec<String>,
+        /// The new number of partitions, larger than the current one
+        #[arg(
+            short,
+            long,
+            value_name = "N",
+            group = "change",
+            value_parser = clap::value_parser!(i32).range(1..)
+        )]
+        partitions: Option<i32>,
+    },
+    /// Move a topic's partitions to other brokers, or change the number of their replicas
+    #[command(group = clap::ArgGroup::new("target").required(true).multiple(true))]
+    Reassign {
+        /// Its name
+        name: String,
+        /// The brokers that shall have its partitions, separated by commas
+        #[arg(
+            long,
+            value_name = "ID,...",
+            group = "target",
+            value_delimiter = ',',
+            value_parser = clap::value_parser!(i32).range(0..)
+        )]
+        brokers: Vec<i32>,
+        /// The new number of replicas of each partition
+        #[arg(
+            short,
+            long,
+            value_name = "N",
+            group = "target",
+            value_parser = clap::value_parser!(u16).range(1..)
+        )]
+        replication: Option<u16>,
+        /// Give up the moves that are under way
+        #[arg(long, group = "target", conflicts_with_all = ["brokers", "replication"])]
+        cancel: bool,
+        /// Return as soon as the moves have begun
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Elect leaders for partitions that have none, from replicas that may lack committed records, and give up
+    /// damaged or missing records that no replica has
+    Recover {
+        /// Its name
+        name: String,
+        /// Confirm that records may be lost for good
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
+    /// Delete a topic and its records
+    Delete {
+        /// Its name
+        name: String,
+    },
 }

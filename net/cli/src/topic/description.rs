@@ -4,15 +4,15 @@ use std::fmt::Write as _;
 
 use client::admin::Place;
 use client::blocking::{Admin, Cluster};
+use client::metadata;
 use serde_json::{Map, Value, json};
-use types::{LeaderEpoch, NodeId};
+use types::{LeaderEpoch, NodeId, TopicId};
 
-use super::words::{extent, known_id, size};
-use crate::cli::answer::Answer;
-use crate::cli::connect::{check_faults, find_topic, missing, places_of, reach_leaders};
-use crate::cli::failure::Failure;
-use crate::cli::offsets::known_log_ends;
-use crate::cli::table::or_dash;
+use crate::connect::{check_faults, find_topic, missing, places_of, reach_leaders};
+use crate::failure::Failure;
+use crate::offsets::known_log_ends;
+use crate::output::Answer;
+use crate::table::or_dash;
 
 /// Returns the partitions of a topic that have a leader.
 fn led_places(cluster: &Cluster, name: &str) -> Vec<Place> {
@@ -34,7 +34,7 @@ fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<Place>, Fai
 }
 
 /// Describes one topic.
-pub(in crate::cli) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
     let places = reachable_places(cluster, name)?;
     let ends = known_log_ends(cluster, &places)?;
     let configs = Admin::new(cluster).topic_configs(name);
@@ -111,4 +111,30 @@ fn numbers(nodes: &[NodeId]) -> Vec<i32> {
 fn listed(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     names.join(",")
+}
+
+/// Says how large a topic is.
+pub(super) fn extent(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
+    let (partitions, replication) = (partitions.into(), replication.into());
+    let plural = |count: i64| if count == 1 { "" } else { "s" };
+    format!(
+        "{partitions} partition{}, {replication} replica{} each",
+        plural(partitions),
+        plural(replication)
+    )
+}
+
+/// Writes an id, unless it is that of a broker that knows none.
+pub(super) fn known_id(id: TopicId) -> Option<String> {
+    (!id.is_zero()).then(|| id.to_string())
+}
+
+/// Counts a topic's partitions and the replicas of its first.
+pub(super) fn size(topic: &metadata::Topic) -> (i64, i64) {
+    let replicas = topic
+        .partitions
+        .first()
+        .map_or(0, |first| first.replicas.len());
+    let count = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
+    (count(topic.partitions.len()), count(replicas))
 }

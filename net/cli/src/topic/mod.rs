@@ -3,7 +3,6 @@
 mod command;
 mod description;
 mod recovery;
-mod words;
 
-pub(super) use command::run;
-pub(super) use description::describe;
+pub(crate) use command::{Topic, run};
+pub(crate) use description::describe;

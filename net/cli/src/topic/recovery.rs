@@ -10,9 +10,9 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ErrorCode, NodeId};
 
-use crate::cli::answer::Answer;
-use crate::cli::connect::{find_topic, places_of};
-use crate::cli::failure::Failure;
+use crate::connect::{find_topic, places_of};
+use crate::failure::Failure;
+use crate::output::Answer;
 
 /// The brokers say by themselves how far their logs reach. One that starts needs a moment for it.
 const LOG_ENDS_WAIT: Duration = Duration::from_secs(10);

@@ -7,9 +7,9 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::Offset;
 
-use crate::cli::failure::Failure;
-use crate::cli::group;
-use crate::cli::offsets::reported_log_ends;
+use crate::failure::Failure;
+use crate::group;
+use crate::offsets::reported_log_ends;
 
 /// The offsets of so many groups are asked for; the others are listed without their lag.
 const ASKED_MAX: usize = 1_000;

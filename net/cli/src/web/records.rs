@@ -10,11 +10,11 @@ use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
 use serde_json::{Value, json};
 use types::{ByteCount, Offset, OffsetRange, TimestampMs};
 
-use crate::cli::connect::{find_topic, places_of};
-use crate::cli::failure::Failure;
-use crate::cli::json_record::Printed;
-use crate::cli::offsets::log_ends;
-use crate::cli::start_at;
+use crate::connect::{find_topic, places_of};
+use crate::failure::Failure;
+use crate::json_record::Printed;
+use crate::offsets::log_ends;
+use crate::start_at;
 
 /// How much of a key, of a value, and of all headers of a record is shown.
 const SHOWN_MAX: usize = 16 * 1024;
@@ -200,6 +200,7 @@ fn cut(bytes: &[u8], size_max: usize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -7,10 +7,10 @@ use client::blocking::{Admin, Cluster};
 use serde_json::{Value, json};
 use types::{ByteCount, NodeId};
 
-use crate::cli::connect::places_of;
-use crate::cli::failure::Failure;
-use crate::cli::offsets::reported_log_ends;
-use crate::cli::topic;
+use crate::connect::places_of;
+use crate::failure::Failure;
+use crate::offsets::reported_log_ends;
+use crate::topic;
 
 /// What the logs of each broker take.
 type Sizes = BTreeMap<(NodeId, Place), ByteCount>;

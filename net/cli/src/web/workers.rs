@@ -6,14 +6,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use client::blocking::{Cluster, ClusterOptions};
+use broker::causes::with_causes;
+use broker::config::is_kafkas_name;
+use broker::http::{ConsoleQuery, ConsoleRequest};
+use client::admin::{ConfigResource, ConfigSource};
+use client::blocking::{Admin, Cluster, ClusterOptions};
 use serde_json::{Value, json};
 
-use super::{configs, groups, records, topics};
-use crate::causes::with_causes;
-use crate::cli::cluster::{describe, health, quorum};
-use crate::cli::failure::Failure;
-use crate::listeners::admin::{Inquiry, Question};
+use super::{groups, records, topics};
+use crate::cluster::{describe, health, quorum};
+use crate::config::source;
+use crate::failure::Failure;
 
 /// How many questions are answered at a time.
 const THREADS: usize = 2;
@@ -27,8 +30,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Starts the threads; returns how they are given questions.
 ///
 /// *Errors*: there is no thread to be had.
-pub(in crate::cli) fn start() -> std::io::Result<impl Fn(Inquiry) + Send + Sync> {
-    let (sender, receiver): (SyncSender<Inquiry>, _) = sync_channel(WAITING_MAX);
+pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
+    let (sender, receiver): (SyncSender<ConsoleRequest>, _) = sync_channel(WAITING_MAX);
     let receiver = Arc::new(Mutex::new(receiver));
     for _ in 0..THREADS {
         let receiver = Arc::clone(&receiver);
@@ -43,7 +46,7 @@ pub(in crate::cli) fn start() -> std::io::Result<impl Fn(Inquiry) + Send + Sync>
     })
 }
 
-fn answer_all(inquiries: &Mutex<Receiver<Inquiry>>) {
+fn answer_all(inquiries: &Mutex<Receiver<ConsoleRequest>>) {
     loop {
         let next = inquiries
             .lock()
@@ -61,7 +64,7 @@ fn answer_all(inquiries: &Mutex<Receiver<Inquiry>>) {
 }
 
 /// Connects to a node and answers a question about its cluster.
-fn answer(broker: SocketAddr, question: &Question) -> Result<Value, Failure> {
+fn answer(broker: SocketAddr, question: &ConsoleQuery) -> Result<Value, Failure> {
     let options = ClusterOptions {
         client_id: "riverrun-console".to_owned(),
         connect_timeout: PATIENCE,
@@ -76,12 +79,9 @@ fn answer(broker: SocketAddr, question: &Question) -> Result<Value, Failure> {
 }
 
 /// Answers a question about a cluster.
-pub(in crate::cli) fn find_out(
-    mut cluster: Cluster,
-    question: &Question,
-) -> Result<Value, Failure> {
+pub(crate) fn find_out(mut cluster: Cluster, question: &ConsoleQuery) -> Result<Value, Failure> {
     match question {
-        Question::Cluster => {
+        ConsoleQuery::Cluster => {
             let mut document = describe(&mut cluster)?.json;
             let health = health::Health::of(&mut cluster)?.answer().json;
             document["health"] = health;
@@ -89,17 +89,17 @@ pub(in crate::cli) fn find_out(
             document["quorum"] = quorum::describe(&mut cluster).map_or(json!(null), |it| it.json);
             Ok(document)
         }
-        Question::Configs => configs::differing(&mut cluster),
-        Question::Topics => topics::list(&mut cluster),
-        Question::Topic { name } => topics::describe(&mut cluster, name),
-        Question::Records {
+        ConsoleQuery::Configs => non_default_configs(&mut cluster),
+        ConsoleQuery::Topics => topics::list(&mut cluster),
+        ConsoleQuery::Topic { name } => topics::describe(&mut cluster, name),
+        ConsoleQuery::Records {
             topic,
             partition,
             from,
             count,
         } => records::read(cluster, topic, *partition, from.as_deref(), *count),
-        Question::Groups => groups::list(&mut cluster),
-        Question::Group { name } => groups::describe(cluster, name),
+        ConsoleQuery::Groups => groups::list(&mut cluster),
+        ConsoleQuery::Group { name } => groups::describe(cluster, name),
     }
 }
 
@@ -111,4 +111,28 @@ fn reachable(address: SocketAddr) -> SocketAddr {
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     };
     SocketAddr::new(ip, address.port())
+}
+
+/// Lists what differs from the defaults: for all brokers, then for each.
+fn non_default_configs(cluster: &mut Cluster) -> Result<Value, Failure> {
+    cluster.refresh(Some(&[]), false)?;
+    let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
+    let mut rows = Vec::new();
+    for &node in &brokers {
+        let configs = Admin::new(cluster).configs(&ConfigResource::Broker(node))?;
+        for config in configs {
+            let is_default =
+                config.source == ConfigSource::Default || config.value == config.default;
+            if !is_default && !is_kafkas_name(&config.name) {
+                rows.push(json!({
+                    "broker": node.0,
+                    "key": config.name,
+                    "value": config.value,
+                    "default": config.default,
+                    "source": source(config.source),
+                }));
+            }
+        }
+    }
+    Ok(json!({ "brokers": brokers.len(), "configs": rows }))
 }

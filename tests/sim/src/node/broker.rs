@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use riverrun::cluster::ClusterSettings;
-use riverrun::config::NodeConfig;
-use riverrun::node::{Milestone, Plan, run, run_shard};
-use riverrun::shard::Shard;
+use broker::config::NodeConfig;
+use broker::node::{Milestone, Plan, run, run_shard};
+use broker::rpc::ClusterSettings;
+use broker::shard::Shard;
 use runtime::sim::{Crash, NodeHandle, Simulation};
 use runtime::{Mesh, Signal};
 use types::ByteCount;
@@ -218,7 +218,7 @@ impl Run {
             admin: None,
             announce: Box::new(announce),
             // Nobody looks at the console.
-            inquire: Box::new(drop),
+            serve_console: Box::new(drop),
             heartbeat: None,
             failure: Mutex::default(),
             log_lines_lost: Arc::default(),

@@ -1,7 +1,7 @@
 //! One life of a whole node: the real broker on a simulated machine, clients on others.
 //!
 //! ```text
-//!   life ── starts, crashes, stops ──► broker (riverrun::broker::run_shard, n shards, one disk)
+//!   life ── starts, crashes, stops ──► broker (broker::node::run_shard, n shards, one disk)
 //!    │                                   ▲ ▲ ▲      simulated TCP, the real protocol
 //!    └── starts ──► client hosts ── tenants: one topic each, from creation to deletion
 //!                                      ├── producers   several streams, windows, retries

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use riverrun::config::NodeConfig;
-use riverrun::node::{Plan, run_shard};
+use broker::config::NodeConfig;
+use broker::node::{Plan, run_shard};
 use runtime::sim::{DiskPlan, NetworkPlan, Simulation};
 
 const PORT: u16 = 9092;
@@ -29,7 +29,7 @@ pub(super) fn start(simulation: &Simulation) -> SocketAddr {
         admin: None,
         announce: Box::new(|_| ()),
         // Nobody looks at the console.
-        inquire: Box::new(drop),
+        serve_console: Box::new(drop),
         heartbeat: None,
         failure: Mutex::default(),
         log_lines_lost: Arc::default(),

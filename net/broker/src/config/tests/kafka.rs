@@ -6,7 +6,11 @@ use std::sync::Arc;
 use controller::image::Configs;
 use controller::{ConfigRefusal, ConfigSchema as _, Image, ResourceKind};
 
-use crate::config::*;
+use crate::config::describe::describe_topic;
+use crate::config::key::ConfigType;
+use crate::config::layers::ConfigSource;
+use crate::config::node::NodeConfig;
+use crate::config::schema::Schema;
 
 /// What a Kafka broker says of one config.
 struct Row {

@@ -12,7 +12,12 @@ use record::{Compression, TimestampType};
 use storage::{Compaction, Durability, LogConfig};
 use types::{ByteCount, NodeId, TimestampMs, TopicId, TopicName};
 
-use crate::config::*;
+use crate::config::describe::{ConfigEntry, describe_all_brokers, describe_broker, describe_topic};
+use crate::config::key::ConfigType;
+use crate::config::layers::ConfigSource;
+use crate::config::node::NodeConfig;
+use crate::config::schema::Schema;
+use crate::config::topic::TopicConfig;
 
 /// A node with one topic, whose controller asks the real schema.
 struct Fixture {

@@ -1,6 +1,6 @@
 //! Files and settings, and what is said of the wrong ones.
 
-use crate::config::NodeConfig;
+use crate::config::node::NodeConfig;
 
 fn refusal(toml: &str) -> String {
     NodeConfig::parse::<&str>(toml, &[])

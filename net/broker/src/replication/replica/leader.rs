@@ -10,9 +10,8 @@ use types::{ByteCount, LeaderEpoch, Monotonic, NodeId};
 use wire::cluster::replication::PartitionAnswer;
 
 use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
-use crate::drivers::replication::fetches::{Asked, answer_message};
-use crate::drivers::replication::mailbox::{Mailbox, Ready};
 use crate::partition::Stall;
+use crate::replication::messages::{FetchRequest, Mailbox, Ready, answer_message};
 
 /// So long a follower waits for a new high watermark that comes without records: most often records follow.
 const NEWS_DELAY: Duration = Duration::from_millis(5);
@@ -56,7 +55,7 @@ impl ReplicaDriver {
     pub(in super::super) fn fetched(
         self: &Rc<Self>,
         from: Broker,
-        asked: Asked,
+        asked: FetchRequest,
         mailbox: &Rc<Mailbox>,
     ) {
         let fetch = asked.fetch;
@@ -84,7 +83,7 @@ impl ReplicaDriver {
     fn compare(
         &self,
         from: Broker,
-        asked: Asked,
+        asked: FetchRequest,
         known: Option<storage::EpochEnd>,
         mailbox: &Rc<Mailbox>,
     ) {

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::controller::ControllerDriver;
 use types::NodeId;
 
 use super::plan::Action;
@@ -85,7 +86,7 @@ impl Run<'_> {
         let shards = self
             .controller()
             .and_then(|it| self.fleet.shards().remove(&it));
-        let Some(controller) = shards.and_then(|it| it[0].controller.get().cloned()) else {
+        let Some(controller) = shards.and_then(|it| it[0].try_service::<ControllerDriver>()) else {
             return;
         };
         let epoch = || {

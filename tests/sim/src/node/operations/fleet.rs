@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use riverrun::config::NodeConfig;
-use riverrun::shard::Shard;
+use broker::config::NodeConfig;
+use broker::shard::Shard;
 use runtime::sim::{DiskImage, NodeHandle, Simulation};
 use types::{ByteCount, NodeId};
 
 use super::plan::Plan;
 use crate::chance::Chance;
-use crate::node::broker::{self, Broker, CLUSTER_PORT, PORT};
+use crate::node::broker::{Broker, CLUSTER_PORT, PORT, draw_config, hosts};
 use crate::node::script::Directories;
 
 /// The shards of every node that runs and is ready.
@@ -41,7 +41,7 @@ impl<'a> Fleet<'a> {
     /// Makes the hosts with empty disks, and starts none.
     pub(super) fn new(simulation: &'a Simulation, plan: &Plan, chance: &mut Chance) -> Self {
         let host = |(id, node): (i32, NodeHandle)| {
-            let unconfigured = broker::draw_config(Directories::One, &[], chance);
+            let unconfigured = draw_config(Directories::One, &[], chance);
             let host = Host {
                 broker: Broker::member(simulation, node, unconfigured),
                 is_member: id <= plan.nodes,
@@ -55,7 +55,7 @@ impl<'a> Fleet<'a> {
             };
             (NodeId(id), host)
         };
-        let hosts = (1..).zip(broker::hosts(simulation, plan.hosts()));
+        let hosts = (1..).zip(hosts(simulation, plan.hosts()));
         Self {
             plan: plan.clone(),
             hosts: hosts.map(host).collect(),
@@ -118,7 +118,7 @@ impl<'a> Fleet<'a> {
             settings.push(format!("quorum.voters={}", voters.join(",")));
             settings.push(format!("cluster.listen={}", address(host)));
         }
-        let mut config = broker::draw_config(Directories::One, &settings, &mut host.sizes.clone());
+        let mut config = draw_config(Directories::One, &settings, &mut host.sizes.clone());
         config.journal_size_max = ByteCount::mib(1);
         config.offsets_partitions = 1;
         config

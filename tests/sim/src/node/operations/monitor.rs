@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::controller::ControllerDriver;
+use broker::partition::Role;
+use broker::shard::Shard;
 use controller::Image;
 use controller::image::{self, ReplicaState};
-use riverrun::partition::Role;
-use riverrun::shard::Shard;
 use types::{LeaderEpoch, Monotonic, NodeId, TopicId, TopicPartition};
 
 use super::fleet::Shards;
@@ -152,7 +153,7 @@ fn check_membership(state: &State, shards: &Shards, now: Monotonic) {
     let healthy: Vec<NodeId> = healthy.map(|(node, _)| *node).collect();
     let controllers = healthy
         .iter()
-        .filter_map(|it| shards.get(it)?[0].controller.get());
+        .filter_map(|it| shards.get(it)?[0].try_service::<ControllerDriver>());
     for controller in controllers.filter(|it| it.leads()) {
         let status = controller.status();
         let is_member = |node: NodeId| {

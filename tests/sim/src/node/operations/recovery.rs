@@ -88,7 +88,7 @@ impl Run<'_> {
         self.simulation.restart(&handle, move |_: Mesh<(), ()>| {
             let (config, reported) = (config.clone(), Rc::clone(&reported));
             async move {
-                let recovered = riverrun::node::recover_quorum(&config).await;
+                let recovered = broker::node::recover_quorum(&config).await;
                 reported.replace(recovered.err().map(|error| error.to_string()));
             }
         });

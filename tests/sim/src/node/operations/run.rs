@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::controller::ControllerDriver;
+use broker::controller::wanted_voters;
 use client::admin::ConfigResource;
 use controller::image::{self, DRAINED, ReplicaState};
-use riverrun::cluster::wanted_voters;
 use runtime::Mesh;
 use runtime::sim::{Crash, DiskImage, DiskPlan, NodeHandle, Simulation};
 use types::{Monotonic, NodeId};
@@ -355,8 +356,10 @@ impl<'a> Run<'a> {
 
     /// Returns the node that leads the quorum, or one that believes so.
     pub(super) fn controller(&self) -> Option<NodeId> {
-        let leads = |(_, shards): &(NodeId, Vec<Rc<riverrun::shard::Shard>>)| {
-            shards[0].controller.get().is_some_and(|it| it.leads())
+        let leads = |(_, shards): &(NodeId, Vec<Rc<broker::shard::Shard>>)| {
+            shards[0]
+                .try_service::<ControllerDriver>()
+                .is_some_and(|it| it.leads())
         };
         self.fleet
             .shards()
@@ -407,7 +410,9 @@ impl<'a> Run<'a> {
         let Some(controller) = self.controller() else {
             return Some("there is no controller".to_owned());
         };
-        let status = shards[&controller][0].controller.get()?.status();
+        let status = shards[&controller][0]
+            .try_service::<ControllerDriver>()?
+            .status();
         let nodes = |members: &[quorum::Replica]| {
             let mut nodes: Vec<NodeId> = members.iter().map(|it| it.id.node()).collect();
             nodes.sort_unstable();

@@ -1,0 +1,18 @@
+//! Admin APIs: topics, configs, reassignments, log directories and quotas.
+
+pub(crate) mod auto_create;
+mod configs;
+mod log_dirs;
+mod quotas;
+mod reassignments;
+mod topics;
+
+pub(crate) use configs::{
+    alter_configs, describe_configs, incremental_alter_configs, list_config_resources,
+};
+pub(crate) use log_dirs::{alter_replica_log_dirs, describe_log_dirs};
+pub(crate) use quotas::{alter_client_quotas, describe_client_quotas};
+pub(crate) use reassignments::{
+    alter_partition_reassignments, elect_leaders, list_partition_reassignments,
+};
+pub(crate) use topics::{create_partitions, create_topics, delete_topics};

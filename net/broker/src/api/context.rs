@@ -1,0 +1,32 @@
+//! The context that every request handler receives.
+
+use std::rc::Rc;
+
+use server::{Refusal, Reply, Session};
+
+use super::quota::{Meter, Usage};
+use crate::shard::Shard;
+
+/// A handler's reply, or the reason to close the connection.
+pub(crate) type HandlerResult = Result<Reply, Refusal>;
+
+/// The shard, the connection and the quotas of one request.
+///
+/// *Cost*: it is part of every connection's future, including idle ones, so it must stay small.
+pub(crate) struct RequestContext<'a> {
+    pub(crate) shard: &'a Rc<Shard>,
+    pub(crate) session: &'a Rc<Session>,
+    pub(crate) meter: Meter,
+}
+
+impl<'a> RequestContext<'a> {
+    /// Builds the context for the latest request of a session.
+    pub(crate) fn new(shard: &'a Rc<Shard>, session: &'a Rc<Session>, usage: &Rc<Usage>) -> Self {
+        let meter = Meter::of(shard, session, usage);
+        Self {
+            shard,
+            session,
+            meter,
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Metrics of client connections, requests and quotas.
+
+use controller::quota::QuotaKind;
+use server::{AcceptorMetrics, ApiMetrics};
+use types::{ErrorCode, Latencies};
+
+use crate::metrics::{Exposition, Family, ShardReport, by_shard, families};
+
+families! {
+    API_METRICS;
+
+    /// Open client connections.
+    CONNECTIONS = "riverrun_connections", Gauge, ["shard"], "";
+    /// Connections that moved from this shard to the one that serves their requests.
+    CONNECTIONS_MOVED = "riverrun_connections_moved_total", Counter, ["shard"], "";
+    /// Connections refused because a limit was reached: the limit of all connections or that of one
+    /// address.
+    CONNECTIONS_REFUSED = "riverrun_connections_refused_total", Counter, ["bound"], "increases";
+    /// Connections that failed or that the broker closed.
+    CONNECTIONS_BROKEN = "riverrun_connections_broken_total", Counter, ["reason"], "";
+    /// Memory used by requests and responses.
+    REQUEST_MEMORY = "riverrun_request_memory_bytes", Gauge, ["shard"],
+        "stays near `request.memory.max.bytes`";
+
+    /// Requests received.
+    REQUESTS = "riverrun_requests_total", Counter, ["api"], "";
+    /// Requests answered with an error.
+    REQUEST_ERRORS = "riverrun_request_errors_total", Counter, ["api"], "";
+    /// Bytes of requests.
+    REQUEST_BYTES = "riverrun_request_bytes_total", Counter, ["api"], "";
+    /// Bytes of responses.
+    RESPONSE_BYTES = "riverrun_response_bytes_total", Counter, ["api"], "";
+    /// Requests answered with an error, by the first error code of the response.
+    RESPONSE_ERRORS = "riverrun_response_errors_total", Counter, ["api", "error"], "";
+    /// Time from the end of the request until its response is passed to the connection. For Fetch and
+    /// JoinGroup it includes the time that the client asked the broker to wait.
+    REQUEST_TIME = "riverrun_request_seconds", Histogram, ["api"], "";
+    /// Throttle times of clients that exceeded a quota.
+    QUOTA_THROTTLE = "riverrun_quota_throttle_seconds", Histogram, ["quota"], "";
+}
+
+pub(crate) fn write_connection_metrics(
+    page: &mut Exposition,
+    reports: &[ShardReport],
+    acceptor: AcceptorMetrics,
+) {
+    by_shard(page, &CONNECTIONS, reports, |it| it.server.connections);
+    by_shard(page, &CONNECTIONS_MOVED, reports, |it| it.server.moved);
+    let mut refused = page.family(&CONNECTIONS_REFUSED);
+    refused.add(&["total"], acceptor.refused_total);
+    refused.add(&["address"], acceptor.refused_address);
+    let mut broken = page.family(&CONNECTIONS_BROKEN);
+    for (reason, count) in &merged(reports).broken {
+        broken.add(&[reason], count);
+    }
+    by_shard(page, &REQUEST_MEMORY, reports, |it| it.server.memory_held.0);
+}
+
+/// Adds up what the servers of all shards counted.
+fn merged(reports: &[ShardReport]) -> server::Metrics {
+    let mut merged = server::Metrics::default();
+    for report in reports {
+        merged.merge(&report.server);
+    }
+    merged
+}
+
+/// A family, and what of an API it counts.
+type ApiFamily = (&'static Family, fn(&ApiMetrics) -> u64);
+
+const API_FAMILIES: &[ApiFamily] = &[
+    (&REQUESTS, |api| api.requests),
+    (&REQUEST_ERRORS, |api| api.errors),
+    (&REQUEST_BYTES, |api| api.bytes_in),
+    (&RESPONSE_BYTES, |api| api.bytes_out),
+];
+
+pub(crate) fn write_request_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    let merged = merged(reports);
+    for (family, value) in API_FAMILIES {
+        let mut samples = page.family(family);
+        for (key, api) in &merged.apis {
+            samples.add(&[key.api().name], value(api));
+        }
+    }
+    let mut samples = page.family(&RESPONSE_ERRORS);
+    for (key, api) in &merged.apis {
+        for (&code, count) in &api.error_codes {
+            let name = ErrorCode::from_wire(code).map_or("OTHER", ErrorCode::name);
+            samples.add(&[key.api().name, name], count);
+        }
+    }
+    let mut samples = page.family(&REQUEST_TIME);
+    for (key, api) in &merged.apis {
+        if api.latencies.count() > 0 {
+            samples.add_histogram(&[key.api().name], &api.latencies);
+        }
+    }
+}
+
+pub(crate) fn write_quota_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    let mut samples = page.family(&QUOTA_THROTTLE);
+    for kind in QuotaKind::ALL {
+        let mut merged = Latencies::default();
+        let waits = reports.iter().filter_map(|it| it.quota_waits.get(&kind));
+        waits.for_each(|waits| merged.merge(waits));
+        if merged.count() > 0 {
+            samples.add_histogram(&[kind.name()], &merged);
+        }
+    }
+}

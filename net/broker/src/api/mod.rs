@@ -1,0 +1,26 @@
+//! Code that all handlers share: the request context, encoding, limits, quotas, and access to partitions.
+
+pub(crate) mod affinity;
+mod bounds;
+mod context;
+pub(crate) mod cost;
+mod endpoints;
+mod error;
+mod message;
+mod metrics;
+mod partitions;
+mod quota;
+
+pub(crate) use affinity::Requester;
+pub(crate) use bounds::{Budget, distinct, drop_repeated, seldom_repeated};
+pub(crate) use context::{HandlerResult, RequestContext};
+pub(crate) use endpoints::{Address, Leaders, address, is_elsewhere, own_address};
+pub(crate) use error::{error_text, partition_error_code};
+pub(crate) use message::{decode, outcome, respond, respond_later};
+#[cfg(test)]
+pub(crate) use metrics::API_METRICS;
+pub(crate) use metrics::{write_connection_metrics, write_quota_metrics, write_request_metrics};
+pub(crate) use partitions::{
+    ByOwner, Group, Planned, check_epoch, check_leader, execute_all, resolve,
+};
+pub(crate) use quota::{Usage, throttle_ms};

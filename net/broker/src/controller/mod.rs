@@ -1,0 +1,50 @@
+//! The controller quorum, the active controller, and this broker's registration. All of it runs on shard 0; other
+//! shards use `client`.
+//!
+//! ```text
+//! lifecycle ── RPC ──► listener ─► rpc_service ─► rpc_handlers ─► active, driver ─► quorum ─► metadata log
+//! quorum ─► quorum_links ── Raft messages ──► listener ─► quorum ─► state ─► driver ─► every shard
+//! ```
+
+mod active;
+mod client;
+mod driver;
+mod error;
+pub(crate) mod features;
+mod forwarder;
+pub(crate) mod forwarding;
+mod join;
+mod lifecycle;
+mod listener;
+pub(crate) mod members;
+mod metrics;
+mod quorum;
+mod quorum_links;
+mod roster;
+mod rpc_handlers;
+mod rpc_service;
+mod state;
+
+pub(crate) use active::ActiveController;
+pub(crate) use client::control_until;
+pub use driver::ControllerDriver;
+pub(crate) use driver::{CONTROLLER_WAIT, fresh_topic_id};
+pub use error::ControlError;
+pub(crate) use error::{control_code, decide_code};
+pub(crate) use features::update_features;
+pub(crate) use forwarding::{deadline, default_deadline, forward};
+pub(crate) use join::{StartMode, begin, introduce};
+pub(crate) use lifecycle::{BrokerLifecycle, place_message, place_of};
+pub(crate) use listener::{NodeListener, Shards};
+pub(crate) use members::{add_raft_voter, remove_raft_voter, unregister_broker};
+#[cfg(test)]
+pub(crate) use metrics::CONTROLLER_METRICS;
+pub(crate) use metrics::write_controller_metrics;
+pub(crate) use quorum::RECOVERY_SHIFT;
+pub use quorum::{Departure, Messages, QuorumDriver, QuorumError, State};
+pub(crate) use quorum_links::Links;
+pub use roster::wanted_voters;
+pub use rpc_handlers::{clocks_differ, own_status};
+pub(crate) use rpc_service::{Done, NodeService, NodeWork};
+pub(crate) use state::initial_metadata;
+pub use state::{Metadata, MetadataError};

@@ -1,0 +1,15 @@
+//! Fetch, and the APIs that look up or delete offsets in a log.
+
+mod handler;
+mod metrics;
+mod offsets;
+mod read;
+mod session;
+mod wait;
+
+pub(crate) use handler::{FetchManager, fetch};
+#[cfg(test)]
+pub(crate) use metrics::FETCH_METRICS;
+pub(crate) use metrics::write_fetch_metrics;
+pub(crate) use offsets::{delete_records, list_offsets, offset_for_leader_epoch};
+pub(crate) use read::read_each;

@@ -1,0 +1,40 @@
+//! Metrics of consumer group lag.
+
+use super::lag::{Committed, GroupLag};
+use crate::metrics::{Exposition, ROWS_AT_ONCE, Samples, families};
+
+families! {
+    GROUP_METRICS;
+
+    /// Records of the partition that the consumer group has not read.
+    GROUP_LAG_RECORDS = "riverrun_group_lag_records", Gauge, ["group", "topic", "partition"], "";
+    /// Age of the first record that the consumer group has not read, by its timestamp; 0 if it has
+    /// read all.
+    GROUP_LAG_TIME = "riverrun_group_lag_seconds", Gauge, ["group", "topic", "partition"],
+        "exceeds what the application tolerates";
+}
+
+/// Writes both families: a group, topic and partition a sample.
+pub(crate) async fn write_group_metrics(page: &mut Exposition, lags: &[GroupLag]) {
+    let mut samples = page.family(&GROUP_LAG_RECORDS);
+    for rows in lags.chunks(ROWS_AT_ONCE) {
+        for lag in rows {
+            add(&mut samples, &lag.committed, lag.records);
+        }
+        runtime::yield_if_due().await;
+    }
+    let mut samples = page.family(&GROUP_LAG_TIME);
+    for rows in lags.chunks(ROWS_AT_ONCE) {
+        for lag in rows {
+            if let Some(age) = lag.age {
+                add(&mut samples, &lag.committed, age.as_secs_f64());
+            }
+        }
+        runtime::yield_if_due().await;
+    }
+}
+
+fn add(samples: &mut Samples<'_>, of: &Committed, value: impl std::fmt::Display) {
+    let partition = of.partition.to_string();
+    samples.add(&[of.group.as_str(), of.topic.as_str(), &partition], value);
+}

@@ -1,0 +1,36 @@
+//! Consumer groups: the handlers, and one coordinator for each partition of `__consumer_offsets` that this node leads.
+//!
+//! ```text
+//! handler ─► routing ─► coordinators ─► driver ─► partition
+//! ```
+//!
+//! A handler submits its request before it returns and waits for the response afterwards, so the requests of a
+//! connection reach the coordinator in order.
+
+mod admin;
+mod coordinators;
+mod driver;
+mod error;
+mod find_coordinator;
+mod lag;
+mod lag_monitor;
+mod load;
+mod membership;
+mod metrics;
+mod offset_commit;
+mod offset_fetch;
+mod routing;
+
+pub(crate) use admin::{delete_groups, describe_groups, list_groups};
+pub(crate) use coordinators::Coordinators;
+pub(crate) use find_coordinator::find_coordinator;
+pub use lag::Committed;
+pub(crate) use lag::GroupLag;
+pub(crate) use lag_monitor::LagMonitor;
+pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};
+#[cfg(test)]
+pub(crate) use metrics::GROUP_METRICS;
+pub(crate) use metrics::write_group_metrics;
+pub(crate) use offset_commit::{offset_commit, offset_delete};
+pub(crate) use offset_fetch::offset_fetch;
+pub(crate) use routing::serve_request;

@@ -1,0 +1,147 @@
+//! `docs/metrics.md`, written from the table of metrics and compared with it.
+
+use std::path::Path;
+
+use runtime::sim::Simulation;
+use server::AcceptorMetrics;
+
+use super::kafka_metrics::{ALIASES, render_as_kafka};
+use super::metrics::render;
+use crate::api::API_METRICS;
+use crate::controller::CONTROLLER_METRICS;
+use crate::fetch::FETCH_METRICS;
+use crate::groups::GROUP_METRICS;
+use crate::metrics::{Family, NodeReport, PROCESS_METRICS};
+use crate::replication::REPLICATION_METRICS;
+use crate::shard::SHARD_METRICS;
+
+const INTRODUCTION: &str = "\
+# Metrics
+
+Generated from the metric families in `net/broker/src`; a test compares them (`UPDATE_DOCS=1 cargo test metrics` writes this file).
+
+With `admin.listen` set, or `dev --admin HOST:PORT`, a node serves metrics in the Prometheus text format at `/metrics`.
+[operating.md](operating.md#health-checks) describes `/healthz` and `/readyz`, on the same port, and has a dashboard and
+alerts.
+
+The last column says when to alert. The other metrics help to find the cause of a problem.
+
+| metric | type | labels | meaning | alert if it |
+|---|---|---|---|---|
+";
+
+const NOTES: &str = "
+Counters start at 0 when the node starts. Histograms have buckets from 1 µs to 16.8 s, each twice as large as the one
+before. [cli.md](cli.md#lag) explains how lag is measured.
+
+## Labels
+
+| label | value |
+|---|---|
+| `shard` | the number of the shard, from 0; there is one per core |
+| `directory` | the path of the data directory |
+| `api` | the API of the Kafka protocol, such as `Produce` |
+| `quota` | the kind of quota, such as `producer_byte_rate` |
+| `bound` | the limit that was reached: `total` (`connections.max`) or `address` (`connections.per.address.max`) |
+| `reason` | why a connection ended, below |
+
+| `reason` | the connection ended because |
+|---|---|
+| `idle` | there was no request for `connections.idle.ms` |
+| `io` | the connection failed, for example by a reset |
+| `half_closed` | the client stopped sending, and its last responses were not ready in time |
+| `slow_writer`, `slow_reader` | the client stopped in the middle of a request, or does not read its responses |
+| `frame_length`, `header` | the client sent an invalid frame length or request header |
+| `unknown_key`, `unknown_version` | the client sent an API or a version that riverrun does not support |
+| `refused` | the client sent an invalid request |
+| `shutdown` | the node stopped before the client had read its responses |
+
+If the client caused the end, the log has a warning with its address, its client ID and the request.
+";
+
+const NAMES_OF_KAFKA: &str = "
+## Names of Kafka's metrics
+
+Dashboards and alerts that were made for Kafka find their metrics at `/metrics/kafka`: those of kafka_exporter and of
+Kafka Lag Exporter, and the most common ones of Kafka's JMX metrics. Let Prometheus read the page of every node:
+
+```yaml
+scrape_configs:
+  - job_name: kafka
+    metrics_path: /metrics/kafka
+    static_configs:
+      - targets: [\"node-1:9180\", \"node-2:9180\", \"node-3:9180\"]
+```
+
+Each partition and each group is told by one node, so sums over all nodes are right.
+
+| metric | labels | meaning |
+|---|---|---|
+";
+
+fn empty_page() -> String {
+    let node = NodeReport::default();
+    Simulation::new(1).block_on(render(&node, &[], &[], AcceptorMetrics::default()))
+}
+
+/// Returns the families of all features, in the order of the page.
+fn families() -> Vec<Family> {
+    let page = empty_page();
+    let mut all = [
+        API_METRICS,
+        CONTROLLER_METRICS,
+        FETCH_METRICS,
+        GROUP_METRICS,
+        PROCESS_METRICS,
+        REPLICATION_METRICS,
+        SHARD_METRICS,
+    ]
+    .concat();
+    all.sort_by_key(|family| page.find(&format!("# TYPE {} ", family.name)));
+    all
+}
+
+/// Returns docs/metrics.md.
+fn markdown() -> String {
+    let row = |family: &Family| {
+        let labels = family.labels.iter().map(|label| format!("`{label}`"));
+        let labels = labels.collect::<Vec<_>>().join(", ");
+        let (name, kind, help, alert) = (family.name, family.kind, family.help, family.alert);
+        format!("| `{name}` | {kind} | {labels} | {help} | {alert} |\n")
+    };
+    let rows: String = families().iter().map(row).collect();
+    let alias = |family: &Family| {
+        let labels = family.labels.iter().map(|label| format!("`{label}`"));
+        let labels = labels.collect::<Vec<_>>().join(", ");
+        format!("| `{}` | {labels} | {} |\n", family.name, family.help)
+    };
+    let aliases: String = ALIASES.iter().map(alias).collect();
+    [INTRODUCTION, &rows, NOTES, NAMES_OF_KAFKA, &aliases].concat()
+}
+
+#[test]
+fn the_documentation_is_what_the_table_says() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, markdown()).unwrap();
+    }
+    let kept = std::fs::read_to_string(&path).unwrap();
+    assert!(
+        kept == markdown(),
+        "docs/metrics.md is out of date: UPDATE_DOCS=1 cargo test metrics"
+    );
+}
+
+#[test]
+fn the_page_has_every_metric_of_the_table_in_its_order() {
+    let page = empty_page();
+    let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let families = families();
+    let want = families.iter().map(|it| format!("{} {}", it.name, it.kind));
+    assert_eq!(types.collect::<Vec<_>>(), want.collect::<Vec<_>>());
+    let node = NodeReport::default();
+    let page = Simulation::new(1).block_on(render_as_kafka(&node, &[], &[]));
+    let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let want = ALIASES.iter().map(|it| format!("{} {}", it.name, it.kind));
+    assert_eq!(types.collect::<Vec<_>>(), want.collect::<Vec<_>>());
+}

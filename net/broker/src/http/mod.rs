@@ -1,0 +1,15 @@
+//! The admin port: metrics, health and readiness checks, and the console. One request per connection.
+
+mod console;
+mod kafka_metrics;
+mod listener;
+mod metrics;
+#[cfg(test)]
+mod metrics_doc;
+mod pages;
+mod protocol;
+
+pub use console::{ConsoleQuery, ConsoleRequest, Reply};
+pub(crate) use listener::{Admin, CONNECTIONS_MAX};
+pub(crate) use pages::Pages;
+pub use pages::unknown_logs_notice;

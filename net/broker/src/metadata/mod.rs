@@ -1,0 +1,9 @@
+//! Metadata, ApiVersions and the other APIs that describe the cluster, served from the image of this shard.
+
+mod cluster;
+mod partitions;
+mod topics;
+
+pub(crate) use cluster::{api_versions, describe_cluster, describe_quorum};
+pub(crate) use partitions::describe_topic_partitions;
+pub(crate) use topics::metadata;

@@ -1,0 +1,56 @@
+//! The state that each feature keeps on every shard.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::api::Usage;
+use crate::config::Pool;
+use crate::fetch::FetchManager;
+use crate::groups::Coordinators;
+use crate::partition::Partition;
+use crate::produce::ProducerIds;
+use crate::replication::Replicas;
+use crate::shard::Shard;
+
+/// The services of one shard. None of them holds the shard.
+///
+/// Handlers get the services that they use as arguments. Code that only has the shard, such as work sent from
+/// another one, finds the registered ones with [`Shard::service`].
+pub(super) struct Services {
+    pub(super) replicas: Rc<Replicas>,
+    pub(super) coordinators: Rc<Coordinators>,
+    pub(super) fetches: Rc<FetchManager>,
+    pub(super) producer_ids: ProducerIds,
+    /// The quota buckets that this shard keeps for the node.
+    pub(super) usage: Rc<Usage>,
+}
+
+impl Services {
+    /// Creates the services, and registers those that are looked up.
+    pub(super) fn register(shard: &Shard) -> Self {
+        let coordinators = Rc::new(Coordinators::default());
+        let on_role_change = {
+            let (image, config) = (shard.shared_image(), Arc::clone(&shard.config));
+            let coordinators = Rc::clone(&coordinators);
+            move |partition: &Rc<Partition>| coordinators.follow(partition, &image, &config)
+        };
+        let config = &shard.config;
+        let replicas = Replicas::new(
+            config.node_id,
+            shard.mesh.clone(),
+            shard.shared_image(),
+            config.replica_lag_max,
+            config.pool_size(Pool::Replication, shard.mesh.shards()),
+            Box::new(on_role_change),
+        );
+        shard.register(Rc::clone(&replicas));
+        shard.register(Rc::clone(&coordinators));
+        Self {
+            replicas,
+            coordinators,
+            fetches: Rc::new(FetchManager::new(shard)),
+            producer_ids: ProducerIds::new(),
+            usage: Rc::default(),
+        }
+    }
+}

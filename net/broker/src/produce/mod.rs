@@ -1,0 +1,13 @@
+//! Produce, and the APIs for idempotent producers.
+
+mod append;
+mod error;
+mod handler;
+mod handover;
+mod producers;
+mod sequences;
+
+pub(crate) use append::AppendQueue;
+pub(crate) use handler::produce;
+pub(crate) use handover::pass_on;
+pub(crate) use producers::{ProducerIds, describe_producers, init_producer_id};

@@ -1,0 +1,28 @@
+//! Metrics of partition leadership and the ISR.
+
+use crate::metrics::{Exposition, ShardReport, by_shard, families};
+
+families! {
+    REPLICATION_METRICS;
+
+    /// Partitions that this node leads.
+    PARTITIONS_LED = "riverrun_partitions_led", Gauge, ["shard"], "";
+    /// Partitions that this node leads and whose replicas are not all in sync.
+    UNDER_REPLICATED = "riverrun_partitions_under_replicated", Gauge, ["shard"], "stays above 0";
+    /// Partitions that this node leads and that refuse writes with `acks=all`, because fewer replicas than
+    /// `min.insync.replicas` are in sync.
+    UNDER_MIN_IN_SYNC = "riverrun_partitions_under_min_in_sync", Gauge, ["shard"], "is above 0";
+    /// Times that a replicated partition of this node got another leader.
+    LEADER_CHANGES = "riverrun_leader_changes_total", Counter, ["shard"], "keeps increasing";
+}
+
+pub(crate) fn write_replication_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    by_shard(page, &PARTITIONS_LED, reports, |it| it.led().count());
+    by_shard(page, &UNDER_REPLICATED, reports, |it| {
+        it.led().filter(|it| it.replicas.is_incomplete()).count()
+    });
+    by_shard(page, &UNDER_MIN_IN_SYNC, reports, |it| {
+        it.led().filter(|it| it.replicas.are_too_few()).count()
+    });
+    by_shard(page, &LEADER_CHANGES, reports, |it| it.leader_changes);
+}

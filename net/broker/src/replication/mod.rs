@@ -1,0 +1,31 @@
+//! Drives the leaders and followers of one shard, and repairs damaged logs from other replicas.
+//!
+//! ```text
+//! leader's shard                                          follower's shard
+//!   replica/leader ◄── replicas ◄── fetches ─── fetcher ◄── replica
+//!         └──────────► mailbox ──── records ──► fetcher ──► replica ─► log
+//! ```
+//!
+//! Each follower shard has one connection to each leader shard, which carries all partitions between the two. The
+//! `replica` crate makes the decisions.
+
+mod buffers;
+mod conditions;
+mod fetcher;
+mod isr;
+mod messages;
+mod metrics;
+mod repair;
+mod replica;
+mod replicas;
+pub(crate) mod restored;
+mod throttle;
+mod truncation;
+
+pub(crate) use conditions::Conditions;
+pub(crate) use isr::{report_offline, start_replication, still_leads};
+#[cfg(test)]
+pub(crate) use metrics::REPLICATION_METRICS;
+pub(crate) use metrics::write_replication_metrics;
+pub(crate) use repair::{keep_led, keep_repaired};
+pub(crate) use replicas::Replicas;

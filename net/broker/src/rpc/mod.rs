@@ -1,0 +1,11 @@
+//! Connections and calls to the other nodes of a cluster.
+
+mod calls;
+mod dialer;
+mod settings;
+
+pub(crate) use calls::Warnings;
+pub use calls::{CallError, Calls};
+pub use dialer::Dialer;
+pub(crate) use dialer::{is_refused, registered_address};
+pub use settings::{ClusterSettings, SettingsError};

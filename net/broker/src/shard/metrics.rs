@@ -1,0 +1,205 @@
+//! Metrics of shards, their stores and their logs.
+
+use std::time::Duration;
+
+use storage::StoreMetrics;
+use types::{Monotonic, Offset};
+
+use crate::metrics::{
+    Exposition, Family, PartitionReport, ROWS_AT_ONCE, ShardReport, by_shard, families, traffic,
+};
+
+families! {
+    SHARD_METRICS;
+
+    /// 1 if the shard serves its partitions.
+    SHARD_READY = "riverrun_shard_ready", Gauge, ["shard"], "is 0 for longer than a start takes";
+    /// Times that a task blocked the shard for 100 ms or longer.
+    SHARD_STALLS = "riverrun_shard_stalls_total", Counter, ["shard"], "keeps increasing";
+    /// Longest time that a task blocked the shard.
+    SHARD_STALL_MAX = "riverrun_shard_stall_seconds_max", Gauge, ["shard"], "";
+
+    /// Writes to the journal.
+    JOURNAL_ROUNDS = "riverrun_journal_rounds_total", Counter, ["shard", "directory"], "";
+    /// Bytes written to the journal.
+    JOURNAL_BYTES = "riverrun_journal_bytes_total", Counter, ["shard", "directory"], "";
+    /// Bytes of record batches written to the journal.
+    JOURNAL_PAYLOAD_BYTES = "riverrun_journal_payload_bytes_total", Counter, ["shard", "directory"], "";
+    /// Size of the journal.
+    JOURNAL_SIZE = "riverrun_journal_size_bytes", Gauge, ["shard", "directory"], "";
+    /// Part of the journal whose data is not checkpointed yet.
+    JOURNAL_USED = "riverrun_journal_used_bytes", Gauge, ["shard", "directory"], "";
+    /// Writes that waited for free space in the journal: the disk is too slow for the load, or
+    /// `journal.max.bytes` too small.
+    JOURNAL_STALLS = "riverrun_journal_stalls_total", Counter, ["shard", "directory"], "keeps increasing";
+    /// Bytes written to segments.
+    SEGMENT_BYTES = "riverrun_segment_bytes_total", Counter, ["shard", "directory"], "";
+    /// Damaged segments that were repaired with records of other replicas.
+    SEGMENTS_REPAIRED = "riverrun_segments_repaired_total", Counter, ["shard", "directory"],
+        "increases: check the disk";
+    /// Gaps that were found where segment files were deleted by hand.
+    SEGMENTS_MISSING = "riverrun_segments_missing_total", Counter, ["shard", "directory"],
+        "increases: see `riverrun cluster health`";
+    /// Journal files that were checkpointed.
+    CHECKPOINTS = "riverrun_checkpoints_total", Counter, ["shard", "directory"], "";
+    /// Longest checkpoint, in microseconds.
+    CHECKPOINT_MAX = "riverrun_checkpoint_microseconds_max", Gauge, ["shard", "directory"], "";
+    /// Compactions of a partition.
+    COMPACTION_PASSES = "riverrun_compaction_passes_total", Counter, ["shard", "directory"], "";
+    /// Bytes read by compaction.
+    COMPACTION_READ_BYTES = "riverrun_compaction_read_bytes_total", Counter,
+        ["shard", "directory"], "";
+    /// Bytes written by compaction.
+    COMPACTION_WRITTEN_BYTES = "riverrun_compaction_written_bytes_total", Counter,
+        ["shard", "directory"], "";
+    /// Bytes by which compaction has made segments smaller.
+    COMPACTION_REMOVED_BYTES = "riverrun_compaction_removed_bytes_total", Counter,
+        ["shard", "directory"], "";
+    /// Partitions with damaged segments, which are not compacted.
+    COMPACTION_UNCLEANABLE = "riverrun_compaction_uncleanable_partitions", Gauge,
+        ["shard", "directory"], "is above 0";
+    /// Bytes of record batches that are in memory and not yet in a segment.
+    TAIL_BYTES = "riverrun_tail_bytes", Gauge, ["shard", "directory"], "";
+    /// Open segment files.
+    SEGMENT_FILES_OPEN = "riverrun_segment_files_open", Gauge, ["shard", "directory"], "";
+    /// Idempotent producers that the partitions remember.
+    PRODUCERS = "riverrun_producers", Gauge, ["shard", "directory"], "stays near `producer.ids.max`";
+    /// Partitions that are stored in the directory.
+    LOGS = "riverrun_logs", Gauge, ["shard", "directory"], "";
+    /// 1 while the disk is full and writes are refused.
+    DISK_FULL = "riverrun_disk_full", Gauge, ["shard", "directory"], "is 1";
+    /// 1 if the data directory is offline.
+    DIRECTORY_OFFLINE = "riverrun_log_directory_offline", Gauge, ["shard", "directory"], "is 1";
+    /// Longest checkpoint.
+    CHECKPOINT_TIME_MAX = "riverrun_checkpoint_seconds_max", Gauge, ["shard", "directory"], "";
+    /// Highest proportion of new records in a partition that can be compacted: 0 to 1.
+    COMPACTION_DIRTY_RATIO = "riverrun_compaction_dirty_ratio_max", Gauge,
+        ["shard", "directory"], "";
+    /// Longest compaction of a partition.
+    COMPACTION_TIME_MAX = "riverrun_compaction_seconds_max", Gauge, ["shard", "directory"], "";
+    /// Time since the last check for partitions to compact. Compaction of a large partition delays it.
+    COMPACTION_CHECK_AGE = "riverrun_compaction_check_age_seconds", Gauge,
+        ["shard", "directory"], "";
+    /// Duration of a journal write and its sync.
+    JOURNAL_SYNC_TIME = "riverrun_journal_sync_seconds", Histogram, ["shard", "directory"], "";
+
+    /// Partitions that are online.
+    PARTITIONS = "riverrun_partitions", Gauge, ["shard"], "";
+    /// Partitions that are offline or have unreadable data. `/healthz` lists them with the reasons.
+    PARTITIONS_FAULTY = "riverrun_partitions_faulty", Gauge, ["shard"], "is above 0";
+    /// Bytes of record batches that producers wrote to the topic on this node.
+    TOPIC_RECEIVED = "riverrun_topic_received_bytes_total", Counter, ["topic"], "";
+    /// Bytes of record batches that consumers read of the topic on this node.
+    TOPIC_SENT = "riverrun_topic_sent_bytes_total", Counter, ["topic"], "";
+    /// Log start offset: the first offset that the partition still has.
+    LOG_START = "riverrun_log_start_offset", Gauge, ["topic", "partition"], "";
+    /// High watermark: the offset up to which consumers can read.
+    HIGH_WATERMARK = "riverrun_high_watermark", Gauge, ["topic", "partition"], "";
+    /// Log end offset: the offset of the next record.
+    LOG_END = "riverrun_log_end_offset", Gauge, ["topic", "partition"], "";
+}
+
+pub(crate) fn write_partition_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    by_shard(page, &PARTITIONS, reports, |it| it.partitions.len());
+    by_shard(page, &PARTITIONS_FAULTY, reports, |it| it.faults.len());
+}
+
+pub(crate) fn write_shard_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    by_shard(page, &SHARD_READY, reports, |it| u8::from(it.ready));
+    by_shard(page, &SHARD_STALLS, reports, |it| it.stalls.count);
+    by_shard(page, &SHARD_STALL_MAX, reports, |it| {
+        it.stalls.longest.as_secs_f64()
+    });
+}
+
+/// A family, and what of a store it tells.
+type StoreFamily<T> = (&'static Family, fn(&StoreMetrics) -> T);
+
+const STORE_FAMILIES: &[StoreFamily<u64>] = &[
+    (&JOURNAL_ROUNDS, |it| it.rounds),
+    (&JOURNAL_BYTES, |it| it.journal_written_bytes),
+    (&JOURNAL_PAYLOAD_BYTES, |it| it.journal_payload_bytes),
+    (&JOURNAL_SIZE, |it| it.journal_size_bytes),
+    (&JOURNAL_USED, |it| it.journal_live_bytes),
+    (&JOURNAL_STALLS, |it| it.journal_stalls),
+    (&SEGMENT_BYTES, |it| it.segment_written_bytes),
+    (&SEGMENTS_REPAIRED, |it| it.repaired_segments),
+    (&SEGMENTS_MISSING, |it| it.missing_segments),
+    (&CHECKPOINTS, |it| it.checkpoints),
+    (&CHECKPOINT_MAX, |it| it.checkpoint_us_max),
+    (&COMPACTION_PASSES, |it| it.compaction.passes),
+    (&COMPACTION_READ_BYTES, |it| it.compaction.read_bytes),
+    (&COMPACTION_WRITTEN_BYTES, |it| it.compaction.written_bytes),
+    (&COMPACTION_REMOVED_BYTES, |it| it.compaction.removed_bytes),
+    (&COMPACTION_UNCLEANABLE, |it| it.compaction.uncleanable_logs),
+    (&TAIL_BYTES, |it| it.tail_bytes),
+    (&SEGMENT_FILES_OPEN, |it| it.open_files),
+    (&PRODUCERS, |it| it.producers),
+    (&LOGS, |it| it.logs),
+    (&DISK_FULL, |it| u64::from(it.is_full)),
+    (&DIRECTORY_OFFLINE, |it| u64::from(it.offline.is_some())),
+];
+
+/// What is told in fractions.
+const FRACTION_FAMILIES: &[StoreFamily<f64>] = &[
+    (&CHECKPOINT_TIME_MAX, |it| {
+        Duration::from_micros(it.checkpoint_us_max).as_secs_f64()
+    }),
+    (&COMPACTION_DIRTY_RATIO, |it| it.compaction.dirty_ratio_max),
+    (&COMPACTION_TIME_MAX, |it| {
+        it.compaction.pass_time_max.as_secs_f64()
+    }),
+    (&COMPACTION_CHECK_AGE, |it| {
+        let looked_at = it.compaction.looked_at.unwrap_or(Monotonic::ZERO);
+        runtime::now().since(looked_at).as_secs_f64()
+    }),
+];
+
+pub(crate) fn write_store_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    let stores = reports.iter().flat_map(|report| {
+        let place =
+            |it: &StoreMetrics| [report.shard.to_string(), it.directory.display().to_string()];
+        report.stores.iter().map(move |it| (place(it), it))
+    });
+    let stores: Vec<_> = stores.collect();
+    for (family, value) in STORE_FAMILIES {
+        let mut samples = page.family(family);
+        for ([shard, directory], store) in &stores {
+            samples.add(&[shard, directory], value(store));
+        }
+    }
+    for (family, value) in FRACTION_FAMILIES {
+        let mut samples = page.family(family);
+        for ([shard, directory], store) in &stores {
+            samples.add(&[shard, directory], value(store));
+        }
+    }
+    let mut samples = page.family(&JOURNAL_SYNC_TIME);
+    for ([shard, directory], store) in &stores {
+        samples.add_histogram(&[shard, directory], &store.sync_latencies);
+    }
+}
+
+/// A family, and which offset of a partition it tells.
+type PartitionFamily = (&'static Family, fn(&PartitionReport) -> Offset);
+
+const PARTITION_FAMILIES: &[PartitionFamily] = &[
+    (&LOG_START, |it| it.start),
+    (&HIGH_WATERMARK, |it| it.high_watermark),
+    (&LOG_END, |it| it.end),
+];
+
+pub(crate) async fn write_log_metrics(page: &mut Exposition, reports: &[ShardReport]) {
+    traffic(page, reports, &TOPIC_RECEIVED, &TOPIC_SENT);
+    for (family, value) in PARTITION_FAMILIES {
+        let mut samples = page.family(family);
+        let partitions = reports.iter().flat_map(|report| &report.partitions);
+        for (row, partition) in partitions.enumerate() {
+            if row % ROWS_AT_ONCE == 0 {
+                runtime::yield_if_due().await;
+            }
+            let index = partition.partition.to_string();
+            samples.add(&[&partition.topic, &index], value(partition));
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! `riverrun config`, and the configuration files and config changes that other commands share.
+
+mod changes;
+mod command;
+mod file;
+
+pub(crate) use changes::{changes, document, told, unknown_key};
+pub(crate) use command::{Config, run, source};
+pub(crate) use file::{Loaded, load};

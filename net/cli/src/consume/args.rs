@@ -1,0 +1,80 @@
+//! Arguments of `riverrun consume`.
+
+use clap::builder::NonEmptyStringValueParser;
+use client::consumer::Start;
+
+use crate::args::{Bootstrap, RecordFormat};
+use crate::start_at;
+
+const CONSUME_HELP: &str = "\
+Where to start:
+  beginning, end           the start or the end of the log
+  1000                     this offset
+  2026-01-31T12:00:00Z     the first record at or after this time (RFC 3339)
+  @1767225600000           the same, in milliseconds since 1970
+
+Lines: each value and a newline; null prints as an empty line. JSON: one object per line,
+  {\"topic\":\"t\",\"partition\":0,\"offset\":7,\"timestamp\":1767225600000,\"key\":\"k\",\"value\":\"v\",
+   \"headers\":[{\"key\":\"h\",\"value\":\"x\"}]}
+Keys and values that are not UTF-8 are printed as `key_base64` and `value_base64` instead.
+
+Records are in order within each partition. Ctrl-C ends the command with exit code 0.
+
+With --group, the members of the group share the partitions and continue at the committed offsets;
+--offset applies to partitions without one. Offsets of printed records are committed every 5
+seconds, at each rebalance and at the end. --exit stops at the end of the partitions that the
+member has then.
+
+Examples:
+  riverrun consume logs --exit > access.log
+  riverrun consume events -o end -f json | jq .value
+  riverrun consume events -p 0 -o 1000 -n 10
+  riverrun consume events --group billing";
+
+/// `riverrun consume`
+#[derive(Debug, clap::Args)]
+#[command(after_help = CONSUME_HELP)]
+pub(crate) struct Consume {
+    /// The topic
+    pub(crate) topic: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// Where to start
+    #[arg(
+        short,
+        long,
+        default_value = "beginning",
+        value_name = "beginning|end|N|TIME",
+        value_parser = start_at::parse,
+        allow_negative_numbers = true
+    )]
+    pub(crate) offset: Start,
+    /// Start at the beginning, which is the default
+    #[arg(long, conflicts_with = "offset", hide = true)]
+    pub(super) from_beginning: bool,
+    /// Read this partition only
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
+    pub(crate) partition: Option<i32>,
+    /// Join this consumer group, and commit the offsets of printed records
+    #[arg(
+        short,
+        long,
+        value_name = "NAME",
+        conflicts_with = "partition",
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    pub(crate) group: Option<String>,
+    /// Stop after this many records
+    #[arg(short = 'n', long, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) count: Option<u64>,
+    /// Stop at the current end of the topic instead of waiting for more
+    #[arg(short, long)]
+    pub(crate) exit: bool,
+    /// The output format of records
+    #[arg(short, long, value_enum, default_value = "lines")]
+    pub(crate) format: RecordFormat,
+    /// Print each key, followed by TEXT, before its value
+    #[arg(short = 'K', long, value_name = "TEXT")]
+    pub(crate) key_separator: Option<String>,
+}

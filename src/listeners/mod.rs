@@ -1,3 +1,0 @@
-//! What a node listens for.
-
-pub mod admin;
