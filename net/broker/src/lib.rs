@@ -9,7 +9,7 @@ pub mod causes;
 pub mod config;
 pub mod controller;
 mod fetch;
-pub mod groups;
+mod groups;
 pub mod http;
 mod metadata;
 pub mod metrics;

@@ -9,7 +9,7 @@ use wire::messages::topic::TopicRef;
 
 use super::error::partition_error_code;
 use crate::partition::{PartitionError, PartitionOp, PartitionOpResult};
-use crate::shard::{Shard, ShardRequest, ShardResponse, execute_each};
+use crate::shard::{Shard, execute_each, execute_on};
 
 /// One inquiry, or why it cannot be made.
 pub(crate) type Planned = Result<(TopicPartition, PartitionOp), ErrorCode>;
@@ -43,14 +43,11 @@ pub(crate) async fn execute_all(
             let results = execute_each(shard, &parts).await;
             fill(&mut op_results, &slots, results);
         } else {
-            replies.push((
-                slots,
-                shard.mesh.call(owner, ShardRequest::Inquire(parts)).await,
-            ));
+            replies.push((slots, execute_on(shard, owner, parts).await));
         }
     }
     for (slots, reply) in replies {
-        if let Ok(ShardResponse::Found(results)) = reply.await {
+        if let Ok(results) = reply.await {
             fill(&mut op_results, &slots, results);
         }
     }

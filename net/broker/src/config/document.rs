@@ -76,6 +76,7 @@ pub(super) fn default_text(key: &Key) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -11,7 +11,7 @@ const JOURNAL_FILES_MIN: u64 = 4;
 
 impl TopicConfig {
     /// Returns the settings of the logs of this topic.
-    pub fn log(&self) -> LogConfig {
+    pub(crate) fn log(&self) -> LogConfig {
         LogConfig {
             segment_size_max: self.segment_size_max(),
             segment_age_max: self.segment_age_max(),

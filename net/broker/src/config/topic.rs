@@ -21,7 +21,7 @@ use super::topic_keys;
 /// An internal topic is compacted, never shortened, and durable, whatever its configs say: the last record
 /// of each key is the broker's state.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct TopicConfig {
+pub(crate) struct TopicConfig {
     retention_age: Option<Duration>,
     retention_size: Option<ByteCount>,
     segment_size_max: ByteCount,
@@ -120,12 +120,12 @@ impl TopicConfig {
     }
 
     /// Returns the size of the largest batch that is accepted.
-    pub fn batch_size_max(&self) -> ByteCount {
+    pub(crate) fn batch_size_max(&self) -> ByteCount {
         self.batch_size_max
     }
 
     /// Returns how batches are to be compressed; `None`: as the producer sent them.
-    pub fn compression(&self) -> Option<Compression> {
+    pub(crate) fn compression(&self) -> Option<Compression> {
         self.compression
     }
 
@@ -145,12 +145,12 @@ impl TopicConfig {
     }
 
     /// Returns how many replicas must be in sync for a write with acks=all.
-    pub fn min_insync_replicas(&self) -> usize {
+    pub(crate) fn min_insync_replicas(&self) -> usize {
         self.min_insync_replicas
     }
 
     /// Returns whether every record must have a key.
-    pub fn keys(&self) -> Keys {
+    pub(crate) fn keys(&self) -> Keys {
         self.keys
     }
 
@@ -165,7 +165,7 @@ impl TopicConfig {
     }
 
     /// Returns what an acknowledgement promises.
-    pub fn durability(&self) -> Durability {
+    pub(crate) fn durability(&self) -> Durability {
         self.durability
     }
 }

@@ -1,34 +1,62 @@
 //! Access to the controller from any shard. The controller and the broker lifecycle run on shard 0.
 
+use std::rc::Rc;
+
 use controller::{Reply, Request};
-use runtime::Mesh;
+use quorum::Status;
+use runtime::Queue;
 use types::{Monotonic, ShardId};
 
-use super::driver::CONTROLLER_WAIT;
+use super::driver::{CONTROLLER_WAIT, ControllerDriver};
 use super::error::ControlError;
-use crate::shard::{ShardRequest, ShardResponse};
+use super::lifecycle::BrokerLifecycle;
+use crate::shard::{ShardMesh, run_on};
 
 /// The way to the controller from any shard, with the deadline [`CONTROLLER_WAIT`].
-pub(super) async fn control(
-    mesh: &Mesh<ShardRequest, ShardResponse>,
-    request: Request,
-) -> Result<Reply, ControlError> {
+pub(super) async fn control(mesh: &ShardMesh, request: Request) -> Result<Reply, ControlError> {
     control_until(mesh, request, runtime::now().after(CONTROLLER_WAIT)).await
 }
 
 /// Has this node's controller execute a request. A node that is a cluster of its own waits for nobody else,
 /// and ignores the deadline.
 pub(crate) async fn control_until(
-    mesh: &Mesh<ShardRequest, ShardResponse>,
+    mesh: &ShardMesh,
     request: Request,
     deadline: Monotonic,
 ) -> Result<Reply, ControlError> {
-    match mesh
-        .call(ShardId(0), ShardRequest::Control(request, deadline))
-        .await
-        .await
-    {
-        Ok(ShardResponse::Controlled(result)) => result,
-        Ok(_) | Err(_) => Err(ControlError::Stopping),
-    }
+    let pending = run_on(mesh, ShardId(0), Queue::Latency, move |shard| async move {
+        shard.ready().await;
+        if let Some(lifecycle) = shard.try_service::<BrokerLifecycle>() {
+            return lifecycle.execute(request, deadline).await;
+        }
+        let controller = shard.try_service::<ControllerDriver>();
+        controller
+            .ok_or(ControlError::Stopping)?
+            .execute(&request)
+            .await
+    });
+    pending.await.await.unwrap_or(Err(ControlError::Stopping))
+}
+
+/// Returns this node's view of the controller quorum, or `None` if the node is stopping.
+pub(crate) async fn quorum_status(mesh: &ShardMesh) -> Option<Status> {
+    let pending = run_on(mesh, ShardId(0), Queue::Latency, |shard| async move {
+        shard.ready().await;
+        Some(shard.try_service::<ControllerDriver>()?.status())
+    });
+    pending.await.await.ok()?
+}
+
+/// Runs `work` with the broker's lifecycle. Returns `None` if the broker is not registered in a cluster, or is stopping.
+pub(crate) async fn with_lifecycle<F>(
+    mesh: &ShardMesh,
+    work: impl FnOnce(Rc<BrokerLifecycle>) -> F + Send + 'static,
+) -> Option<F::Output>
+where
+    F: Future<Output: Send> + 'static,
+{
+    let pending = run_on(mesh, ShardId(0), Queue::Latency, |shard| async move {
+        Some(work(shard.try_service()?).await)
+    });
+    pending.await.await.ok()?
 }

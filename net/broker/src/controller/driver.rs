@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use controller::{Image, Record, Reply, Request};
 use quorum::{Change, ProposeError, Status};
-use runtime::{Mesh, Queue, Semaphore, TaskGroup, Watch};
+use runtime::{Queue, Semaphore, TaskGroup, Watch};
 use storage::join_records;
 use types::{NodeId, ShardId, TopicId};
 
 use super::error::ControlError;
 use super::quorum::QuorumDriver;
 use super::state::Metadata;
-use crate::shard::{MetadataChange, ShardRequest, ShardResponse};
+use crate::shard::{MetadataChange, ShardMesh, ShardRequest};
 
 /// How long a request that has no deadline of its own waits for the controller.
 pub(crate) const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub(crate) const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
 /// The controller of this node.
 pub struct ControllerDriver {
     quorum: Rc<QuorumDriver<Metadata>>,
-    mesh: Mesh<ShardRequest, ShardResponse>,
+    mesh: ShardMesh,
     /// One decision at a time.
     turn: Semaphore,
     /// The last entry that every shard has applied; nothing once a shard is gone.
@@ -40,10 +40,7 @@ pub struct ControllerDriver {
 }
 
 impl ControllerDriver {
-    pub fn new(
-        quorum: Rc<QuorumDriver<Metadata>>,
-        mesh: Mesh<ShardRequest, ShardResponse>,
-    ) -> Self {
+    pub(crate) fn new(quorum: Rc<QuorumDriver<Metadata>>, mesh: ShardMesh) -> Self {
         Self {
             quorum,
             mesh,
@@ -53,7 +50,7 @@ impl ControllerDriver {
         }
     }
 
-    pub fn quorum(&self) -> &Rc<QuorumDriver<Metadata>> {
+    pub(crate) fn quorum(&self) -> &Rc<QuorumDriver<Metadata>> {
         &self.quorum
     }
 
@@ -82,7 +79,7 @@ impl ControllerDriver {
     }
 
     /// Returns the node whose controller decides, as far as it is known.
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.quorum.leader()
     }
 
@@ -106,11 +103,6 @@ impl ControllerDriver {
         self.quorum.leads().wait_until(|&leads| leads).await;
     }
 
-    /// Waits until this node takes part in the quorum no more.
-    pub async fn left(&self) {
-        self.quorum.left().await;
-    }
-
     /// Waits until the quorum may have gone on without this node.
     pub(crate) async fn forgotten(&self) {
         self.quorum.forgotten().await;
@@ -127,7 +119,7 @@ impl ControllerDriver {
 
     /// Tells every shard from now on what is committed behind the
     /// [`ControllerDriver::opening_image`].
-    pub fn start(self: &Rc<Self>, tasks: &TaskGroup) {
+    pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup) {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move {
             loop {
@@ -157,7 +149,7 @@ impl ControllerDriver {
         is_told
     }
 
-    pub async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
+    pub(crate) async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
         let _turn = self.turn.acquire(1).await;
         let (data, reply) = loop {
             self.quorum.settle().await?;

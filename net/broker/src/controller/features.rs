@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
 use controller::request::Mode;
 use server::Request;
-use types::{ErrorCode, Monotonic, ShardId};
+use types::{ErrorCode, Monotonic};
 use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
 use wire::messages::update_features as update;
 
-use super::client::control_until;
+use super::client::{control_until, quorum_status};
 use super::error::{ControlError, control_code};
 use super::forwarding::deadline;
 use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::Shard;
 
 /// Results are told feature by feature below this version.
 const WHOLE_VERSION: i16 = 2;
@@ -140,12 +140,7 @@ fn invalid(update: &update::Update, reason: &str) -> Failure {
 
 /// Checks that every voter is registered: only a registration says which levels a node can read.
 async fn check_voters(shard: &Shard) -> Result<(), String> {
-    let status = shard
-        .mesh
-        .call(ShardId(0), ShardRequest::DescribeQuorum)
-        .await
-        .await;
-    let Ok(ShardResponse::Quorum(status)) = status else {
+    let Some(status) = quorum_status(&shard.mesh).await else {
         return Err(error_text(&ControlError::Stopping));
     };
     let image = shard.image();

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use runtime::Queue;
 use server::{Reply, Request, Response};
 use types::{ErrorCode, Monotonic, ShardId};
 use wire::api::ApiKey;
@@ -18,9 +19,10 @@ use wire::{Call, Message as _};
 
 use super::driver::CONTROLLER_WAIT;
 use super::error::ControlError;
+use super::lifecycle::BrokerLifecycle;
 use crate::api::{HandlerResult, error_text, outcome, respond};
 use crate::config::NodeConfig;
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::Shard;
 
 /// The timeout of a request that has none. Clients wait 30 seconds for a response by default.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(25);
@@ -91,11 +93,12 @@ fn is_controller_remote(shard: &Shard) -> bool {
 }
 
 async fn send(shard: &Shard, forward: Forward, deadline: Monotonic) -> Option<Bytes> {
-    let forward = ShardRequest::Forward(Box::new(forward), deadline);
-    match shard.mesh.call(ShardId(0), forward).await.await {
-        Ok(ShardResponse::Forwarded(body)) => body,
-        Ok(_) | Err(_) => None,
-    }
+    let pending = shard.run_on(ShardId(0), Queue::Latency, move |shard| async move {
+        shard.ready().await;
+        let lifecycle = shard.try_service::<BrokerLifecycle>()?;
+        lifecycle.forward(forward, deadline).await
+    });
+    pending.await.await.ok()?
 }
 
 /// Returns the body to forward and the deadline; `None` for a request that is malformed, or not the controller's.

@@ -10,16 +10,16 @@ use controller::image::VOTE;
 use controller::request::{ConfigAlteration, ConfigChanges, ConfigOperation, ConfigResource, Mode};
 use quorum::Status;
 use server::Request;
-use types::{ErrorCode, Monotonic, NodeId, ShardId, VoterId};
+use types::{ErrorCode, Monotonic, NodeId, VoterId};
 use wire::messages::unregister_broker::{Request as Body, Response};
 use wire::messages::{add_raft_voter as add, remove_raft_voter as remove};
 
-use super::client::{control, control_until};
+use super::client::{control, control_until, quorum_status};
 use super::error::{control_code, decide_code};
 use super::forwarding::default_deadline;
 use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
 use crate::rpc::Dialer;
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::Shard;
 
 /// How long a node may take to lose its vote.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
@@ -185,10 +185,9 @@ fn check_cluster<'a>(shard: &'a Shard, named: &Named) -> Result<&'a Dialer, Refu
 }
 
 async fn status(shard: &Shard) -> Result<Status, Refusal> {
-    let asked = shard.mesh.call(ShardId(0), ShardRequest::DescribeQuorum);
-    match asked.await.await {
-        Ok(ShardResponse::Quorum(status)) if status.leader.is_some() => Ok(status),
-        Ok(_) | Err(_) => {
+    match quorum_status(&shard.mesh).await {
+        Some(status) if status.leader.is_some() => Ok(status),
+        _ => {
             let reason = "the controller quorum has no leader now";
             Err(Refusal::new(ErrorCode::NotController, reason))
         }

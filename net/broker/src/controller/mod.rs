@@ -26,7 +26,7 @@ mod rpc_service;
 mod state;
 
 pub(crate) use active::ActiveController;
-pub(crate) use client::control_until;
+pub(crate) use client::{control_until, quorum_status, with_lifecycle};
 pub use driver::ControllerDriver;
 pub(crate) use driver::{CONTROLLER_WAIT, fresh_topic_id};
 pub use error::ControlError;
@@ -40,11 +40,11 @@ pub(crate) use members::{add_raft_voter, remove_raft_voter, unregister_broker};
 #[cfg(test)]
 pub(crate) use metrics::CONTROLLER_METRICS;
 pub(crate) use metrics::write_controller_metrics;
-pub(crate) use quorum::RECOVERY_SHIFT;
-pub use quorum::{Departure, Messages, QuorumDriver, QuorumError, State};
+pub use quorum::QuorumError;
+pub(crate) use quorum::{Departure, Messages, QuorumDriver, RECOVERY_SHIFT, State};
 pub(crate) use quorum_links::Links;
 pub use roster::wanted_voters;
 pub use rpc_handlers::{clocks_differ, own_status};
 pub(crate) use rpc_service::{Done, NodeService, NodeWork};
-pub(crate) use state::initial_metadata;
-pub use state::{Metadata, MetadataError};
+pub use state::MetadataError;
+pub(crate) use state::{Metadata, initial_metadata};

@@ -44,10 +44,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 pub(crate) const RECOVERY_SHIFT: u32 = 32;
 
 /// Messages of members, with the one that sent it or shall get it.
-pub type Messages = LocalQueue<(VoterId, Vec<u8>)>;
+pub(crate) type Messages = LocalQueue<(VoterId, Vec<u8>)>;
 
 /// What the committed entries add up to.
-pub trait State {
+pub(crate) trait State {
     /// Why an entry or a snapshot is not understood.
     type Error: std::error::Error + 'static;
 
@@ -82,7 +82,7 @@ pub enum QuorumError {
 
 /// Why a node takes no part in the quorum any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Departure {
+pub(crate) enum Departure {
     /// The metadata log or the state failed, for this reason.
     Failed(String),
     /// The quorum was recovered from a log that may lack changes which this node has acted on. The recovered log is on
@@ -107,7 +107,7 @@ impl Proposal {
 }
 
 /// A member of the quorum that runs.
-pub struct QuorumDriver<S> {
+pub(crate) struct QuorumDriver<S> {
     id: VoterId,
     member: RefCell<Member>,
     log: MetadataLog,
@@ -141,7 +141,7 @@ pub struct QuorumDriver<S> {
 
 impl<S: State + 'static> QuorumDriver<S> {
     /// Opens a member on what its log holds.
-    pub fn open(
+    pub(crate) fn open(
         id: VoterId,
         (log, content): (MetadataLog, LogContent),
         state: S,
@@ -177,7 +177,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Runs the member until the tasks end.
-    pub fn start(self: &Rc<Self>, tasks: &TaskGroup, inbox: Rc<Messages>) {
+    pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup, inbox: Rc<Messages>) {
         let driver = Rc::clone(self);
         tasks.spawn(Queue::Latency, async move { driver.write().await });
         let driver = Rc::clone(self);
@@ -194,7 +194,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Waits until this node takes part in the quorum no more.
-    pub async fn left(&self) -> Departure {
+    pub(crate) async fn left(&self) -> Departure {
         loop {
             let changed = self.is_current.changed();
             if let Some(departure) = self.departure.borrow().clone() {
@@ -230,26 +230,26 @@ impl<S: State + 'static> QuorumDriver<S> {
         self.member.borrow().is_self_sufficient()
     }
 
-    pub fn state(&self) -> &S {
+    pub(crate) fn state(&self) -> &S {
         &self.state
     }
 
-    pub fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         self.member.borrow().status()
     }
 
     /// Returns the node that leads, as far as it is known.
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader.get()
     }
 
     /// Whether this node leads, and has applied all that was committed before.
-    pub fn leads(&self) -> &Watch<bool> {
+    pub(crate) fn leads(&self) -> &Watch<bool> {
         &self.leads
     }
 
     /// Proposes a change of the members; those who are concerned find out in the log.
-    pub fn change(&self, changes: &[Change]) -> Result<(), ProposeError> {
+    pub(crate) fn change(&self, changes: &[Change]) -> Result<(), ProposeError> {
         self.member.borrow_mut().change(changes)?;
         self.go_on();
         Ok(())
@@ -264,7 +264,7 @@ impl<S: State + 'static> QuorumDriver<S> {
     }
 
     /// Waits until the last proposal is committed or superseded: a decision is made on what came of it.
-    pub async fn settle(&self) -> Result<(), QuorumError> {
+    pub(crate) async fn settle(&self) -> Result<(), QuorumError> {
         let receiver = match &mut *self.proposal.borrow_mut() {
             None => return Ok(()),
             Some(proposal) => {

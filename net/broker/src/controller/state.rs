@@ -39,7 +39,7 @@ pub enum MetadataError {
 }
 
 /// The state of the quorum on the first shard.
-pub struct Metadata {
+pub(crate) struct Metadata {
     controller: RefCell<Controller>,
     /// What no shard was told of.
     news: RefCell<MetadataChange>,
@@ -48,7 +48,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    pub fn new(controller: Controller) -> Self {
+    pub(crate) fn new(controller: Controller) -> Self {
         Self {
             controller: RefCell::new(controller),
             news: RefCell::default(),

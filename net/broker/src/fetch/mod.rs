@@ -12,4 +12,4 @@ pub(crate) use handler::{FetchManager, fetch};
 pub(crate) use metrics::FETCH_METRICS;
 pub(crate) use metrics::write_fetch_metrics;
 pub(crate) use offsets::{delete_records, list_offsets, offset_for_leader_epoch};
-pub(crate) use read::read_each;
+pub(crate) use read::serve_read;

@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use controller::Image;
+use runtime::{Queue, Responder};
 use server::{Reservation, Room};
 use types::limits::BATCH_SIZE_MAX_DEFAULT;
 use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
@@ -331,8 +332,21 @@ struct Reads<'a> {
 /// The parts of `left` and `checked_left` that one read may use.
 type Reserved = (ByteCount, ByteCount);
 
+/// Serves the reads that a fetch on another shard has sent to this one.
+pub(crate) fn serve_read(
+    shard: &Rc<Shard>,
+    parts: Vec<ReadPart>,
+    budget: ReadBudget,
+    responder: Responder<ShardResponse>,
+) {
+    let owner = Rc::clone(shard);
+    shard.tasks.spawn(Queue::Latency, async move {
+        responder.respond(ShardResponse::Read(read_each(&owner, &parts, budget).await));
+    });
+}
+
 /// Reads what is there of each partition, in order, until the budget is spent.
-pub(crate) async fn read_each(
+async fn read_each(
     shard: &Shard,
     parts: &[ReadPart],
     budget: ReadBudget,

@@ -11,13 +11,13 @@ use crate::partition::PartitionOffset;
 
 /// How far one group has read one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Committed {
-    pub group: GroupId,
+pub(crate) struct Committed {
+    pub(crate) group: GroupId,
     /// The topic's name.
-    pub topic: TopicName,
-    pub partition: PartitionIndex,
+    pub(crate) topic: TopicName,
+    pub(crate) partition: PartitionIndex,
     /// The next offset to read.
-    pub offset: Offset,
+    pub(crate) offset: Offset,
 }
 
 /// What one group has left to read of one partition.

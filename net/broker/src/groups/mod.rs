@@ -24,7 +24,6 @@ mod routing;
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
 pub(crate) use coordinators::Coordinators;
 pub(crate) use find_coordinator::find_coordinator;
-pub use lag::Committed;
 pub(crate) use lag::GroupLag;
 pub(crate) use lag_monitor::LagMonitor;
 pub(crate) use membership::{heartbeat, join_group, leave_group, sync_group};

@@ -1,6 +1,7 @@
 //! Routes a request from any shard to the coordinator of its group, or to all coordinators.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use controller::Image;
 use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
@@ -10,6 +11,7 @@ use types::{PartitionIndex, ShardId, TopicPartition};
 use super::coordinators::Coordinators;
 use super::lag::Committed;
 use crate::config::OFFSETS_TOPIC;
+use crate::replication::still_leads;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
 /// A question to a coordinator that was asked and not answered yet.
@@ -110,11 +112,11 @@ pub(super) async fn still_coordinates(
     let mut replies = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let owner = shard.router.owner(partition);
-        let submit = ShardRequest::StillLead(partition);
-        replies.push(shard.mesh.call(owner, submit).await);
+        let confirm = move |shard: Rc<Shard>| async move { still_leads(&shard, partition).await };
+        replies.push(shard.run_on(owner, Queue::Latency, confirm).await);
     }
     for reply in replies {
-        if !matches!(reply.await, Ok(ShardResponse::Leads(true))) {
+        if !matches!(reply.await, Ok(true)) {
             return false;
         }
     }
@@ -123,32 +125,24 @@ pub(super) async fn still_coordinates(
 
 /// Lists the groups of the whole node.
 pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
-    let mut replies = Vec::new();
-    for peer in shard.router.all() {
-        let submit = ShardRequest::ListGroups(list.clone());
-        replies.push(shard.mesh.call(peer, submit).await);
-    }
+    let replies = shard.run_on_all(Queue::Latency, |shard| async move {
+        shard.service::<Coordinators>().list(&list).await
+    });
     let mut all = Vec::new();
-    for reply in replies {
-        match reply.await {
-            Ok(ShardResponse::Groups(listed)) => all.extend(listed?),
-            Ok(_) | Err(_) => return Err(GroupError::NotAvailable),
-        }
+    for reply in replies.await {
+        all.extend(reply.await.map_err(|_| GroupError::NotAvailable)??);
     }
     Ok(all)
 }
 
 /// Returns what the groups of the whole node have committed; a shard that is gone is left out.
 pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
-    let mut replies = Vec::new();
-    for peer in shard.router.all() {
-        replies.push(shard.mesh.call(peer, ShardRequest::Committed).await);
-    }
+    let replies = shard.run_on_all(Queue::Background, |shard| async move {
+        shard.service::<Coordinators>().committed().await
+    });
     let mut all = Vec::new();
-    for reply in replies {
-        if let Ok(ShardResponse::Committed(committed)) = reply.await {
-            all.extend(committed);
-        }
+    for reply in replies.await {
+        all.extend(reply.await.unwrap_or_default());
     }
     all
 }

@@ -3,13 +3,13 @@
 use controller::image::Endpoint;
 use quorum::{Replica, Status, TICK};
 use server::{ClientSoftware, Outcome, Request, Session};
-use types::{ErrorCode, NodeId, ShardId};
+use types::{ErrorCode, NodeId};
 use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
 use wire::messages::{api_versions, describe_quorum};
 
 use crate::api::{Address, HandlerResult, RequestContext, address, decode, outcome, respond};
-use crate::controller::{features, members};
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::controller::{features, members, quorum_status};
+use crate::shard::Shard;
 
 /// The first version of ApiVersions in which a client says what it is made of.
 const SOFTWARE_VERSION: i16 = 3;
@@ -152,10 +152,9 @@ pub(crate) async fn describe_quorum(
     };
     let known = is_about_metadata(&body);
     if known {
-        let asked = shard.mesh.call(ShardId(0), ShardRequest::DescribeQuorum);
-        result = match asked.await.await {
-            Ok(ShardResponse::Quorum(status)) => quorum(shard, &status, request.version),
-            Ok(_) | Err(_) => describe_quorum::PartitionResult {
+        result = match quorum_status(&shard.mesh).await {
+            Some(status) => quorum(shard, &status, request.version),
+            None => describe_quorum::PartitionResult {
                 error_code: ErrorCode::NotController.code(),
                 ..Default::default()
             },

@@ -12,5 +12,8 @@ pub use parse::{Sample, samples};
 #[cfg(test)]
 pub(crate) use process::PROCESS_METRICS;
 pub(crate) use process::{write_disk_metrics, write_process_metrics};
-pub(crate) use report::{ClusterReport, MemoryReport, NodeReport, PoolReport};
-pub use report::{PartitionFault, PartitionReport, ReplicaCounts, ShardReport};
+pub use report::ShardReport;
+pub(crate) use report::{
+    ClusterReport, MemoryReport, NodeReport, PartitionFault, PartitionReport, PoolReport,
+    ReplicaCounts,
+};

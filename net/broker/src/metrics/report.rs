@@ -15,23 +15,23 @@ use crate::partition::Traffic;
 /// What one shard counted since it started, and where its partitions stand.
 #[derive(Clone, Debug)]
 pub struct ShardReport {
-    pub shard: ShardId,
+    pub(crate) shard: ShardId,
     /// Whether it serves its partitions.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// Its connections.
     pub(crate) server: server::Metrics,
     /// Its stores, once they are open, in the order of the data directories.
-    pub stores: Vec<StoreMetrics>,
+    pub(crate) stores: Vec<StoreMetrics>,
     pub(crate) fetch_sessions: usize,
     pub(crate) memory: MemoryReport,
     /// How long clients with quotas were told to wait.
     pub(crate) quota_waits: BTreeMap<QuotaKind, Latencies>,
     /// How often it stopped turning.
-    pub stalls: runtime::Stalls,
+    pub(crate) stalls: runtime::Stalls,
     /// Its partitions in service.
-    pub partitions: Vec<PartitionReport>,
+    pub(crate) partitions: Vec<PartitionReport>,
     /// What is wrong with partitions, in service or not.
-    pub faults: Vec<PartitionFault>,
+    pub(crate) faults: Vec<PartitionFault>,
     /// How often a partition with several replicas got another leader, as far as it has one here.
     pub(crate) leader_changes: u64,
 }
@@ -84,12 +84,12 @@ pub(crate) struct ClusterReport {
 
 /// Something that keeps a partition, or some of it, from being served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionFault {
+pub(crate) struct PartitionFault {
     /// The topic's name.
-    pub topic: String,
-    pub partition: PartitionIndex,
+    pub(crate) topic: String,
+    pub(crate) partition: PartitionIndex,
     /// The file and the cause.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl fmt::Display for PartitionFault {
@@ -101,31 +101,31 @@ impl fmt::Display for PartitionFault {
 
 /// Where one partition stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionReport {
+pub(crate) struct PartitionReport {
     /// The topic's name.
-    pub topic: String,
+    pub(crate) topic: String,
     pub(crate) topic_id: TopicId,
-    pub partition: PartitionIndex,
+    pub(crate) partition: PartitionIndex,
     /// The first offset.
-    pub start: Offset,
+    pub(crate) start: Offset,
     /// Below it consumers may read.
-    pub high_watermark: Offset,
+    pub(crate) high_watermark: Offset,
     /// The offset of the next record.
-    pub end: Offset,
+    pub(crate) end: Offset,
     /// Whether this node leads it.
-    pub leads: bool,
-    pub replicas: ReplicaCounts,
+    pub(crate) leads: bool,
+    pub(crate) replicas: ReplicaCounts,
     pub(crate) traffic: Traffic,
 }
 
 /// What metadata says of the replicas of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaCounts {
-    pub count: usize,
-    pub in_sync: usize,
+pub(crate) struct ReplicaCounts {
+    pub(crate) count: usize,
+    pub(crate) in_sync: usize,
     /// How many must be in sync for writes with acks=all.
     pub(crate) in_sync_min: usize,
-    pub leader: Option<NodeId>,
+    pub(crate) leader: Option<NodeId>,
     /// The one that leads if nothing is wrong.
     pub(crate) preferred: Option<NodeId>,
 }

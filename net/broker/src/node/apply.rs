@@ -14,7 +14,7 @@ use types::{NodeId, TopicId, TopicPartition};
 use crate::config::{OFFSETS_TOPIC, TopicConfig};
 use crate::groups::Coordinators;
 use crate::partition::Partition;
-use crate::replication::Replicas;
+use crate::replication::{Replicas, announce_offline};
 use crate::shard::{MetadataChange, Opening, Shard, Stores, TopicConfigs};
 
 /// Applies metadata to one shard: first to its image, then to its partitions, replicas and group coordinators.
@@ -121,7 +121,7 @@ impl<'a> Applier<'a> {
         drop(image);
         // What is lost from the start is told once the shard serves.
         if is_lost && self.shard.is_ready() {
-            let announcement = self.shard.announce_out_of_service();
+            let announcement = announce_offline(self.shard);
             self.shard.tasks.spawn(Queue::Background, announcement);
         }
         if touched.brokers {
@@ -273,14 +273,13 @@ mod tests {
     use controller::image::Run;
     use controller::request::{BrokerStep, Mode, NewTopic, Registration, TopicReference};
     use controller::{Controller, Request, Settings};
-    use runtime::Mesh;
     use runtime::sim::Simulation;
     use types::TimestampMs;
 
     use super::*;
     use crate::config::{NodeConfig, Schema};
     use crate::node::services::Services;
-    use crate::shard::{Directories, Directory, ShardRequest, ShardResponse};
+    use crate::shard::{Directories, Directory, ShardMesh};
 
     /// The only shard of node 1, and the controller of a cluster of three.
     struct Fixture {
@@ -289,7 +288,7 @@ mod tests {
     }
 
     impl Fixture {
-        async fn new(mesh: Mesh<ShardRequest, ShardResponse>) -> Self {
+        async fn new(mesh: ShardMesh) -> Self {
             let config = Arc::new(NodeConfig::default());
             let schema = Box::new(Schema::new(Arc::clone(&config)));
             let mut fixture = Self {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use runtime::{PeerGone, Reply};
+use runtime::{PeerGone, Queue};
 use storage::{DataDir, DataDirs, KnownLogs, Replayed};
 use types::ShardId;
 
 use super::plan::StartError;
 use crate::causes::with_causes;
-use crate::shard::{Directories, Directory, Shard, ShardRequest, ShardResponse};
+use crate::shard::{Directories, Directory, Pending, Shard};
+
+type PendingReplay = Pending<Result<Replayed, storage::Error>>;
 
 /// Replays all journals, each on one shard, side by side, and writes down what was found.
 ///
@@ -23,7 +25,7 @@ pub(super) async fn replay(
     let mut asked = Vec::new();
     for (path, opened) in data.all() {
         if let Ok(dir) = opened {
-            asked.push((path.to_path_buf(), ask(shard, dir, known).await));
+            asked.push((path.to_path_buf(), start_replays(shard, dir, known).await));
         }
     }
     let mut found = BTreeMap::new();
@@ -54,11 +56,11 @@ pub(super) async fn replay(
 }
 
 /// Has the journals of one directory replayed, each by the shard whose turn it is.
-async fn ask(
+async fn start_replays(
     shard: &Shard,
     dir: &DataDir,
     known: &Arc<KnownLogs>,
-) -> Result<Vec<Reply<ShardResponse>>, storage::Error> {
+) -> Result<Vec<PendingReplay>, storage::Error> {
     let all = dir.journals().await?;
     let mut replies = Vec::new();
     for peer in shard.router.all() {
@@ -67,28 +69,24 @@ async fn ask(
         if journals.is_empty() {
             continue;
         }
-        let ask = ShardRequest::Replay {
-            layout: dir.layout().clone(),
-            journals,
-            known: Arc::clone(known),
-            last_shutdown: dir.last_shutdown(),
+        let (layout, known, last_shutdown) =
+            (dir.layout().clone(), Arc::clone(known), dir.last_shutdown());
+        let replay = move |_| async move {
+            storage::replay_journals(&layout, &journals, &known, last_shutdown).await
         };
-        replies.push(shard.mesh.call(peer, ask).await);
+        replies.push(shard.run_on(peer, Queue::Latency, replay).await);
     }
     Ok(replies)
 }
 
-async fn merge(
-    replies: Vec<Reply<ShardResponse>>,
-) -> Result<Result<Replayed, storage::Error>, PeerGone> {
+async fn merge(replies: Vec<PendingReplay>) -> Result<Result<Replayed, storage::Error>, PeerGone> {
     let mut merged = Ok(Replayed::default());
     for reply in replies {
-        if let ShardResponse::Replayed(part) = reply.await? {
-            merged = merged.and_then(|mut merged| {
-                merged.merge(part?);
-                Ok(merged)
-            });
-        }
+        let part = reply.await?;
+        merged = merged.and_then(|mut merged| {
+            merged.merge(part?);
+            Ok(merged)
+        });
     }
     Ok(merged)
 }

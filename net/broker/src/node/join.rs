@@ -9,7 +9,7 @@ use std::{io, iter};
 
 use controller::image::{Endpoint, LEVEL_NEWEST};
 use peer::{Admitted, Identity};
-use runtime::{Either, Listener, LocalQueue, Mesh, Queue, Resolver, Watch, race};
+use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
 use storage::{DataDir, DataDirs, MetadataLog};
 use types::quorum::{LogContent, Membership};
 use types::{Incarnation, NodeId, VoterId};
@@ -23,9 +23,9 @@ use crate::controller::{
     NodeService, QuorumDriver, Shards, StartMode, begin, initial_metadata, introduce,
     wanted_voters,
 };
-use crate::replication::{Conditions, restored};
+use crate::replication::{Conditions, Replicas, restored};
 use crate::rpc::{Calls, ClusterSettings, Dialer, registered_address};
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::{Shard, ShardMesh, run_on};
 
 /// So many messages between members of the controller quorum wait; more are lost.
 const MESSAGES_MAX: usize = 1_024;
@@ -73,14 +73,22 @@ pub(super) struct BrokerStart<'a> {
 }
 
 /// Hands connections of followers to the shards that they are for.
-struct ToShards(Mesh<ShardRequest, ShardResponse>);
+struct ToShards(ShardMesh);
 
 impl Shards for ToShards {
     async fn adopt(&self, admitted: Admitted) {
-        let shard = admitted.shard;
-        let replicate = ShardRequest::Replicate(Box::new(admitted));
-        // A shard that is gone has closed the connection.
-        let _over = self.0.call(shard, replicate).await.await;
+        let pending = run_on(
+            &self.0,
+            admitted.shard,
+            Queue::Latency,
+            |shard| async move {
+                if let Ok(connected) = admitted.into_connected() {
+                    shard.service::<Replicas>().serve(connected).await;
+                }
+            },
+        );
+        // A shard that has stopped has closed the connection.
+        let _over = pending.await.await;
     }
 }
 

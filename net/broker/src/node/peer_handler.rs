@@ -12,7 +12,7 @@ use wire::cluster::calls::{self, Forward, Forwarded};
 use super::worker::Worker;
 use crate::controller::{ControllerDriver, Done, NodeWork, place_message, place_of};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::{ShardRequest, ShardResponse, timestamps_of_all};
+use crate::shard::{execute_on, timestamps_of_all};
 
 /// What a forwarded answer may take.
 const ANSWER_MEMORY: ByteCount = ByteCount::mib(64);
@@ -72,11 +72,8 @@ async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::F
         until: Offset::new(request.until)?,
     };
     let owner = shard.router.owner(partition);
-    let inquire = ShardRequest::Inquire(vec![(partition, op)]);
-    let answer = shard.mesh.call(owner, inquire).await.await;
-    let Ok(ShardResponse::Found(mut op_results)) = answer else {
-        return None;
-    };
+    let pending = execute_on(shard, owner, vec![(partition, op)]).await;
+    let mut op_results = pending.await.ok()?;
     let Some(Ok(PartitionOpResult::Batches(found))) = op_results.pop() else {
         return None;
     };

@@ -26,11 +26,12 @@ use std::time::Duration;
 use controller::Image;
 use controller::image::{Endpoint, Run};
 use controller::request::Registration;
-use runtime::{Either, Mesh, Queue, Signal, Task, TaskGroup, Watch, race};
+use runtime::{Either, Queue, Signal, Task, TaskGroup, Watch, race};
 use server::{Acceptor, Arrival, ConnectionBounds};
 use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
 use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
 
+use super::apply::Applier;
 use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
 use super::plan::{Milestone, Plan, StartError};
 use super::watchdog::keep_beating;
@@ -43,8 +44,8 @@ use crate::controller::{
 };
 use crate::http::{Admin, Pages};
 use crate::mutants::{Mutant, is_on};
-use crate::replication::Conditions;
-use crate::shard::{Opening, Shard, ShardRequest, ShardResponse};
+use crate::replication::{Conditions, start_replication};
+use crate::shard::{Opening, Shard, ShardMesh, ShardRequest, ShardResponse};
 
 /// So many messages between members of the controller quorum wait; more are lost.
 const MESSAGES_MAX: usize = 1_024;
@@ -57,7 +58,7 @@ const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
 const START_COMPLETES_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs one shard of a node from start to stop.
-pub async fn run_shard(mesh: Mesh<ShardRequest, ShardResponse>, plan: Arc<Plan>) {
+pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
     run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
 }
 
@@ -373,19 +374,9 @@ async fn open_logs(
             Member::OfSeveral(joined) => Some(joined.as_seen_by_shards()),
         },
     };
-    let mut replies = Vec::new();
-    for peer in shard.router.all() {
-        replies.push(
-            shard
-                .mesh
-                .call(peer, ShardRequest::Open(Box::new(opening.clone())))
-                .await,
-        );
-    }
-    for reply in replies {
-        if let ShardResponse::Opened(opened) = reply.await? {
-            opened?;
-        }
+    let open = |shard: Rc<Shard>| async move { Applier::new(&shard).open(opening).await };
+    for opened in shard.run_on_all(Queue::Latency, open).await {
+        opened.await??;
     }
     data.tidy(shard.router.shards(), &known).await?;
 
@@ -401,12 +392,12 @@ async fn open_logs(
     data.power_failure_reported().await?;
     shard.register(driver);
     // Not earlier: metadata without this broker would send its clients nowhere.
-    let mut replies = Vec::new();
-    for peer in shard.router.all() {
-        replies.push(shard.mesh.call(peer, ShardRequest::Serve).await);
-    }
-    for reply in replies {
-        reply.await?;
+    let serve = |shard: Rc<Shard>| async move {
+        start_replication(&shard);
+        shard.set_ready();
+    };
+    for serving in shard.run_on_all(Queue::Latency, serve).await {
+        serving.await?;
     }
     Ok(data)
 }
@@ -504,12 +495,8 @@ fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
 
 /// Has every shard prepare for other nodes to take over.
 async fn hand_over(node: &Worker) {
-    let shard = &node.shard;
-    let mut replies = Vec::new();
-    for peer in shard.router.all() {
-        replies.push(shard.mesh.call(peer, ShardRequest::HandOver).await);
-    }
-    for reply in replies {
+    let hand_over = |shard: Rc<Shard>| async move { shard.hand_over().await };
+    for reply in node.shard.run_on_all(Queue::Latency, hand_over).await {
         // A shard that is gone leads nothing.
         let _gone = reply.await;
     }

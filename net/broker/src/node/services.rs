@@ -9,7 +9,7 @@ use crate::fetch::FetchManager;
 use crate::groups::Coordinators;
 use crate::partition::Partition;
 use crate::produce::ProducerIds;
-use crate::replication::Replicas;
+use crate::replication::{Replicas, ThrottleSchedule};
 use crate::shard::Shard;
 
 /// The services of one shard. None of them holds the shard.
@@ -45,6 +45,7 @@ impl Services {
         );
         shard.register(Rc::clone(&replicas));
         shard.register(Rc::clone(&coordinators));
+        shard.register(Rc::new(ThrottleSchedule::new()));
         Self {
             replicas,
             coordinators,

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use runtime::Mesh;
+use runtime::Queue;
 use types::ShardId;
 
-use crate::shard::{ShardRequest, ShardResponse};
+use crate::shard::{ShardMesh, run_on};
 
 /// Calls `beat` after every interval in which all shards answered. Ends when a shard is gone, or when
 /// `is_over` says so.
 pub(super) async fn keep_beating(
-    mesh: &Mesh<ShardRequest, ShardResponse>,
+    mesh: &ShardMesh,
     interval: Duration,
     is_over: impl Fn() -> bool,
     beat: impl Fn(),
@@ -19,7 +19,7 @@ pub(super) async fn keep_beating(
         runtime::sleep(interval).await;
         let mut replies = Vec::new();
         for shard in 0..mesh.shards() {
-            replies.push(mesh.call(ShardId(shard), ShardRequest::Ping).await);
+            replies.push(run_on(mesh, ShardId(shard), Queue::Latency, |_| async {}).await);
         }
         for reply in replies {
             if reply.await.is_err() {
@@ -38,19 +38,19 @@ mod tests {
     use std::cell::Cell;
     use std::rc::Rc;
 
-    use runtime::Queue;
     use runtime::sim::Simulation;
 
     use super::*;
+    use crate::shard::{ShardRequest, ShardResponse};
 
     const INTERVAL: Duration = Duration::from_secs(1);
 
     /// Answers other shards, but not after so many pings.
-    async fn answer(mesh: &Mesh<ShardRequest, ShardResponse>, pings: usize) {
+    async fn answer(mesh: &ShardMesh, pings: usize) {
         for _ in 0..pings {
             let (_, request, responder) = mesh.incoming().await.expect("it is open");
-            assert!(matches!(request, ShardRequest::Ping));
-            responder.respond(ShardResponse::Done);
+            assert!(matches!(request, ShardRequest::Run(_)));
+            responder.respond(ShardResponse::Ran(Box::new(())));
         }
         std::future::pending::<()>().await;
     }

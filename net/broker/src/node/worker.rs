@@ -17,7 +17,7 @@ use crate::metrics::{
     MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
 };
 use crate::partition::Partition;
-use crate::replication::{keep_led, keep_repaired};
+use crate::replication::{announce_offline, keep_led, keep_repaired};
 use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
 
 /// How long a stopping node waits for clients to take their last answers.
@@ -139,7 +139,7 @@ impl Worker {
                     let noted = store.fault_noted();
                     let offline = store.offline();
                     if offline.is_none_or(|why| why == Offline::Failed) {
-                        node.shard.announce_out_of_service().await;
+                        announce_offline(&node.shard).await;
                         node.tell_faults(&known).await;
                     }
                     if offline.is_some() {
@@ -172,12 +172,11 @@ impl Worker {
         let offline = shard.stores().map(Stores::offline).unwrap_or_default();
         let new = known.borrow_mut().update(faulty, offline);
         if !new.is_empty() {
-            let told = shard
-                .mesh
-                .call(ShardId(0), ShardRequest::NoteFaults(new))
-                .await;
-            // The first shard ends last.
-            let _gone = told.await;
+            let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {
+                shard.faults.note(new);
+            });
+            // Shard 0 stops last.
+            let _gone = pending.await.await;
         }
     }
 

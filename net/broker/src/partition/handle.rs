@@ -1,7 +1,7 @@
 //! A partition: its log, and the rules of its topic. Append, read, look up.
 //!
 //! One shard owns it. A log that is the only replica moves the high watermark itself; otherwise
-//! `drivers/replication` does, and says which part this node has.
+//! `replication` does, and says which part this node has.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -55,19 +55,19 @@ pub(crate) struct Traffic {
     pub(crate) sent: ByteCount,
 }
 
-pub type PartitionOffset = (TopicPartition, Offset);
+pub(crate) type PartitionOffset = (TopicPartition, Offset);
 
 /// A batch in its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendedBatch {
     /// The offset of its first record.
-    pub first: Offset,
+    pub(crate) first: Offset,
     /// The offset behind its last record.
-    pub end: Offset,
+    pub(crate) end: Offset,
     /// The time that was stamped, on topics of log append time.
     pub(crate) log_append_time: Option<TimestampMs>,
     /// The first offset of the log.
-    pub log_start: Offset,
+    pub(crate) log_start: Offset,
     /// Whether an earlier attempt had put it there.
     pub(crate) repeated: Repeated,
     /// The epoch in which this node led when it took the batch: in any other, other records may stand there.
@@ -121,12 +121,12 @@ pub enum AppendRefused {
 #[derive(Debug)]
 pub struct PartitionData {
     /// Whole batches in offset order.
-    pub chunks: Vec<Chunk>,
-    pub size: ByteCount,
+    pub(crate) chunks: Vec<Chunk>,
+    pub(crate) size: ByteCount,
     /// Below it consumers may read.
-    pub high_watermark: Offset,
+    pub(crate) high_watermark: Offset,
     /// The first offset of the log.
-    pub log_start: Offset,
+    pub(crate) log_start: Offset,
     /// The bytes that were read from the disk and checked.
     pub(crate) checked: ByteCount,
     /// The memory that the next batch needs, if it was left out for lack of it.
@@ -140,7 +140,7 @@ impl PartitionData {
     }
 
     /// Drops what would take more than `left` in memory, and takes off `left` what stays.
-    pub fn fit_memory(&mut self, left: &mut ByteCount) {
+    pub(crate) fn fit_memory(&mut self, left: &mut ByteCount) {
         let mut kept = 0;
         for chunk in &self.chunks {
             let Some(rest) = left.0.checked_sub(memory_of(chunk)) else {
@@ -167,7 +167,7 @@ fn memory_of(chunk: &Chunk) -> u64 {
 
 /// Something to look up in a partition, or to cut off it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartitionOp {
+pub(crate) enum PartitionOp {
     /// Its first offset, which is known even while the high watermark is not.
     Start,
     /// Its high watermark.
@@ -202,7 +202,7 @@ pub enum PartitionOp {
 
 /// What was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PartitionOpResult {
+pub(crate) enum PartitionOpResult {
     /// To [`PartitionOp::Start`] and [`PartitionOp::End`].
     Offset {
         offset: Offset,
@@ -260,7 +260,7 @@ pub enum PartitionError {
 
 impl Partition {
     /// Makes a partition of an open log, without a part in it.
-    pub fn new(log: Rc<Log>, config: Rc<TopicConfig>, long_work: LongWork) -> Self {
+    pub(crate) fn new(log: Rc<Log>, config: Rc<TopicConfig>, long_work: LongWork) -> Self {
         log.set_config(config.log());
         Self {
             log,
@@ -582,7 +582,7 @@ impl Partition {
     /// Reads whole batches from `from` up to the high watermark: at least one if there is one, and
     /// beyond that at most `size_max`. Between the high watermark and the log's end there is nothing
     /// to read yet. At most `memory_max` of what comes from the disk is kept in memory.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         from: Offset,
         size_max: ByteCount,
@@ -672,7 +672,10 @@ impl Partition {
     }
 
     /// Answers an inquiry.
-    pub async fn execute(&self, op: PartitionOp) -> Result<PartitionOpResult, PartitionError> {
+    pub(crate) async fn execute(
+        &self,
+        op: PartitionOp,
+    ) -> Result<PartitionOpResult, PartitionError> {
         // What is wrong is told of a log out of service, and nothing else.
         if op != PartitionOp::Fault {
             self.log.check_online()?;

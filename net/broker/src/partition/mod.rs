@@ -6,10 +6,7 @@ mod role;
 mod tests;
 mod validator;
 
-pub(crate) use handle::Traffic;
-pub use handle::{
-    Acks, AppendRefused, AppendedBatch, Partition, PartitionData, PartitionError, PartitionOffset,
-    PartitionOp, PartitionOpResult,
-};
+pub use handle::{Acks, AppendRefused, AppendedBatch, Partition, PartitionData, PartitionError};
+pub(crate) use handle::{PartitionOffset, PartitionOp, PartitionOpResult, Traffic};
 pub use role::Role;
 pub(crate) use role::Stall;

@@ -14,7 +14,7 @@ pub enum Role {
 
 impl Role {
     /// Returns the role that the metadata gives to a node.
-    pub fn of(partition: &image::Partition, node: NodeId) -> Self {
+    pub(crate) fn of(partition: &image::Partition, node: NodeId) -> Self {
         if partition.leader == Some(node) {
             Self::Leader(partition.leader_epoch)
         } else {

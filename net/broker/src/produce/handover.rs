@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use controller::Image;
+use runtime::Queue;
 use server::{Answer, Refusal, Reply, Request, Response, Session};
 use types::{ByteCount, ErrorCode, NodeId, PartitionIndex, ShardId, TopicId};
 use wire::Message as _;
@@ -18,8 +19,9 @@ use wire::messages::topic::TopicRef;
 
 use super::sequences;
 use crate::api::{Leaders, RequestContext, outcome, resolve};
+use crate::controller::BrokerLifecycle;
 use crate::rpc::CallError;
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::Shard;
 
 /// A larger request gets an error, which names the new leader too.
 const SIZE_MAX: ByteCount = ByteCount::mib(1);
@@ -146,11 +148,13 @@ async fn ask(shard: &Shard, node: NodeId, request: &Request) -> Result<Bytes, Ca
         client_id: request.client_id.as_str().to_owned(),
         body: with_short_timeout(request).unwrap_or_else(|| request.body.clone()),
     };
-    let pass_on = ShardRequest::PassOn(node, Box::new(request));
-    match shard.mesh.call(ShardId(0), pass_on).await.await {
-        Ok(ShardResponse::PassedOn(answered)) => answered,
-        Ok(_) | Err(_) => Err(CallError::Lost),
-    }
+    let pending = shard.run_on(ShardId(0), Queue::Latency, move |shard| async move {
+        let lifecycle = shard
+            .try_service::<BrokerLifecycle>()
+            .ok_or(CallError::NotController)?;
+        lifecycle.pass_on(node, request).await
+    });
+    pending.await.await.unwrap_or(Err(CallError::Lost))
 }
 
 fn with_short_timeout(request: &Request) -> Option<Bytes> {

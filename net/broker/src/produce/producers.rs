@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use controller::request::ProducerIdBlock;
 use controller::{Reply as Controlled, Request as Control};
-use runtime::{Mesh, Semaphore};
+use runtime::Semaphore;
 use server::{Outcome, Request};
 use types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicPartition};
 use wire::messages::topic::TopicRef;
@@ -19,7 +19,7 @@ use crate::api::{
 };
 use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
 use crate::partition::{PartitionOp, PartitionOpResult};
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::{Shard, ShardMesh};
 
 /// What a client says that has no producer id yet, and no epoch.
 const NO_PRODUCER_ID: i64 = -1;
@@ -211,7 +211,7 @@ impl ProducerIds {
     /// Takes an id that nobody ever had.
     pub(crate) async fn take(
         &self,
-        mesh: &Mesh<ShardRequest, ShardResponse>,
+        mesh: &ShardMesh,
         node: NodeId,
     ) -> Result<ProducerId, ControlError> {
         // Set before the wait for the turn, so that the waits of many producers do not add up.

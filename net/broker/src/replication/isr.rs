@@ -1,14 +1,15 @@
 //! Requests about partition leadership and the ISR, from the replicas of a shard to the controller and other brokers.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use runtime::Queue;
-use types::{ShardId, TopicPartition};
+use types::TopicPartition;
 
 use super::replicas::Replicas;
-use crate::controller::BrokerLifecycle;
+use crate::controller::{BrokerLifecycle, with_lifecycle};
 use crate::partition::Role;
-use crate::shard::{Shard, ShardRequest, ShardResponse};
+use crate::shard::{Shard, run_on};
 
 /// Starts replication on a shard of a cluster, with the tasks that send ISR proposals and log ends to the controller.
 pub(crate) fn start_replication(shard: &Shard) {
@@ -20,17 +21,17 @@ pub(crate) fn start_replication(shard: &Shard) {
     let (replicas, mesh) = (Rc::clone(&all), shard.mesh.clone());
     shard.tasks.spawn(Queue::Latency, async move {
         loop {
-            let propose = ShardRequest::Propose(replicas.proposals().await);
-            // They are proposed again until something comes of it.
-            let _gone = mesh.call(ShardId(0), propose).await.await;
+            let proposals = replicas.proposals().await;
+            // If this fails, the leaders propose them again.
+            with_lifecycle(&mesh, |it| async move { it.propose(proposals).await }).await;
         }
     });
     let (replicas, mesh) = (Rc::clone(&all), shard.mesh.clone());
     shard.tasks.spawn(Queue::Background, async move {
         loop {
-            let tell = ShardRequest::TellLogEnds(replicas.log_ends().await);
-            // They are told again until there is a leader.
-            let _gone = mesh.call(ShardId(0), tell).await.await;
+            let ends = replicas.log_ends().await;
+            // They are reported again until the partitions have leaders.
+            with_lifecycle(&mesh, |it| async move { it.report_log_ends(ends).await }).await;
         }
     });
 }
@@ -41,13 +42,38 @@ pub(crate) async fn still_leads(shard: &Shard, partition: TopicPartition) -> boo
         let partition = shard.partition(partition);
         return partition.is_some_and(|it| !it.has_others() && it.role() != Role::Follower);
     };
-    let rule_out = ShardRequest::RuleOut(partition, rivals);
-    let answered = shard.mesh.call(ShardId(0), rule_out).await.await;
-    matches!(answered, Ok(ShardResponse::Leads(true)))
+    let confirmed = with_lifecycle(&shard.mesh, move |lifecycle| async move {
+        lifecycle.still_leads(partition, &rivals).await
+    });
+    confirmed.await == Some(true)
+}
+
+/// Marks the offline partitions of this shard as offline on every shard, and reports them to the controller.
+pub(crate) fn announce_offline(shard: &Shard) -> impl Future<Output = ()> + use<> {
+    let offline = shard
+        .partitions()
+        .into_iter()
+        .filter(|it| !it.is_in_service());
+    let offline: Arc<[TopicPartition]> = offline.map(|it| it.id()).collect();
+    let (mesh, router) = (shard.mesh.clone(), shard.router);
+    async move {
+        if offline.is_empty() {
+            return;
+        }
+        for peer in router.all() {
+            let offline = Arc::clone(&offline);
+            let pending = run_on(&mesh, peer, Queue::Latency, |shard| async move {
+                shard.note_out_of_service(&offline);
+                report_offline(&shard, &offline);
+            });
+            // A shard that has stopped serves no clients.
+            let _gone = pending.await.await;
+        }
+    }
 }
 
 /// Has other brokers take over partitions whose logs are out of service here.
-pub(crate) fn report_offline(shard: &Shard, partitions: &[TopicPartition]) {
+fn report_offline(shard: &Shard, partitions: &[TopicPartition]) {
     let Some(broker) = shard.try_service::<BrokerLifecycle>() else {
         return;
     };

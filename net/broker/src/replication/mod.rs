@@ -23,9 +23,10 @@ mod throttle;
 mod truncation;
 
 pub(crate) use conditions::Conditions;
-pub(crate) use isr::{report_offline, start_replication, still_leads};
+pub(crate) use isr::{announce_offline, start_replication, still_leads};
 #[cfg(test)]
 pub(crate) use metrics::REPLICATION_METRICS;
 pub(crate) use metrics::write_replication_metrics;
 pub(crate) use repair::{keep_led, keep_repaired};
 pub(crate) use replicas::Replicas;
+pub(crate) use throttle::ThrottleSchedule;

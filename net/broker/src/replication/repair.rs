@@ -9,13 +9,14 @@ use controller::image::{Broker, Replica, ReplicaState};
 use controller::request::Resignation;
 use runtime::{Queue, race};
 use storage::{FoundBatches, RepairError, ShardStore};
-use types::{LeaderEpoch, Monotonic, NodeId, Offset, ShardId, TopicPartition};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 use wire::cluster::calls::ReadBatches;
 
 use crate::causes::with_causes;
+use crate::controller::with_lifecycle;
 use crate::partition::{Partition, Role, Stall};
 use crate::rpc::Calls;
-use crate::shard::{GATHER_TIME, Shard, ShardRequest};
+use crate::shard::{GATHER_TIME, Shard};
 
 /// A repair is tried again after a quarter of the time for which it has failed, within these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
@@ -164,8 +165,10 @@ async fn repair(
 
 /// Tells the controller. The callers tell it again as long as they have a reason.
 async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
-    let resign = ShardRequest::Resign(partitions);
-    let _gone = shard.mesh.call(ShardId(0), resign).await.await;
+    with_lifecycle(&shard.mesh, |lifecycle| async move {
+        lifecycle.resign(partitions).await;
+    })
+    .await;
 }
 
 /// Lists the other nodes that have a replica, those in sync first.

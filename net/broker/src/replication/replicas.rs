@@ -9,7 +9,7 @@ use controller::Image;
 use controller::image::ReplicaState;
 use peer::{Connected, queue_frame};
 use replica::{Answer, Broker, Proposal, Rivals};
-use runtime::{Chunk, ChunkWriter, FrameReader, Mesh, Queue, Semaphore, TaskGroup, Watch, race};
+use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
 use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
 use wire::cluster::replication::{Answers, Fetches, PartitionAnswer};
 use wire::cluster::{calls, decode, encode};
@@ -18,11 +18,11 @@ use super::buffers::{Buffers, Records};
 use super::fetcher::{Followers, ReplicaFetcher};
 use super::messages::{FetchRequest, Mailbox, Ready, answer_message, read_fetch};
 use super::replica::{Outlet, ReplicaDriver};
-use super::throttle::{Schedule, Throttle};
+use super::throttle::Throttle;
 use crate::config::leader_rate;
 use crate::partition::Partition;
 use crate::rpc::Dialer;
-use crate::shard::{ShardRequest, ShardResponse};
+use crate::shard::ShardMesh;
 
 /// A frame is sent when it has so many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
@@ -76,8 +76,6 @@ pub(crate) struct Replicas {
     alarms: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
     alarm_set: Watch<()>,
     throttle: Rc<Throttle>,
-    /// Used on the first shard, for the whole node.
-    schedule: Schedule,
     buffers: Rc<Buffers>,
     tasks: TaskGroup,
 }
@@ -85,7 +83,7 @@ pub(crate) struct Replicas {
 impl Replicas {
     pub(crate) fn new(
         node: NodeId,
-        mesh: Mesh<ShardRequest, ShardResponse>,
+        mesh: ShardMesh,
         image: Rc<RefCell<Image>>,
         lag_time_max: Duration,
         memory_max: ByteCount,
@@ -110,7 +108,6 @@ impl Replicas {
             alarms: RefCell::default(),
             alarm_set: Watch::new(()),
             throttle: Rc::new(Throttle::new(mesh)),
-            schedule: Schedule::new(),
             buffers: Rc::new(Buffers::new(memory_max)),
             tasks: TaskGroup::new(),
         })
@@ -427,12 +424,6 @@ impl Replicas {
             drop(turn);
         });
         None
-    }
-
-    /// Reserves the time of a throttled response of any shard; returns how long it has to wait.
-    pub(crate) fn reserve_throttled(&self, size: ByteCount, bytes_per_second: u64) -> Duration {
-        self.schedule
-            .reserve(size, bytes_per_second, runtime::now())
     }
 
     /// Returns how many bytes per second this node may read for a follower; `None`: as many as it can.

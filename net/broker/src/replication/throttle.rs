@@ -4,10 +4,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use runtime::{Mesh, Permit, Semaphore};
+use runtime::{Permit, Queue, Semaphore};
 use types::{ByteCount, Monotonic, ShardId};
 
-use crate::shard::{ShardRequest, ShardResponse};
+use crate::shard::{ShardMesh, run_on};
 
 /// A rate of next to nothing must not hold for ever, once it is raised.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -18,13 +18,13 @@ const RESPONSES_PER_SECOND: u64 = 2;
 
 /// The throttled responses of one shard.
 pub(super) struct Throttle {
-    mesh: Mesh<ShardRequest, ShardResponse>,
+    mesh: ShardMesh,
     /// One permit, so that a shard keeps one throttled response in memory at a time.
     turn: Semaphore,
 }
 
 impl Throttle {
-    pub(super) fn new(mesh: Mesh<ShardRequest, ShardResponse>) -> Self {
+    pub(super) fn new(mesh: ShardMesh) -> Self {
         let turn = Semaphore::new(1);
         Self { mesh, turn }
     }
@@ -41,11 +41,16 @@ impl Throttle {
 
     /// Waits until a response of this size may be sent.
     pub(super) async fn wait(&self, size: ByteCount, bytes_per_second: u64) {
-        let request = ShardRequest::Throttle {
-            size,
-            bytes_per_second,
-        };
-        if let Ok(ShardResponse::Charged(delay)) = self.mesh.call(ShardId(0), request).await.await {
+        let pending = run_on(
+            &self.mesh,
+            ShardId(0),
+            Queue::Latency,
+            move |shard| async move {
+                let schedule = shard.service::<ThrottleSchedule>();
+                schedule.reserve(size, bytes_per_second, runtime::now())
+            },
+        );
+        if let Ok(delay) = pending.await.await {
             runtime::sleep(delay).await;
         }
     }
@@ -53,18 +58,18 @@ impl Throttle {
 
 /// When the node may send its next throttled response.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(crate) struct ThrottleSchedule {
     free_at: Cell<Monotonic>,
 }
 
-impl Schedule {
-    pub(super) fn new() -> Self {
+impl ThrottleSchedule {
+    pub(crate) fn new() -> Self {
         let free_at = Cell::new(Monotonic::ZERO);
         Self { free_at }
     }
 
     /// Reserves the time of a response; returns how long it is until that begins.
-    pub(super) fn reserve(
+    pub(crate) fn reserve(
         &self,
         size: ByteCount,
         bytes_per_second: u64,
@@ -85,7 +90,7 @@ mod tests {
 
     #[test]
     fn responses_follow_each_other_at_the_rate() {
-        let schedule = Schedule::new();
+        let schedule = ThrottleSchedule::new();
         let delay = |size, rate, ms| {
             let now = Monotonic::from_start(Duration::from_millis(ms));
             schedule.reserve(ByteCount(size), rate, now).as_millis()

@@ -19,7 +19,7 @@ pub(super) const LOST: &str = "missing";
 
 /// Faults of one kind in one data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Faults {
+pub(crate) struct Faults {
     /// How many partitions have one. None, if the directory is offline and had none.
     partitions: usize,
     /// One of these partitions.
@@ -40,7 +40,7 @@ impl Faults {
 }
 
 /// Faults by data directory and kind.
-pub type FaultGroups = BTreeMap<(PathBuf, FaultKind), Faults>;
+pub(crate) type FaultGroups = BTreeMap<(PathBuf, FaultKind), Faults>;
 
 /// A partition with a fault.
 #[derive(Clone, Debug)]
@@ -56,10 +56,10 @@ pub(crate) struct FaultyPartition {
 
 /// A data directory that is offline.
 #[derive(Clone, Debug)]
-pub struct OfflineDirectory {
-    pub path: PathBuf,
+pub(crate) struct OfflineDirectory {
+    pub(crate) path: PathBuf,
     /// Why it is offline.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 /// The faults of a shard when it last looked.
@@ -108,7 +108,7 @@ impl KnownFaults {
 
 /// The faults of all shards, at the first one.
 #[derive(Debug)]
-pub struct FaultLog {
+pub(crate) struct FaultLog {
     groups: RefCell<BTreeMap<(PathBuf, FaultKind), Logged>>,
     /// Whether something new waits to be logged.
     is_due: Watch<bool>,
@@ -142,7 +142,7 @@ impl Default for FaultLog {
 
 impl FaultLog {
     /// Adds what a shard has found.
-    pub fn note(&self, new: FaultGroups) {
+    pub(crate) fn note(&self, new: FaultGroups) {
         for (key, faults) in new {
             match self.groups.borrow_mut().entry(key) {
                 Entry::Occupied(mut known) => known.get_mut().faults.add(faults),
@@ -171,7 +171,7 @@ impl FaultLog {
     }
 
     /// Logs what is due.
-    pub fn write(&self) {
+    pub(crate) fn write(&self) {
         self.is_due.set(false);
         for ((directory, kind), faults) in self.take_due() {
             let Faults {

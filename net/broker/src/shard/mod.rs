@@ -5,13 +5,13 @@ mod messages;
 mod metrics;
 mod operations;
 mod router;
+mod run_on;
 mod state;
 mod stores;
 
-pub use faults::{FaultGroups, FaultLog, Faults, OfflineDirectory};
 pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
 pub use messages::{
-    AppendAck, AppendPart, Charge, MetadataChange, Opening, ReadBudget, ReadPart, ShardRequest,
+    AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,
     ShardResponse,
 };
 #[cfg(test)]
@@ -19,8 +19,9 @@ pub(crate) use metrics::SHARD_METRICS;
 pub(crate) use metrics::{
     write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
 };
-pub(crate) use operations::{execute_each, timestamps_of_all, timestamps_of_each};
+pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
 pub use router::Router;
-pub(crate) use state::TopicConfigs;
-pub use state::{PartitionTable, Shard};
-pub use stores::{Directories, Directory, Stores};
+pub(crate) use run_on::{Pending, run_on, spawn_job};
+pub use state::Shard;
+pub(crate) use state::{Opening, TopicConfigs};
+pub(crate) use stores::{Directories, Directory, Stores};

@@ -1,10 +1,12 @@
 //! Operations other than append and read on many partitions of one shard.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use runtime::Queue;
 use types::{Offset, ShardId, TimestampMs, TopicPartition};
 
-use super::messages::{ShardRequest, ShardResponse};
+use super::run_on::Pending;
 use super::state::Shard;
 use crate::partition::{PartitionError, PartitionOffset, PartitionOp, PartitionOpResult};
 
@@ -26,6 +28,16 @@ pub(crate) async fn execute_each(
     op_results
 }
 
+/// Sends operations to the shard that owns their partitions, for [`execute_each`].
+pub(crate) async fn execute_on(
+    shard: &Shard,
+    owner: ShardId,
+    ops: Vec<(TopicPartition, PartitionOp)>,
+) -> Pending<Vec<Result<PartitionOpResult, PartitionError>>> {
+    let execute = |shard: Rc<Shard>| async move { execute_each(&shard, &ops).await };
+    shard.run_on(owner, Queue::Latency, execute).await
+}
+
 /// Finds the timestamp of the first record at or behind each place, on the shards that have them.
 pub(crate) async fn timestamps_of_all(
     shard: &Shard,
@@ -38,21 +50,19 @@ pub(crate) async fn timestamps_of_all(
     }
     let mut replies = Vec::new();
     for (owner, places) in by_owner {
-        let request = ShardRequest::Timestamps(places);
-        replies.push(shard.mesh.call(owner, request).await);
+        let find = |shard: Rc<Shard>| async move { timestamps_of_each(&shard, &places).await };
+        replies.push(shard.run_on(owner, Queue::Background, find).await);
     }
     let mut found = Vec::with_capacity(places.len());
     for reply in replies {
-        if let Ok(ShardResponse::Timestamps(timestamps)) = reply.await {
-            found.extend(timestamps);
-        }
+        found.extend(reply.await.unwrap_or_default());
     }
     found
 }
 
 /// Finds the timestamp of the first record at or behind each place; a place where it cannot be read
 /// is left out.
-pub(crate) async fn timestamps_of_each(
+async fn timestamps_of_each(
     shard: &Shard,
     places: &[PartitionOffset],
 ) -> Vec<(PartitionOffset, TimestampMs)> {

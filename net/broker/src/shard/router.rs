@@ -13,18 +13,18 @@ impl Router {
     /// Makes the map for a node of `shards` shards.
     ///
     /// *Panics*: if there is no shard.
-    pub fn new(shards: u16) -> Self {
+    pub(crate) fn new(shards: u16) -> Self {
         assert!(shards > 0, "a node has at least one shard");
         Self { shards }
     }
 
     /// Returns how many shards there are.
-    pub fn shards(self) -> u16 {
+    pub(crate) fn shards(self) -> u16 {
         self.shards
     }
 
     /// Returns every shard in order.
-    pub fn all(self) -> impl Iterator<Item = ShardId> {
+    pub(crate) fn all(self) -> impl Iterator<Item = ShardId> {
         (0..self.shards).map(ShardId)
     }
 

@@ -16,19 +16,20 @@ use std::time::Duration;
 
 use controller::Image;
 use controller::image::Topic;
-use runtime::{LongWork, Mesh, Queue, Semaphore, TaskGroup, Watch};
+use peer::Identity;
+use runtime::{LongWork, Queue, Semaphore, TaskGroup, Watch};
 use storage::LogId;
 use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
 
 use super::faults::FaultLog;
-use super::messages::{Opening, ShardRequest, ShardResponse};
+use super::messages::{ShardMesh, ShardRequest, ShardResponse};
 use super::router::Router;
-use super::stores::Stores;
+use super::stores::{Directories, Stores};
 use crate::causes::with_causes;
 use crate::config::{NodeConfig, TopicConfig, is_internal};
 use crate::metrics::ShardReport;
 use crate::partition::{Partition, Role};
-use crate::rpc::Dialer;
+use crate::rpc::{ClusterSettings, Dialer};
 
 /// How long a node that is about to stop waits for records to be committed.
 const COMMIT_WAIT: Duration = Duration::from_millis(200);
@@ -36,20 +37,33 @@ const COMMIT_WAIT: Duration = Duration::from_millis(200);
 /// How many logs a shard deletes at a time.
 const REMOVALS_MAX: u64 = 16;
 
+/// What a shard needs to open its logs.
+#[derive(Clone, Debug)]
+pub(crate) struct Opening {
+    /// The data directories.
+    pub(crate) directories: Directories,
+    /// The metadata.
+    pub(crate) image: Image,
+    /// The cluster's id as text.
+    pub(crate) cluster_id: String,
+    /// What the shard needs to reach other nodes, if there are any.
+    pub(crate) cluster: Option<(Arc<ClusterSettings>, Identity)>,
+}
+
 /// One core's share of the node.
 pub struct Shard {
     /// This shard's end of the mesh.
-    pub mesh: Mesh<ShardRequest, ShardResponse>,
+    pub(crate) mesh: ShardMesh,
     /// Which shard owns a partition.
     pub router: Router,
     /// The node's configuration.
-    pub config: Arc<NodeConfig>,
+    pub(crate) config: Arc<NodeConfig>,
     /// The state of features, at most one value of each type.
     services: RefCell<Vec<Rc<dyn Any>>>,
     /// The node whose controller decides, as far as it is known.
     pub(crate) controller_node: Cell<Option<NodeId>>,
     /// The faults of the whole node, on the first shard.
-    pub faults: FaultLog,
+    pub(crate) faults: FaultLog,
     /// Tasks that serve other shards.
     pub(crate) tasks: TaskGroup,
     pub(crate) long_work: LongWork,
@@ -60,7 +74,7 @@ pub struct Shard {
     /// How other nodes are reached, if there are any.
     dialer: OnceCell<Rc<Dialer>>,
     topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
-    pub table: PartitionTable,
+    pub(crate) table: PartitionTable,
     /// Partitions of the whole node, as their shards have told.
     out_of_service: RefCell<BTreeSet<TopicPartition>>,
     stores: OnceCell<Stores>,
@@ -74,7 +88,7 @@ pub struct Shard {
 
 impl Shard {
     /// Makes a shard without partitions.
-    pub fn new(mesh: Mesh<ShardRequest, ShardResponse>, config: Arc<NodeConfig>) -> Self {
+    pub fn new(mesh: ShardMesh, config: Arc<NodeConfig>) -> Self {
         let router = Router::new(mesh.shards());
         Self {
             router,
@@ -83,7 +97,6 @@ impl Shard {
             tasks: TaskGroup::new(),
             long_work: LongWork::new(),
             removals: Semaphore::new(REMOVALS_MAX),
-
             controller_node: Cell::new(None),
             image: Rc::new(RefCell::new(Image::empty())),
             cluster_id: OnceCell::new(),
@@ -101,18 +114,18 @@ impl Shard {
         }
     }
 
-    pub fn id(&self) -> ShardId {
+    pub(crate) fn id(&self) -> ShardId {
         self.mesh.id()
     }
 
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.config.node_id
     }
 
     /// Makes a service available to [`Self::service`] on this shard.
     ///
     /// *Panics*: if one of its type is registered.
-    pub fn register<T: 'static>(&self, service: Rc<T>) {
+    pub(crate) fn register<T: 'static>(&self, service: Rc<T>) {
         assert!(
             self.try_service::<T>().is_none(),
             "a service is registered once"
@@ -147,7 +160,7 @@ impl Shard {
     }
 
     /// Returns the stores, once they are open.
-    pub fn stores(&self) -> Option<&Stores> {
+    pub(crate) fn stores(&self) -> Option<&Stores> {
         self.stores.get()
     }
 
@@ -193,37 +206,15 @@ impl Shard {
         self.out_of_service.borrow_mut().extend(partitions);
     }
 
-    /// Tells all shards which partitions of this one are out of service, if there are any.
-    pub(crate) fn announce_out_of_service(&self) -> impl Future<Output = ()> + 'static {
-        let lost = self
-            .partitions()
-            .into_iter()
-            .filter(|it| !it.is_in_service());
-        let lost: Arc<[TopicPartition]> = lost.map(|it| it.id()).collect();
-        let (mesh, router) = (self.mesh.clone(), self.router);
-        async move {
-            if lost.is_empty() {
-                return;
-            }
-            for peer in router.all() {
-                let told = mesh
-                    .call(peer, ShardRequest::OutOfService(Arc::clone(&lost)))
-                    .await;
-                // A shard that is gone tells no clients.
-                let _gone = told.await;
-            }
-        }
-    }
-
     /// Waits until partitions can be served.
-    pub async fn ready(&self) {
+    pub(crate) async fn ready(&self) {
         if !self.ready.get() {
             self.ready.wait_until(|&ready| ready).await;
         }
     }
 
     /// Returns whether partitions can be served.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.ready.get()
     }
 
@@ -243,7 +234,7 @@ impl Shard {
     }
 
     /// Opens this shard's logs, and returns the image that the caller must apply next.
-    pub async fn open(&self, opening: Opening) -> Result<Image, storage::Error> {
+    pub(crate) async fn open(&self, opening: Opening) -> Result<Image, storage::Error> {
         let Opening {
             directories,
             image,
@@ -351,7 +342,7 @@ impl Shard {
     }
 
     /// Tells the requests of this shard to respond without further waiting: the node stops.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
     }
 
@@ -426,7 +417,7 @@ impl<'a> TopicConfigs<'a> {
 
 /// Partitions by their ID. Tests count how many are visited, to find work that grows too fast.
 #[derive(Default)]
-pub struct PartitionTable {
+pub(crate) struct PartitionTable {
     partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,
     #[cfg(test)]
     pub(crate) visits: Cell<usize>,

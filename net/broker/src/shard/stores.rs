@@ -25,9 +25,9 @@ use crate::causes::with_causes;
 
 /// The data directories of the node as a shard needs them. `Send`: one clone per shard.
 #[derive(Clone, Debug)]
-pub struct Directories {
+pub(crate) struct Directories {
     /// In the order of the configuration; the first one is in service.
-    pub list: Vec<Directory>,
+    pub(crate) list: Vec<Directory>,
     /// Whether the node has no others, and all of these are in service.
     pub(crate) is_complete: bool,
 }
@@ -43,7 +43,7 @@ impl Directories {
 impl Directories {
     /// Returns where a log ends, and whether the power of its directory may have failed since it was
     /// written; `None` if no directory knows it.
-    pub fn end_of(&self, log: Incarnation) -> Option<(LogEnd, bool)> {
+    pub(crate) fn end_of(&self, log: Incarnation) -> Option<(LogEnd, bool)> {
         let mut ends = self.list.iter();
         ends.find_map(|it| Some((it.end_of(log)?, it.has_lost_power)))
     }
@@ -67,12 +67,12 @@ impl Directories {
 
 /// One data directory.
 #[derive(Clone, Debug)]
-pub struct Directory {
-    pub path: PathBuf,
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
     /// Whether what was written and not synced may be gone.
     pub(crate) has_lost_power: bool,
     /// Its parts and the ends of its logs; else why it is out of service.
-    pub found: Result<(Layout, Arc<Replayed>), String>,
+    pub(crate) found: Result<(Layout, Arc<Replayed>), String>,
 }
 
 impl Directory {
@@ -97,7 +97,7 @@ struct Sorted {
 
 /// One shard's stores. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Stores {
+pub(crate) struct Stores {
     shard: ShardId,
     /// In the order of the directories; behind them one of lost logs, if there are any.
     stores: Vec<ShardStore>,
@@ -107,7 +107,7 @@ impl Stores {
     /// Opens a store in each directory, with the shard's logs.
     ///
     /// *Errors*: those of the first directory; any other is out of service instead.
-    pub async fn open(
+    pub(crate) async fn open(
         shard: ShardId,
         options: StoreOptions,
         directories: &Directories,
@@ -147,7 +147,7 @@ impl Stores {
     }
 
     /// Returns one of the shard's logs.
-    pub fn log(&self, incarnation: Incarnation) -> Option<Rc<Log>> {
+    pub(crate) fn log(&self, incarnation: Incarnation) -> Option<Rc<Log>> {
         self.stores.iter().find_map(|store| store.log(incarnation))
     }
 
@@ -178,7 +178,7 @@ impl Stores {
     }
 
     /// Writes everything out and closes; the outcomes are in the order of the directories.
-    pub async fn close(&self) -> Vec<Result<(), Error>> {
+    pub(crate) async fn close(&self) -> Vec<Result<(), Error>> {
         let mut outcomes = Vec::with_capacity(self.stores.len());
         for store in &self.stores {
             outcomes.push(store.close().await);
@@ -191,7 +191,7 @@ impl Stores {
     }
 
     /// Returns the data directories that are offline after a failure.
-    pub fn offline(&self) -> Vec<OfflineDirectory> {
+    pub(crate) fn offline(&self) -> Vec<OfflineDirectory> {
         let failed = |store: &&ShardStore| store.offline() == Some(Offline::Failed);
         let tell = |store: &ShardStore| {
             let metrics = store.metrics();

@@ -98,8 +98,8 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
 
+    use clap::Parser as _;
     use types::TimestampMs;
 
     use super::*;

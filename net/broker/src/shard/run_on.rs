@@ -1,0 +1,114 @@
+//! Runs a closure on another shard and returns its typed result.
+//!
+//! This is how work crosses cores, except on the paths of Produce, Fetch and OffsetCommit. Those have their own
+//! variants of [`ShardRequest`], which need no allocation for the closure, its future and its result.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use runtime::{PeerGone, Queue, Reply, Responder};
+use types::ShardId;
+
+use super::messages::{ShardMesh, ShardRequest, ShardResponse};
+use super::state::Shard;
+
+type JobFuture = Pin<Box<dyn Future<Output = Box<dyn Any + Send>>>>;
+
+/// The payload of [`ShardRequest::Run`].
+struct Job {
+    queue: Queue,
+    start: Box<dyn FnOnce(Rc<Shard>) -> JobFuture + Send>,
+}
+
+/// The result of work on another shard, or [`PeerGone`] if that shard has stopped. Dropping it does not cancel the
+/// work.
+#[must_use = "the result arrives only if it is awaited"]
+pub(crate) struct Pending<T> {
+    reply: Reply<ShardResponse>,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T: 'static> Future for Pending<T> {
+    type Output = Result<T, PeerGone>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.reply).poll(context).map_ok(|response| {
+            let ShardResponse::Ran(result) = response else {
+                unreachable!("a job responds with its result")
+            };
+            *result.downcast().expect("`run_on` has set the type")
+        })
+    }
+}
+
+impl Shard {
+    /// Sends `work` to a shard, which may be this one. When this returns, its place in the order of this shard's
+    /// messages is fixed.
+    ///
+    /// The receiver calls closures in order of arrival and spawns their futures on `queue`. Anything that must stay
+    /// ordered therefore goes before the `async` block.
+    pub(crate) async fn run_on<F>(
+        &self,
+        to: ShardId,
+        queue: Queue,
+        work: impl FnOnce(Rc<Self>) -> F + Send + 'static,
+    ) -> Pending<F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        run_on(&self.mesh, to, queue, work).await
+    }
+
+    /// Sends `work` to every shard. The results are in the order of the shards.
+    pub(crate) async fn run_on_all<F>(
+        &self,
+        queue: Queue,
+        work: impl FnOnce(Rc<Self>) -> F + Clone + Send + 'static,
+    ) -> Vec<Pending<F::Output>>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let mut all = Vec::with_capacity(self.router.shards().into());
+        for shard in self.router.all() {
+            all.push(self.run_on(shard, queue, work.clone()).await);
+        }
+        all
+    }
+}
+
+/// [`Shard::run_on`] for services, which hold the mesh but not the shard.
+pub(crate) async fn run_on<F>(
+    mesh: &ShardMesh,
+    to: ShardId,
+    queue: Queue,
+    work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+) -> Pending<F::Output>
+where
+    F: Future<Output: Send> + 'static,
+{
+    let start = Box::new(move |shard| -> JobFuture {
+        let future = work(shard);
+        Box::pin(async move { Box::new(future.await) as Box<dyn Any + Send> })
+    });
+    let request = ShardRequest::Run(Box::new(Job { queue, start }));
+    Pending {
+        reply: mesh.call(to, request).await,
+        result: PhantomData,
+    }
+}
+
+/// Starts the work that [`run_on`] has sent to this shard.
+pub(crate) fn spawn_job(
+    shard: &Rc<Shard>,
+    job: Box<dyn Any + Send>,
+    responder: Responder<ShardResponse>,
+) {
+    let Job { queue, start } = *job.downcast().expect("only `run_on` sends jobs");
+    let future = start(Rc::clone(shard));
+    shard.tasks.spawn(queue, async move {
+        responder.respond(ShardResponse::Ran(future.await));
+    });
+}
