@@ -28,17 +28,6 @@ const ENOMEM: i32 = 12;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// Raises the soft limits of what this process needs (open files, locked memory) to the hard ones, and
-/// returns how many descriptors it may have.
-///
-/// [`crate::launch`] does it too. Children inherit it.
-pub fn raise_limits() -> u64 {
-    #[cfg(feature = "uring")]
-    return crate::uring::raise_limits();
-    #[cfg(not(feature = "uring"))]
-    u64::MAX
-}
-
 /// Waits until something on this shard, from this call on, finds no descriptor to open a file with.
 pub async fn descriptors_ran_out() {
     ambient!(shortages()).counted.changed().await;

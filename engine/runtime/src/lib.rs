@@ -84,7 +84,7 @@ pub use contract::{
     Outcome, PeerGone, Pinning, Queue, Signal, Stalls, Synced, TRIAL_PREFIX, Transferred,
     is_disk_full,
 };
-pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptors_ran_out, raise_limits};
+pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptors_ran_out};
 pub use dir::{
     DirLock, create_dir_all, disk_space, exists, list_dir, lock_file, read_file, remove_dir_all,
     remove_file, rename, sync_dir, write_file_durably,
@@ -97,7 +97,9 @@ pub use long_work::LongWork;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use preflight::{check_data_dir, preflight};
-pub use process::{ProcessUsage, boot_id, memory_limit, process_usage, resident_memory};
+pub use process::{
+    ProcessUsage, boot_id, memory_limit, process_usage, raise_limits, resident_memory,
+};
 pub use queue::{Closed, LocalQueue, TryPushError};
 pub use race::{Either, Elapsed, race, timeout};
 pub use resolver::Resolver;

@@ -60,10 +60,13 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
     ///
     /// Exactly one task of a shard takes requests.
     pub async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
-        on_arm!(&self.0, MeshArm, mesh => {
-            let (from, request, responder) = mesh.incoming().await?;
-            Some((from, request, Responder(responder.into())))
-        })
+        let (from, request);
+        let responder = on_arm!(&self.0, MeshArm as ResponderArm, mesh => {
+            let responder;
+            (from, request, responder) = mesh.incoming().await?;
+            responder
+        });
+        Some((from, request, Responder(responder)))
     }
 
     /// Stops taking requests: later calls to this shard answer [`PeerGone`].
@@ -112,19 +115,5 @@ impl<R: Send + 'static> Responder<R> {
     /// Answers the request; a caller that has gone is no error.
     pub fn respond(self, response: R) {
         on_arm!(self.0, ResponderArm, responder => responder.respond(response));
-    }
-}
-
-#[cfg(feature = "uring")]
-impl<R> From<crate::uring::Responder<R>> for ResponderArm<R> {
-    fn from(responder: crate::uring::Responder<R>) -> Self {
-        Self::Uring(responder)
-    }
-}
-
-#[cfg(feature = "sim")]
-impl<R> From<crate::sim::Responder<R>> for ResponderArm<R> {
-    fn from(responder: crate::sim::Responder<R>) -> Self {
-        Self::Sim(responder)
     }
 }

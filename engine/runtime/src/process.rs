@@ -73,6 +73,17 @@ pub fn process_usage() -> Option<ProcessUsage> {
     })
 }
 
+/// Raises the soft limits of what this process needs (open files, locked memory) to the hard ones, and
+/// returns how many descriptors it may have.
+///
+/// [`crate::launch`] does it too. Children inherit it.
+pub fn raise_limits() -> u64 {
+    #[cfg(feature = "uring")]
+    return crate::uring::raise_limits();
+    #[cfg(not(feature = "uring"))]
+    u64::MAX
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

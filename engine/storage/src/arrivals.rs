@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use runtime::Watch;
 
-use super::pace::{Gather, WORTH_A_ROUND};
+use crate::pace::{Gather, WORTH_A_ROUND};
 
 /// Appends and other entries since the last round began.
 #[derive(Debug)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use record::TimestampType;
 use runtime::FILE_DESCRIPTORS;
 use types::ByteCount;
+use types::size::block_ceil;
 
 use crate::files::SPARE_FILES;
-use crate::journal;
 
 /// What an acknowledgement of a log promises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl StoreOptions {
         /// open beside the segment.
         const SHORT_LIVED: u64 = 24;
         let segments = ByteCount::from(self.open_files_max).0 + SPARE_FILES;
-        let journal = journal::file_count_max(self) * (FILE_DESCRIPTORS + 2);
+        let journal = file_count_max(self) * (FILE_DESCRIPTORS + 2);
         segments * FILE_DESCRIPTORS + journal + SHORT_LIVED
     }
 }
@@ -125,4 +125,27 @@ impl Default for StoreOptions {
             producers_max: 200_000,
         }
     }
+}
+
+/// Returns the largest batch that goes through journal files of `file_size` bytes; a larger one is
+/// written straight to its segment.
+pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
+    file_size.0 / 2
+}
+
+/// The first four files have the smallest size; then each doubles the ring's quarter.
+pub(crate) fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
+    let smallest = block_ceil(options.journal_file_size.0);
+    let largest = block_ceil(options.journal_file_size_max.0).max(smallest);
+    (ring_size / 4).next_power_of_two().clamp(smallest, largest)
+}
+
+/// Returns how many files a ring has when it is fully grown.
+fn file_count_max(options: &StoreOptions) -> u64 {
+    let (mut count, mut size) = (0, 0);
+    while size < options.journal_size_max.0 {
+        size += largest_next(options, size);
+        count += 1;
+    }
+    count
 }

@@ -7,7 +7,7 @@ use record::Damaged;
 use thiserror::Error;
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId};
 
-use crate::catalog::Identity;
+use crate::identity::Identity;
 
 /// A store, journal or directory could not be opened, recovered or closed.
 #[derive(Debug, Error)]

@@ -7,7 +7,7 @@ use types::{ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::run::Sequence;
+use crate::run::Sequence;
 
 /// The size of a frame's header, in bytes.
 pub(crate) const FRAME_HEADER_SIZE: usize = size_of::<RawFrame>();
@@ -393,8 +393,8 @@ fn frame_crc(sequence: Sequence, raw: &RawFrame) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::run::{Run, Secret};
     use super::*;
+    use crate::run::{Run, Secret};
 
     fn extent(size: u32) -> Extent {
         Extent {

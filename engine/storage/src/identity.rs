@@ -15,7 +15,7 @@ impl fmt::Display for Identity {
 }
 
 impl Identity {
-    pub(super) fn random() -> Self {
+    pub(crate) fn random() -> Self {
         loop {
             if let Some(id) = TopicId::from_random(runtime::random_bytes()) {
                 return Self(id.0);

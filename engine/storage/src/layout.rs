@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use types::{Offset, ShardId};
 
-use crate::journal::Run;
 use crate::log_id::LogId;
+use crate::run::Run;
 
 /// Where a data directory keeps the logs that the metadata knew nothing of.
 pub const UNKNOWN_LOGS: &str = "unknown";

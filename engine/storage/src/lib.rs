@@ -39,10 +39,11 @@
 //! | module | what |
 //! |---|---|
 //! | `catalog`, `layout`, `known_logs` | the data directories, and what becomes of the logs in them |
-//! | `space`, `start_room` | full disks |
+//! | `space`, `recovery::start_room` | full disks |
 //! | `store`, `shared` | one shard: tasks, bounds, lists of work |
 //! | `log` | the operations of one log; `log_core` its state, `tail` its newest batches |
 //! | `journal` | chunks, rounds, ring, checkpoints |
+//! | `frame`, `run`, `pace`, `arrivals` | the parts of the journal that logs and segments use too |
 //! | `segment`, `index`, `files` | the files of a log |
 //! | `recovery`, `load`, `holes` | after a start |
 //! | `compaction` | keeping only the last record of each key |
@@ -52,6 +53,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod arrivals;
 mod catalog;
 mod compaction;
 mod config;
@@ -62,10 +64,12 @@ mod error;
 mod failure;
 mod fault;
 mod files;
+mod frame;
 #[cfg(test)]
 mod golden;
 mod health;
 mod holes;
+mod identity;
 mod index;
 mod journal;
 mod known_logs;
@@ -79,6 +83,7 @@ mod metadata_log;
 mod metrics;
 pub mod mutants;
 mod names;
+mod pace;
 mod positions;
 mod producer_counts;
 mod producers;
@@ -86,21 +91,22 @@ mod ranges;
 mod read_buffers;
 mod recent;
 mod recovery;
+mod run;
 mod segment;
 mod shared;
 mod snapshot;
 mod space;
-mod start_room;
 mod store;
 mod tail;
 mod work_list;
 
-pub use catalog::{DataDir, DataDirs, HOW_TO_READ, Identity};
+pub use catalog::{DataDir, DataDirs, HOW_TO_READ};
 pub use compaction::{CompactionLimits, Compactor, FoundBatches, RepairError};
 pub use config::{Compaction, Durability, LogConfig, StoreOptions};
 pub use epochs::EpochEnd;
 pub use error::{AppendError, CopyError, Error, Offline, ReadError};
 pub use fault::{FaultKind, LogFault};
+pub use identity::Identity;
 pub use known_logs::KnownLogs;
 pub use layout::{Layout, UNKNOWN_LOGS};
 pub use log::{CompactionPause, Log, ReadLimits, ReadResult, TimestampOffset};

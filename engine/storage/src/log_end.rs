@@ -6,7 +6,7 @@ use std::path::Path;
 use runtime::{File, OpenMode};
 use types::{Incarnation, LeaderEpoch, Offset};
 
-use crate::journal::{Entry, Extent};
+use crate::frame::{Entry, Extent};
 use crate::layout::segment_name;
 use crate::mutants::{self, Mutant};
 

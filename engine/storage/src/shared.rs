@@ -9,14 +9,16 @@ use std::rc::Rc;
 use runtime::{AlignedBuffer, File, LongWork, Receiver, Semaphore, Synced, Watch, oneshot};
 use types::{ByteCount, Incarnation, Monotonic, ShardId};
 
+use crate::arrivals::Arrivals;
 use crate::config::StoreOptions;
 use crate::error::Offline;
 use crate::files::OpenFiles;
+use crate::frame::Entry;
 use crate::index::IndexCache;
-use crate::journal::{Arrivals, Entry, WORTH_A_ROUND};
 use crate::layout::Layout;
 use crate::log_core::{Control, LogCore};
 use crate::metrics::Counters;
+use crate::pace::WORTH_A_ROUND;
 use crate::producer_counts::ProducerCounts;
 use crate::read_buffers::ReadBuffers;
 use crate::recent::{Content, Recent};

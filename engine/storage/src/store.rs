@@ -25,9 +25,9 @@ use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
 use crate::recovery;
+use crate::recovery::with_reserves;
 use crate::segment;
 use crate::shared::Shared;
-use crate::start_room::with_reserves;
 
 /// How many logs are written out at a time, besides the checkpoint's.
 const WRITE_OUT_TASKS: usize = 4;

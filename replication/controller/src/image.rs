@@ -12,6 +12,7 @@
 //! 6. Skipped incarnations lie below `next_incarnation`, and no partition has one.
 //! 7. `first_leader_epoch` never falls, and is at most [`FIRST_LEADER_EPOCH_MAX`].
 
+mod allowance;
 mod broker;
 mod load;
 mod partition;

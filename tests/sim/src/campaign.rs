@@ -16,9 +16,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::arguments::Lot;
-use crate::life::{Life, Telling};
+use crate::life::Life;
 use crate::mutant::{self, Chosen};
-use crate::outcome::Tally;
+use crate::outcome::{Tally, Telling};
 use crate::seeds;
 
 /// What came of many lives.

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use crate::arguments::{self, Lot, Task, USAGE};
 use crate::campaign::{self, Sum};
-use crate::life::{Life, Telling, keep_panics};
+use crate::life::{Life, keep_panics};
 use crate::mutant::{self, Chosen};
+use crate::outcome::Telling;
 use crate::work::Scenario;
 
 /// Everything held.

@@ -6,7 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::str::FromStr;
 
 use crate::checkers::Violation;
-use crate::outcome::{Outcome, Tally};
+use crate::outcome::{Outcome, Tally, Telling};
 use crate::{node, store};
 
 thread_local! {
@@ -118,15 +118,6 @@ impl Life {
         }
         outcome
     }
-}
-
-/// How much a life tells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Telling {
-    /// What came of it.
-    Outcome,
-    /// Everything that happened, on standard output.
-    History,
 }
 
 /// Keeps the message of a panic for the outcome, in place of printing it.

@@ -77,3 +77,12 @@ impl fmt::Display for Outcome {
         Ok(())
     }
 }
+
+/// How much a life tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Telling {
+    /// What came of it.
+    Outcome,
+    /// Everything that happened, on standard output.
+    History,
+}

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use runtime::{DirLock, LockError};
 use types::{ByteCount, Incarnation, NodeId, ShardId};
 
-use super::identity::Identity;
 use super::meta::{self, Meta};
 use crate::error::Error;
+use crate::identity::Identity;
 use crate::known_logs::{Fate, KnownLogs};
 use crate::layout::Layout;
 use crate::log_id::LogId;
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
-use crate::start_room::{with_reserves, with_room};
+use crate::recovery::{with_reserves, with_room};
 
 /// What to do with logs that were set aside, in one line.
 pub const HOW_TO_READ: &str = "no record is lost and nothing deletes these files; print the records \

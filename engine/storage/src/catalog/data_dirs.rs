@@ -13,13 +13,13 @@ use types::{Incarnation, NodeId};
 
 use super::data_dir::{DataDir, Found, look};
 use super::directories;
-use super::identity::Identity;
 use super::meta::Meta;
 use crate::error::Error;
+use crate::identity::Identity;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::recovery::Replayed;
-use crate::start_room::with_room;
+use crate::recovery::with_room;
 
 /// The data directories of a node, in the order in which the configuration names them.
 #[derive(Debug)]

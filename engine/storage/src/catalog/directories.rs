@@ -11,8 +11,8 @@ use types::ByteCount;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::identity::Identity;
 use crate::error::Error;
+use crate::identity::Identity;
 
 const FILE_NAME: &str = "directories";
 

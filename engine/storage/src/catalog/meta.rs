@@ -8,8 +8,8 @@ use types::{ByteCount, NodeId};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::identity::Identity;
 use crate::error::Error;
+use crate::identity::Identity;
 
 /// The version of the data directory's format: 2 since journals have a secret. The file is as it was.
 const DATA_VERSION: u32 = 2;

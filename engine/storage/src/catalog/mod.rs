@@ -5,10 +5,8 @@
 mod data_dir;
 mod data_dirs;
 mod directories;
-mod identity;
 mod meta;
 mod sole_leaders;
 
 pub use data_dir::{DataDir, HOW_TO_READ};
 pub use data_dirs::DataDirs;
-pub use identity::Identity;

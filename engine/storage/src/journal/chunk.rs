@@ -5,8 +5,8 @@
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::run::{Run, Secret, Sequence};
 use crate::mutants::{self, Mutant};
+use crate::run::{Run, Secret, Sequence};
 
 /// The size of a chunk's header, in bytes.
 pub(crate) const CHUNK_HEADER_SIZE: usize = size_of::<RawChunk>();
@@ -115,9 +115,9 @@ fn header_crc(sequence: Sequence, raw: &RawChunk) -> u32 {
 mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
-    use super::super::frame::{Entry, Extent, Frame, frame_size};
     use super::super::read::read_frames;
     use super::*;
+    use crate::frame::{Entry, Extent, Frame, frame_size};
 
     const RUN: Run = Run {
         generation: 1,

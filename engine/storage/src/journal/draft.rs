@@ -6,8 +6,8 @@ use bytes::Bytes;
 use runtime::Sender;
 use types::Offset;
 
-use super::frame::{Entry, Extent, Frame, frame_size};
 use crate::config::Durability;
+use crate::frame::{Entry, Extent, Frame, frame_size};
 use crate::log_core::{LogCore, LogState};
 use crate::tail::TailBatch;
 

@@ -11,10 +11,10 @@ use types::size::block_ceil;
 
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
-use super::run::{Run, Sequence};
-use crate::config::StoreOptions;
+use crate::config::{StoreOptions, largest_next};
 use crate::layout::journal_name;
 use crate::names::remove_if_there;
+use crate::run::{Run, Sequence};
 use crate::shared::Shared;
 
 /// How much is written at a time.
@@ -72,23 +72,6 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
     } else {
         block_ceil(needed + needed / 4)
     }
-}
-
-/// The first four files have the smallest size; then each doubles the ring's quarter.
-fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
-    let smallest = block_ceil(options.journal_file_size.0);
-    let largest = block_ceil(options.journal_file_size_max.0).max(smallest);
-    (ring_size / 4).next_power_of_two().clamp(smallest, largest)
-}
-
-/// Returns how many files a ring has when it is fully grown.
-pub(crate) fn file_count_max(options: &StoreOptions) -> u64 {
-    let (mut count, mut size) = (0, 0);
-    while size < options.journal_size_max.0 {
-        size += largest_next(options, size);
-        count += 1;
-    }
-    count
 }
 
 /// Makes a file of zeros: written, not only reserved, so that overwriting it changes no metadata.

@@ -10,8 +10,8 @@ use types::{BLOCK_SIZE, ByteCount, Incarnation, LeaderEpoch, Offset};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::run::{Run, Secret, Sequence};
 use crate::log_end::LogEnd;
+use crate::run::{Run, Secret, Sequence};
 
 /// The version of the journal's format.
 pub(crate) const JOURNAL_VERSION: u32 = 2;

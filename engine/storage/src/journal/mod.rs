@@ -19,34 +19,26 @@
 //! 5. Batches that are written only once are in their segment, synced, before their frame is placed
 //!    (`segment::direct`).
 
-mod arrivals;
 mod checkpoint;
 mod chunk;
 mod deferred;
 mod draft;
-mod frame;
 mod grow;
 mod head;
-mod pace;
 mod read;
 mod ring;
 mod round;
-mod run;
 mod version_1;
 
-pub(crate) use arrivals::Arrivals;
 pub(crate) use checkpoint::{
     checkpoint_log, checkpoint_logs, fail_stranded, is_stranded, run_checkpoints,
 };
 pub(crate) use chunk::{CHUNK_HEADER_SIZE, ChunkHeader};
-pub(crate) use frame::{Entry, Extent, Frame};
-pub(crate) use grow::{file_count_max, make_file, run_growth};
+pub(crate) use grow::{make_file, run_growth};
 pub(crate) use head::{HEADERS_SIZE, Head, JOURNAL_VERSION, NoHead, head_size};
-pub(crate) use pace::WORTH_A_ROUND;
 pub(crate) use read::{
     announced_head_size, chunk_alignment, first_chunk, next_places, read_chunk_header, read_frames,
     read_head,
 };
 pub(crate) use ring::{FoundFile, Journal, JournalFile};
-pub(crate) use round::{chunk_size_max, journalled_size_max, run_rounds};
-pub(crate) use run::{Run, Sequence};
+pub(crate) use round::{chunk_size_max, run_rounds};

@@ -4,10 +4,10 @@ use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
-use super::frame::Frame;
 use super::head::{self, Head, NoHead};
-use super::run::Run;
 use super::version_1;
+use crate::frame::Frame;
+use crate::run::Run;
 
 /// Returns how many bytes are to be read for the head that begins with these [`head::HEADERS_SIZE`].
 pub(crate) fn announced_head_size(bytes: &[u8]) -> Option<u64> {
@@ -81,9 +81,9 @@ mod tests {
     use proptest::prelude::*;
     use types::{Incarnation, LeaderEpoch, Offset};
 
-    use super::super::frame::{Entry, Extent, frame_size};
-    use super::super::run::{Secret, Sequence};
     use super::*;
+    use crate::frame::{Entry, Extent, frame_size};
+    use crate::run::{Secret, Sequence};
 
     fn run(secret: u8) -> Run {
         Run {

@@ -12,8 +12,8 @@ use types::{BLOCK_SIZE, ByteCount};
 
 use super::chunk::CHUNK_ALIGNMENT;
 use super::head::{Head, head_size};
-use super::run::{Run, Sequence};
 use crate::log_core::LogCore;
+use crate::run::{Run, Sequence};
 use crate::shared::Shared;
 
 /// A journal file that is open.

@@ -13,12 +13,13 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic};
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
 use super::deferred::Deferred;
 use super::draft::{self, Budget, Draft, Left, Placed};
-use super::frame::frame_size;
-use super::pace::Pace;
 use super::ring::{Journal, Place, Slot};
 use crate::config::Durability;
+use crate::config::journalled_size_max;
 use crate::error::Offline;
+use crate::frame::frame_size;
 use crate::mutants::{self, Mutant};
+use crate::pace::Pace;
 use crate::shared::Shared;
 
 /// A chunk is not made larger than this, unless one batch is.
@@ -26,12 +27,6 @@ const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
 /// For each log with frames in the newest file, the ring should have so much, and twice that.
 const RING_SIZE_PER_LOG: u64 = 64 * 1024;
-
-/// Returns the largest batch that goes through journal files of `file_size` bytes; a larger one is
-/// written straight to its segment.
-pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
-    file_size.0 / 2
-}
 
 /// Returns from which size on a second sync costs less than to write batches twice (decision 0031).
 fn direct_size_min(file_size: ByteCount) -> u64 {

@@ -7,10 +7,10 @@ use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::chunk::ChunkHeader;
-use super::frame::{Entry, Extent, Frame};
 use super::head::{Head, MAGIC as HEAD_MAGIC, NoHead};
-use super::run::{Run, Sequence};
+use crate::frame::{Entry, Extent, Frame};
 use crate::log_end::LogEnd;
+use crate::run::{Run, Sequence};
 
 const CHUNK_MAGIC: [u8; 4] = *b"rrch";
 const FRAME_ALIGNMENT: usize = 8;

@@ -7,8 +7,8 @@ use types::Offset;
 
 use super::handle::Log;
 use crate::error::{Error, Offline};
+use crate::frame::Entry;
 use crate::health::note_emptied;
-use crate::journal::Entry;
 use crate::log_core::{Appends, LogState, Past, RESHAPING_MAX};
 use crate::segment::remove_segments;
 

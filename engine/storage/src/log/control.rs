@@ -5,7 +5,7 @@ use types::{LeaderEpoch, Offset};
 
 use super::handle::Log;
 use crate::error::{Error, Offline};
-use crate::journal::Entry;
+use crate::frame::Entry;
 use crate::log_core::Appends;
 
 impl Log {

@@ -10,8 +10,8 @@ use record::Producer;
 use types::{ByteCount, LeaderEpoch, Offset, TimestampMs};
 
 use super::handle::Log;
+use crate::config::journalled_size_max;
 use crate::index::IndexTail;
-use crate::journal::journalled_size_max;
 use crate::log_core::{Appends, Began, LogState, Place};
 use crate::mutants::{self, Mutant};
 use crate::producers::ProducerBatch;

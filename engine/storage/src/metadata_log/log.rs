@@ -17,8 +17,8 @@ use super::earlier::{self, fault_at, log_path};
 use crate::cut::cut_file;
 use crate::error::{Error, Offline};
 use crate::layout::{Layout, RESERVE_NAME};
+use crate::recovery::with_room;
 use crate::space::Reserve;
-use crate::start_room::with_room;
 
 /// The largest log that is written, and read.
 const FILE_SIZE_MAX: ByteCount = ByteCount::mib(1024);

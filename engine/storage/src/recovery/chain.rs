@@ -8,13 +8,15 @@ use types::{BLOCK_SIZE, ByteCount, ShardId};
 use super::Shutdown;
 use super::window::Window;
 use crate::error::Error;
+use crate::frame::Frame;
 use crate::journal::{
-    CHUNK_HEADER_SIZE, ChunkHeader, FoundFile, Frame, HEADERS_SIZE, Head, JOURNAL_VERSION, NoHead,
-    Run, Sequence, announced_head_size, chunk_alignment, first_chunk, next_places,
-    read_chunk_header, read_frames, read_head,
+    CHUNK_HEADER_SIZE, ChunkHeader, FoundFile, HEADERS_SIZE, Head, JOURNAL_VERSION, NoHead,
+    announced_head_size, chunk_alignment, first_chunk, next_places, read_chunk_header, read_frames,
+    read_head,
 };
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};
+use crate::run::{Run, Sequence};
 
 /// How much is looked through at a time for chunks behind a hole.
 const SEARCHED_SIZE: u64 = 64 * 1024;
@@ -324,7 +326,7 @@ mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
     use super::*;
-    use crate::journal::Entry;
+    use crate::frame::Entry;
 
     const FILE_SIZE: usize = 64 * 1024;
 

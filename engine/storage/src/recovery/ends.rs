@@ -14,9 +14,10 @@ use types::ByteCount;
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
 use crate::error::Error;
-use crate::journal::{Head, JOURNAL_VERSION, NoHead, Run, Sequence, head_size, read_head};
+use crate::journal::{Head, JOURNAL_VERSION, NoHead, head_size, read_head};
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
+use crate::run::{Run, Sequence};
 
 /// The ends that a run wrote.
 #[derive(Clone, Debug)]

@@ -19,12 +19,13 @@ mod overlay;
 mod redo;
 mod replay;
 mod spare;
+mod start_room;
 mod window;
 
 pub(crate) use ends::write as write_ends;
 pub(crate) use files::{find_files, list_journals};
 pub use replay::{Replayed, replay_journals};
-pub(crate) use spare::find_spare_files;
+pub(crate) use start_room::{with_reserves, with_room};
 
 /// How the last run of a data directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,12 +12,12 @@ use super::chain::{self, Chain, ReadFrame};
 use super::ends::{self, Ends as WrittenEnds};
 use super::files::find_files;
 use super::redo::{Check, Redo};
+use super::start_room::with_reserves;
 use crate::error::Error;
-use crate::journal::Entry;
+use crate::frame::Entry;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
-use crate::start_room::with_reserves;
 
 /// How many logs are redone at a time.
 const CONCURRENCY: u64 = 16;

@@ -11,9 +11,10 @@ use std::path::Path;
 
 use runtime::is_disk_full;
 
+use super::files::list_journals;
+use super::spare::find_spare_files;
 use crate::error::Error;
 use crate::layout::{Layout, RESERVE_NAME};
-use crate::recovery::{find_spare_files, list_journals};
 use crate::space::empty;
 
 /// What can be given back, in this order.

@@ -17,8 +17,9 @@ use types::size::{block_ceil, block_floor};
 use types::{ByteCount, Offset};
 
 use super::write::{PIECE_SIZE_MAX, Stop, close_written, prepare, while_full, write_out};
+use crate::config::journalled_size_max;
 use crate::error::Offline;
-use crate::journal::{Entry, journalled_size_max};
+use crate::frame::Entry;
 use crate::log_core::{DirectRun, LogCore, Place};
 use crate::mutants::{self, Mutant};
 use crate::shared::Shared;

@@ -39,6 +39,6 @@ pub(crate) mod reassignments;
 mod settle;
 pub(crate) mod topics;
 #[cfg(test)]
-mod work;
+mod work_tests;
 
 pub(crate) use draft::Context;

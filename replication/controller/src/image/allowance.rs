@@ -15,17 +15,7 @@
 //! *Source*: KIP-55; Kafka's `ClientQuotaManager.DefaultQuotaCallback`.
 
 use crate::image::Image;
-use crate::quota::entity::{EntityName, QuotaEntity};
-use crate::quota::kind::{QuotaKind, QuotaValue};
-
-/// What one client may use, and who uses it up together.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Allowance {
-    pub kind: QuotaKind,
-    /// Those who share it: each of its names is given.
-    pub holder: QuotaEntity,
-    pub value: QuotaValue,
-}
+use crate::quota::{Allowance, EntityName, QuotaEntity, QuotaKind, QuotaValue};
 
 impl Image {
     /// Finds what a client may use of one kind; `None` is no bound.

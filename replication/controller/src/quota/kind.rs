@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use crate::quota::entity::QuotaEntity;
+
 /// What a quota bounds. The names are Kafka's configuration keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
@@ -139,4 +141,13 @@ impl QuotaValue {
     pub fn get(self) -> f64 {
         self.0
     }
+}
+
+/// What one client may use, and who uses it up together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    pub kind: QuotaKind,
+    /// Those who share it: each of its names is given.
+    pub holder: QuotaEntity,
+    pub value: QuotaValue,
 }

@@ -7,20 +7,17 @@
 //! |---|---|
 //! | `entity` | for whom a quota is set |
 //! | `kind` | what it bounds, and by how much |
-//! | `allowance` | which of many quotas is in force for one client |
 //! | `filter` | which entities somebody asks about |
 
-mod allowance;
 mod entity;
 mod filter;
 mod kind;
 
 use std::collections::BTreeMap;
 
-pub use allowance::Allowance;
 pub use entity::{EntityKind, EntityName, EntityParts, EntityRefusal, QuotaEntity};
 pub use filter::{FilterComponent, FilterRefusal, QuotaFilter};
-pub use kind::{QuotaKind, QuotaValue, ValueRefusal};
+pub use kind::{Allowance, QuotaKind, QuotaValue, ValueRefusal};
 
 /// The quotas of one entity, in order of their kinds.
 pub type Quotas = BTreeMap<QuotaKind, QuotaValue>;

@@ -30,8 +30,7 @@ use super::vandal::{self, Harm};
 use super::witness;
 use crate::chance::Chance;
 use crate::history::{Durability, Event, Fault};
-use crate::life::Telling;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Telling};
 
 /// How long the nodes may take to come together for the first time.
 const START_MAX: Duration = Duration::from_mins(1);

@@ -14,8 +14,7 @@ use super::script::{self, Directories, Ending, Epoch, Trouble};
 use super::tenant;
 use crate::chance::Chance;
 use crate::history::{Event, Fault};
-use crate::life::Telling;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Telling};
 
 /// How long clients may take to finish what they began, once everything is healthy.
 const FINISH_MAX: Duration = Duration::from_mins(2);

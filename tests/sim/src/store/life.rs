@@ -15,8 +15,7 @@ use super::stores::{self, Stores};
 use super::{upkeep, workload};
 use crate::chance::Chance;
 use crate::checkers::Violation;
-use crate::life::Telling;
-use crate::outcome::{Outcome, Tally};
+use crate::outcome::{Outcome, Tally, Telling};
 
 /// How long a start, a comparison, or a close may take on a healthy disk.
 const PATIENCE: Duration = Duration::from_mins(1);

@@ -12,10 +12,9 @@ use super::run::{Checked, HEALING_MAX, Repair, Run};
 use super::state::State;
 use super::workload;
 use crate::chance::Chance;
-use crate::life::Telling;
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Telling};
 
 /// No step is taken while this many faults are in progress.
 const FAULTS_MAX: usize = 2;
