@@ -18,7 +18,7 @@ use crate::output::Stdout;
 use crate::produce::{self, Produce};
 use crate::quota::{self, Quota};
 use crate::recover_quorum::{self, RecoverQuorum};
-use crate::start::{Dev, Serve, command};
+use crate::start::{self, Dev, Serve};
 use crate::top::{self, Top};
 use crate::topic::{self, Topic};
 
@@ -83,8 +83,8 @@ pub(crate) enum Command {
 /// Runs what was typed.
 pub fn run(args: Args) -> ExitCode {
     let done = match args.command {
-        Command::Dev(dev) => command::dev(&dev),
-        Command::Serve(serve) => command::serve(&serve),
+        Command::Dev(dev) => start::dev(&dev),
+        Command::Serve(serve) => start::serve(&serve),
         Command::RecoverQuorum(serve) => recover_quorum::run(&serve),
         Command::Topic(command) => topic::run(&command),
         Command::Quota(command) => quota::run(&command),

@@ -11,7 +11,6 @@ use crate::shard::Shard;
 use crate::{admin, controller, fetch, groups, metadata, produce, security, transactions};
 
 /// The request handlers of one shard.
-
 pub(super) struct Handlers {
     shard: Rc<Shard>,
     services: Rc<Services>,
@@ -90,6 +89,7 @@ impl Handlers {
     }
 }
 
+/// Calls the handler of any API but Produce and Fetch.
 async fn execute(
     context: &RequestContext<'_>,
     services: &Services,

@@ -1,4 +1,5 @@
-//! Requests about partition leadership and the ISR, from the replicas of a shard to the controller and other brokers.
+//! The requests that replicas send to the controller and to other brokers: ISR proposals, log ends, offline logs and
+//! leadership checks.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! `riverrun dev` and `riverrun serve`.
 
 mod args;
-pub(crate) mod command;
+mod command;
 mod dev_cluster;
 mod logging;
 mod mounts;
 
 pub(crate) use args::{Dev, Serve};
+pub(crate) use command::{dev, serve};
