@@ -18,8 +18,11 @@ struct Names {
     exports: Vec<Place>,
 }
 
-/// Returns each circle of a package, from the paths of its files below `src` and their text.
-pub(crate) fn circles(files: &[(&str, &str)]) -> Vec<String> {
+/// For each module, the other modules that it imports from.
+pub(crate) type Imports = BTreeMap<Place, BTreeSet<Place>>;
+
+/// Returns the imports between the files of a package, given their paths below `src` and their text.
+pub(crate) fn imports(files: &[(&str, &str)]) -> Imports {
     let mut modules = BTreeMap::new();
     for (path, text) in files {
         let parsed: File = syn::parse_file(text).expect("the compiler takes it");
@@ -27,7 +30,7 @@ pub(crate) fn circles(files: &[(&str, &str)]) -> Vec<String> {
         names.visit_file(&parsed);
         modules.insert(module(path), names);
     }
-    let uses: BTreeMap<&Place, BTreeSet<Place>> = modules
+    modules
         .iter()
         .map(|(module, names)| {
             let imports = names
@@ -35,14 +38,31 @@ pub(crate) fn circles(files: &[(&str, &str)]) -> Vec<String> {
                 .iter()
                 .filter_map(|path| absolute(&modules, module, path));
             let used = imports.map(|place| owner(&modules, &place, 0));
-            (module, used.filter(|used| used != module).collect())
+            (module.clone(), used.filter(|used| used != module).collect())
         })
-        .collect();
+        .collect()
+}
+
+/// Reduces the imports between files to those between top-level modules. The crate root is left out.
+pub(crate) fn top_level(imports: &Imports) -> Imports {
+    let top = |module: &Place| module.get(..1).map(<[String]>::to_vec);
+    let mut reduced = Imports::new();
+    for (module, used) in imports {
+        if let Some(module) = top(module) {
+            let used = used.iter().filter_map(top).filter(|used| *used != module);
+            reduced.entry(module.clone()).or_default().extend(used);
+        }
+    }
+    reduced
+}
+
+/// Returns each import cycle as the list of its modules.
+pub(crate) fn circles(uses: &Imports) -> Vec<String> {
     let mut circles = BTreeSet::new();
-    for &module in uses.keys() {
-        let circle: BTreeSet<String> = reached(&uses, module)
+    for module in uses.keys() {
+        let circle: BTreeSet<String> = reached(uses, module)
             .into_iter()
-            .filter(|other| reached(&uses, other).contains(module))
+            .filter(|other| reached(uses, other).contains(module))
             .map(|other| other.join("::"))
             .collect();
         if circle.len() > 1 {
@@ -100,10 +120,7 @@ fn owner(modules: &BTreeMap<Place, Names>, place: &[String], depth: usize) -> Pl
 }
 
 /// Returns every module that one uses, directly or not.
-fn reached<'a>(
-    uses: &'a BTreeMap<&Place, BTreeSet<Place>>,
-    module: &'a Place,
-) -> BTreeSet<&'a Place> {
+fn reached<'a>(uses: &'a Imports, module: &'a Place) -> BTreeSet<&'a Place> {
     let mut reached = BTreeSet::new();
     let mut open = vec![module];
     while let Some(next) = open.pop() {
@@ -183,6 +200,18 @@ fn a_circle_is_found_through_a_re_export() {
         ("c/mod.rs", "mod deep; pub use deep::Deep;"),
         ("c/deep.rs", "pub struct Deep(crate::b::B);"),
     ];
-    assert_eq!(circles(&files), ["a, b, c::deep"]);
-    assert_eq!(circles(&files[..4]), [""; 0]);
+    assert_eq!(circles(&imports(&files)), ["a, b, c::deep"]);
+    assert_eq!(circles(&imports(&files[..4])), [""; 0]);
+}
+
+#[test]
+fn folders_can_form_a_cycle_although_their_files_do_not() {
+    let imports = imports(&[
+        ("lib.rs", "mod a; mod b;"),
+        ("a/high.rs", "use crate::b::Middle;"),
+        ("a/low.rs", "pub struct Low;"),
+        ("b.rs", "pub struct Middle(crate::a::low::Low);"),
+    ]);
+    assert_eq!(circles(&imports), [""; 0]);
+    assert_eq!(circles(&top_level(&imports)), ["a, b"]);
 }

@@ -1,13 +1,16 @@
 //! The rules of the repository that no compiler checks: who may depend on whom, where `unsafe` may
 //! stand, how long a file may be, what every file begins with.
 //!
-//! The table of dependencies is the one in ARCHITECTURE.md: a reader and this test see the same.
+//! The tables of dependencies and layers are those in ARCHITECTURE.md: a reader and this test see the same.
 
 mod circles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use circles::{Imports, circles, imports, top_level};
 
 /// A file longer than this becomes a directory.
 const FILE_LINES_MAX: usize = 800;
@@ -87,28 +90,31 @@ fn manifest(text: &str, section: &str) -> (Option<String>, BTreeSet<String>) {
     (name, keys)
 }
 
+/// Returns the cells of the table that ARCHITECTURE.md marks with `<!-- marker -->`, without its header.
+fn table(marker: &str) -> Vec<Vec<String>> {
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
+    let table = text.split(&format!("<!-- {marker} -->")).nth(1);
+    let table = table.expect("ARCHITECTURE.md marks the table");
+    let rows = table.lines().filter(|line| line.starts_with("| `"));
+    rows.map(|row| {
+        row.trim_matches('|')
+            .split('|')
+            .map(str::to_owned)
+            .collect()
+    })
+    .collect()
+}
+
+/// Returns the comma-separated names in a cell.
+fn names(cell: &str) -> impl Iterator<Item = String> {
+    let names = cell.split(',').map(|name| name.trim().trim_matches('`'));
+    names.filter(|&name| name != "nothing").map(str::to_owned)
+}
+
 /// The rows of ARCHITECTURE.md's dependency table: package to the packages it may use.
 fn allowed_arrows() -> BTreeMap<String, BTreeSet<String>> {
-    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
-    let mut rows = BTreeMap::new();
-    let table = text
-        .split("<!-- dependencies -->")
-        .nth(1)
-        .expect("ARCHITECTURE.md marks its table with <!-- dependencies -->");
-    for line in table.lines().filter(|line| line.starts_with("| `")) {
-        let mut cells = line.trim_matches('|').split('|').map(str::trim);
-        let package = cells
-            .next()
-            .unwrap_or_default()
-            .trim_matches('`')
-            .to_owned();
-        let uses = cells.next().unwrap_or_default();
-        let uses = uses
-            .split(',')
-            .map(|name| name.trim().trim_matches('`').to_owned());
-        rows.insert(package, uses.filter(|name| name != "nothing").collect());
-    }
-    rows
+    let row = |cells: &Vec<String>| (names(&cells[0]).collect(), names(&cells[1]).collect());
+    table("dependencies").iter().map(row).collect()
 }
 
 #[test]
@@ -231,10 +237,10 @@ fn nothing_is_marked_unfinished() {
     report("unfinished marks", &offences);
 }
 
-#[test]
-fn files_of_a_package_do_not_import_each_other_in_circles() {
+/// Returns the imports between the files of each package, by its `src` folder. Tests are left out.
+fn imports_by_package() -> BTreeMap<String, Imports> {
     let files = files("rs");
-    let mut offences = Vec::new();
+    let mut packages = BTreeMap::new();
     for (manifest, _) in self::files("toml") {
         let Some(package) = manifest.strip_suffix("Cargo.toml") else {
             continue;
@@ -245,9 +251,57 @@ fn files_of_a_package_do_not_import_each_other_in_circles() {
             let is_test = path.contains("tests/") || path.ends_with("tests.rs");
             (!is_test).then_some((path, text.as_str()))
         });
-        let of_package: Vec<_> = of_package.collect();
-        let circles = circles::circles(&of_package);
+        let imports = imports(&of_package.collect::<Vec<_>>());
+        packages.insert(sources, imports);
+    }
+    packages
+}
+
+/// Shared by the tests below, so that every file is parsed once.
+static IMPORTS: LazyLock<BTreeMap<String, Imports>> = LazyLock::new(imports_by_package);
+
+fn cycles(graph: impl Fn(&Imports) -> Imports) -> Vec<String> {
+    let mut offences = Vec::new();
+    for (sources, imports) in IMPORTS.iter() {
+        let circles = circles(&graph(imports));
         offences.extend(circles.iter().map(|circle| format!("{sources}: {circle}")));
     }
-    report("files that import each other", &offences);
+    offences
+}
+
+#[test]
+fn files_of_a_package_do_not_import_each_other_in_circles() {
+    report("files that import each other", &cycles(Imports::clone));
+}
+
+#[test]
+fn top_level_modules_of_a_package_have_no_import_cycle() {
+    report("modules that import each other", &cycles(top_level));
+}
+
+/// Returns the row of each module in ARCHITECTURE.md's table of the broker's layers, counted from the top.
+fn layers() -> BTreeMap<String, usize> {
+    let mut layers = BTreeMap::new();
+    for (row, cells) in table("layers").iter().enumerate() {
+        layers.extend(names(&cells[0]).map(|module| (module, row)));
+    }
+    layers
+}
+
+#[test]
+fn broker_modules_import_only_from_lower_layers() {
+    let (layers, imports) = (layers(), top_level(&IMPORTS["net/broker/src/"]));
+    assert_eq!(
+        imports.keys().map(|module| &module[0]).collect::<Vec<_>>(),
+        layers.keys().collect::<Vec<_>>(),
+        "the modules of the broker and those of ARCHITECTURE.md's table of layers"
+    );
+    let mut offences = Vec::new();
+    for (module, used) in &imports {
+        let module = &module[0];
+        let used = used.iter().map(|used| &used[0]);
+        let upward = used.filter(|used| layers[*used] <= layers[module]);
+        offences.extend(upward.map(|used| format!("{module} -> {used}")));
+    }
+    report("imports from the same or a higher layer", &offences);
 }
