@@ -32,17 +32,6 @@ const ENOMEM: i32 = 12;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// Raises the soft limits on open files and locked memory to the hard limits, and returns the new
-/// limit on open files.
-///
-/// [`crate::launch`] also does this. Child processes inherit the limits.
-pub fn raise_limits() -> u64 {
-    #[cfg(feature = "uring")]
-    return crate::uring::raise_limits();
-    #[cfg(not(feature = "uring"))]
-    u64::MAX
-}
-
 /// Waits until the next time that an open on this shard runs out of descriptors.
 pub async fn descriptor_shortage() {
     dispatch!(shortages()).count.changed().await;

@@ -79,7 +79,7 @@ pub use contract::{
     Outcome, PROBE_FILE_PREFIX, PeerGone, Pinning, Queue, Signal, Stalls, Synced, Transferred,
     is_disk_full,
 };
-pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage, raise_limits};
+pub use descriptors::{FILE_DESCRIPTORS, SHARD_DESCRIPTORS, descriptor_shortage};
 pub use dir::{
     DirLock, create_dir_all, denied, denied_below, disk_space, exists, find_denied, list_dir,
     lock_file, read_file, remove_dir_all, remove_file, rename, sync_dir, write_file_durably,
@@ -91,7 +91,7 @@ pub use log_rate_limiter::LogRateLimiter;
 pub use mesh::{Mesh, Reply, Responder};
 pub use oneshot::{Dropped, Receiver, Sender, oneshot};
 pub use process::{
-    ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, resident_memory,
+    ProcessUsage, block_signals, boot_id, memory_limit, next_signal, process_usage, raise_limits, resident_memory,
 };
 pub use queue::{Closed, LocalQueue, TryPushError};
 pub use resolver::Resolver;

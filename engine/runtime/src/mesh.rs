@@ -61,10 +61,13 @@ impl<Q: Send + 'static, R: Send + 'static> Mesh<Q, R> {
     ///
     /// Only one task per shard may call this.
     pub async fn incoming(&self) -> Option<(ShardId, Q, Responder<R>)> {
-        on_backend!(&self.0, MeshBackend, mesh => {
-            let (from, request, responder) = mesh.incoming().await?;
-            Some((from, request, Responder(responder.into())))
-        })
+        let (from, request);
+        let responder = on_backend!(&self.0, MeshBackend as ResponderBackend, mesh => {
+            let responder;
+            (from, request, responder) = mesh.incoming().await?;
+            responder
+        });
+        Some((from, request, Responder(responder)))
     }
 
     /// Stops accepting requests. Later calls to this shard fail with [`PeerGone`].
@@ -113,19 +116,5 @@ impl<R: Send + 'static> Responder<R> {
     /// Sends the response. It is discarded if the caller has stopped waiting.
     pub fn respond(self, response: R) {
         on_backend!(self.0, ResponderBackend, responder => responder.respond(response));
-    }
-}
-
-#[cfg(feature = "uring")]
-impl<R> From<crate::uring::Responder<R>> for ResponderBackend<R> {
-    fn from(responder: crate::uring::Responder<R>) -> Self {
-        Self::Uring(responder)
-    }
-}
-
-#[cfg(feature = "sim")]
-impl<R> From<crate::sim::Responder<R>> for ResponderBackend<R> {
-    fn from(responder: crate::sim::Responder<R>) -> Self {
-        Self::Sim(responder)
     }
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use record::TimestampType;
 use runtime::FILE_DESCRIPTORS;
+use types::size::block_ceil;
 use types::ByteCount;
 
 use crate::files::SPARE_FILES;
-use crate::journal;
 
 /// The guarantee that an acknowledgement gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl StoreOptions {
         /// file besides the segment.
         const SHORT_LIVED: u64 = 24;
         let segments = ByteCount::from(self.open_files_max).0 + SPARE_FILES;
-        let journal = journal::file_count_max(self) * (FILE_DESCRIPTORS + 2);
+        let journal = file_count_max(self) * (FILE_DESCRIPTORS + 2);
         segments * FILE_DESCRIPTORS + journal + SHORT_LIVED
     }
 }
@@ -126,3 +126,31 @@ impl Default for StoreOptions {
         }
     }
 }
+
+/// Returns the size of the largest batch that goes through journal files of `file_size` bytes.
+/// Larger batches are written directly to their segment.
+pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
+    file_size.0 / 2
+}
+
+
+/// Returns the usual size of the next file: a quarter of the ring, rounded up to a power of two and
+/// clamped to the configured sizes.
+pub(crate) fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
+    let smallest = block_ceil(options.journal_file_size.0);
+    let largest = block_ceil(options.journal_file_size_max.0).max(smallest);
+    (ring_size / 4).next_power_of_two().clamp(smallest, largest)
+}
+
+
+/// Returns the number of files in a fully grown ring.
+fn file_count_max(options: &StoreOptions) -> u64 {
+    let (mut count, mut size) = (0, 0);
+    while size < options.journal_size_max.0 {
+        size += largest_next(options, size);
+        count += 1;
+    }
+    count
+}
+
+

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use types::{Offset, ShardId};
 
-use crate::journal::Run;
+use crate::run::{Run};
 use crate::log_id::LogId;
 
 /// The subdirectory for logs that are missing from the metadata.

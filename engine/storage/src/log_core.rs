@@ -17,7 +17,7 @@ use crate::error::Offline;
 use crate::fault::{Fault, Missing};
 use crate::holes::{Hole, Holes};
 use crate::index::IndexTail;
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::mutants::{self, Mutant};

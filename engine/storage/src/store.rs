@@ -13,10 +13,7 @@ use types::{BLOCK_SIZE, ByteCount, Incarnation, ShardId};
 use crate::config::{LogConfig, StoreOptions};
 use crate::error::{Error, Offline};
 use crate::health;
-use crate::journal::{
-    FoundFile, Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_stranded, head_size,
-    is_stranded, make_file, run_checkpoints, run_growth, run_rounds,
-};
+use crate::journal::{FoundFile, Journal, JournalFile, checkpoint_logs, chunk_size_max, fail_stranded, head_size, is_stranded, make_file, run_checkpoints, run_growth, run_rounds};
 use crate::layout::{Layout, journal_name};
 use crate::load::load;
 use crate::log::Log;
@@ -24,7 +21,7 @@ use crate::log_core::{EXCLUSIVE_PERMITS, LogCore};
 use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
-use crate::reclaim::with_reserves;
+use crate::recovery::with_reserves;
 use crate::recovery;
 use crate::segment;
 use crate::shared::Shared;

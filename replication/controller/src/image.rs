@@ -14,6 +14,7 @@
 //! 7. `first_leader_epoch` never decreases and is at most [`FIRST_LEADER_EPOCH_MAX`].
 
 mod broker;
+mod effective_quota;
 mod partition;
 pub(crate) mod shared_map;
 

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::known_logs::{Disposition, KnownLogs};
 use crate::layout::Layout;
 use crate::log_id::{Identity, LogId};
-use crate::reclaim::{with_reclaim, with_reserves};
+use crate::recovery::{with_reclaim, with_reserves};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::log_id::Identity;
-use crate::reclaim::with_reclaim;
+use crate::recovery::with_reclaim;
 use crate::recovery::Replayed;
 
 /// The data directories of a node, in configuration order.

@@ -17,7 +17,7 @@ use crate::error::Offline;
 use crate::files::SegmentFile;
 use crate::health::is_dispensable;
 use crate::index::{Entry as IndexEntry, IndexKey};
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::layout::{compacted_name, index_name};
 use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LogCore, SegmentPosition};
 use crate::mutants::{self, Mutant};

@@ -5,7 +5,7 @@
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::run::{Run, Secret, Sequence};
+use crate::run::{Run, Secret, Sequence};
 use crate::mutants::{self, Mutant};
 
 /// The size of a chunk's header, in bytes.
@@ -114,7 +114,7 @@ fn header_crc(sequence: Sequence, raw: &RawChunk) -> u32 {
 mod tests {
     use types::{Incarnation, LeaderEpoch, Offset};
 
-    use super::super::frame::{Entry, Extent, Frame, frame_size};
+    use crate::frame::{Entry, Extent, Frame, frame_size};
     use super::super::read::read_frames;
     use super::*;
 

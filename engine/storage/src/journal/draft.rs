@@ -6,7 +6,7 @@ use bytes::Bytes;
 use runtime::Sender;
 use types::Offset;
 
-use super::frame::{Entry, Extent, Frame, frame_size};
+use crate::frame::{Entry, Extent, Frame, frame_size};
 use crate::config::Durability;
 use crate::log_core::{LogCore, LogState};
 use crate::tail::TailBatch;

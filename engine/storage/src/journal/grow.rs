@@ -12,8 +12,8 @@ use types::size::block_ceil;
 
 use super::head::{HEADERS_SIZE, Head};
 use super::ring::{Journal, JournalFile};
-use super::run::{Run, Sequence};
-use crate::config::StoreOptions;
+use crate::run::{Run, Sequence};
+use crate::config::{StoreOptions, largest_next};
 use crate::fs_util::remove_if_there;
 use crate::layout::journal_name;
 use crate::shared::Shared;
@@ -75,24 +75,6 @@ fn next_file_size(options: &StoreOptions, ring_size: u64, needed: u64) -> u64 {
     } else {
         block_ceil(needed + needed / 4)
     }
-}
-
-/// Returns the usual size of the next file: a quarter of the ring, rounded up to a power of two and
-/// clamped to the configured sizes.
-fn largest_next(options: &StoreOptions, ring_size: u64) -> u64 {
-    let smallest = block_ceil(options.journal_file_size.0);
-    let largest = block_ceil(options.journal_file_size_max.0).max(smallest);
-    (ring_size / 4).next_power_of_two().clamp(smallest, largest)
-}
-
-/// Returns the number of files in a fully grown ring.
-pub(crate) fn file_count_max(options: &StoreOptions) -> u64 {
-    let (mut count, mut size) = (0, 0);
-    while size < options.journal_size_max.0 {
-        size += largest_next(options, size);
-        count += 1;
-    }
-    count
 }
 
 /// Creates a journal file. It is filled with zeros rather than just preallocated, so that

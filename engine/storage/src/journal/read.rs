@@ -4,9 +4,9 @@ use types::size::block_ceil;
 use types::{BLOCK_SIZE, ByteCount};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
-use super::frame::Frame;
+use crate::frame::Frame;
 use super::head::{self, Head, HeadError};
-use super::run::Run;
+use crate::run::Run;
 use super::version_1;
 
 /// Returns the size of the head whose first [`head::HEADERS_SIZE`] bytes are given.
@@ -81,8 +81,8 @@ mod tests {
     use proptest::prelude::*;
     use types::{Incarnation, LeaderEpoch, Offset};
 
-    use super::super::frame::{Entry, Extent, frame_size};
-    use super::super::run::{Secret, Sequence};
+    use crate::frame::{Entry, Extent, frame_size};
+    use crate::run::{Secret, Sequence};
     use super::*;
 
     fn run(secret: u8) -> Run {

@@ -7,9 +7,9 @@ use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::chunk::ChunkHeader;
-use super::frame::{Entry, Extent, Frame};
+use crate::frame::{Entry, Extent, Frame};
 use super::head::{Head, HeadError, MAGIC as HEAD_MAGIC};
-use super::run::{Run, Sequence};
+use crate::run::{Run, Sequence};
 use crate::log_end::LogEnd;
 
 const CHUNK_MAGIC: [u8; 4] = *b"rrch";

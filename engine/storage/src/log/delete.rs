@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::fs_util::{remove_if_there, sync_if_there};
 use crate::health::is_dispensable;
 use crate::index::IndexTail;
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::layout::{index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{Appends, LogState, SegmentPosition};

@@ -9,7 +9,7 @@ use types::Offset;
 use super::handle::Log;
 use crate::error::{Error, Offline};
 use crate::health::clear_after_reset;
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::log_core::{Appends, EXCLUSIVE_PERMITS, LoadState, LogState};
 use crate::segment::remove_segments;
 

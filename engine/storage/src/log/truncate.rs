@@ -18,7 +18,7 @@ use crate::error::{Error, Offline, ReadError};
 use crate::fs_util::{remove_if_there, truncate_file, unless_missing};
 use crate::health;
 use crate::index::IndexTail;
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::load::load;
 use crate::log_core::{LogState, SegmentPosition};

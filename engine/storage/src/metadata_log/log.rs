@@ -17,7 +17,7 @@ use super::earlier::{self, fault_at, log_path};
 use crate::error::{Error, Offline};
 use crate::fs_util::truncate_file;
 use crate::layout::{Layout, RESERVE_NAME};
-use crate::reclaim::with_reclaim;
+use crate::recovery::with_reclaim;
 use crate::space::Reserve;
 
 /// The maximum size of the log, for both writing and reading.

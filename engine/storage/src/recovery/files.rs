@@ -9,7 +9,7 @@ use types::ShardId;
 use super::chain;
 use super::ends;
 use crate::error::Error;
-use crate::journal::FoundFile;
+use crate::journal::{FoundFile};
 use crate::layout::{Layout, journal_index};
 
 /// Lists the shards that have a journal directory.

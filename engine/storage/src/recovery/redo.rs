@@ -13,7 +13,7 @@ use super::chain::ReadFrame;
 use crate::error::Error;
 use crate::fs_util::{sync_if_there, truncate_file};
 use crate::index::{ENTRY_SIZE, IndexKey};
-use crate::journal::{Entry, Extent};
+use crate::frame::{Entry, Extent};
 use crate::layout::{any_segment_of, index_name, segment_name};
 use crate::log_end::LogEnd;
 use crate::mutants::{self, Mutant};

@@ -13,11 +13,11 @@ use super::ends::{self, Ends as WrittenEnds};
 use super::files::find_files;
 use super::redo::{Check, Redo};
 use crate::error::Error;
-use crate::journal::Entry;
+use crate::frame::{Entry};
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
-use crate::reclaim::with_reserves;
+use crate::recovery::with_reserves;
 
 /// The number of logs that are redone concurrently.
 const CONCURRENCY: u64 = 16;

@@ -16,7 +16,7 @@ pub(crate) mod quotas;
 pub(crate) mod reassignments;
 mod reconcile;
 #[cfg(test)]
-mod scaling;
+mod scaling_tests;
 pub(crate) mod topics;
 
 pub(crate) use draft::Context;

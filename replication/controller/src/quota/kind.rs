@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use crate::quota::entity::QuotaEntity;
+
 /// The resource that a quota limits. The names are Kafka's config keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
@@ -130,3 +132,13 @@ impl QuotaValue {
         self.0
     }
 }
+
+/// The quota that applies to a client, and the entity that its usage is charged to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EffectiveQuota {
+    pub kind: QuotaKind,
+    /// The entity whose clients share the quota. Its names are always explicit, never the default.
+    pub entity: QuotaEntity,
+    pub value: QuotaValue,
+}
+

@@ -2,17 +2,15 @@
 //!
 //! Quotas are altered in `decide` and enforced by the broker.
 
-mod effective;
 mod entity;
 mod filter;
 mod kind;
 
 use std::collections::BTreeMap;
 
-pub use effective::EffectiveQuota;
 pub use entity::{EntityKind, EntityName, EntityParts, EntityRefusal, QuotaEntity};
 pub use filter::{FilterComponent, FilterRefusal, QuotaFilter};
-pub use kind::{QuotaKind, QuotaValue, ValueRefusal};
+pub use kind::{EffectiveQuota, QuotaKind, QuotaValue, ValueRefusal};
 
 /// The quotas of one entity.
 pub type Quotas = BTreeMap<QuotaKind, QuotaValue>;

@@ -29,7 +29,7 @@ use super::topic::Topic;
 use super::vandal::{self, Harm};
 use super::witness;
 use crate::history::{Durability, Event, Fault};
-use crate::life::Telling;
+use crate::outcome::Telling;
 use crate::outcome::Outcome;
 use crate::rng::Rng;
 

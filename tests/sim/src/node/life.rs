@@ -13,7 +13,7 @@ use super::directories;
 use super::script::{self, Directories, Ending, Epoch, Trouble};
 use super::tenant;
 use crate::history::{Event, Fault};
-use crate::life::Telling;
+use crate::outcome::Telling;
 use crate::outcome::Outcome;
 use crate::rng::Rng;
 

@@ -11,7 +11,7 @@ use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_MAX, Repair, Run};
 use super::state::State;
 use super::workload;
-use crate::life::Telling;
+use crate::outcome::Telling;
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
 use crate::outcome::Outcome;

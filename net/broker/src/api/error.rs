@@ -1,0 +1,36 @@
+//! Error codes and texts that several features share. The match is exhaustive, so a new failure needs an explicit code.
+
+use storage::ReadError;
+use types::ErrorCode;
+
+use crate::causes::with_causes;
+use crate::partition::PartitionError;
+
+/// The longest text that goes with a code.
+const TEXT_LENGTH_MAX: usize = 1_024;
+
+/// Returns the code of a partition that could not be read or asked.
+pub(crate) fn partition_error_code(trouble: &PartitionError) -> ErrorCode {
+    match trouble {
+        PartitionError::Gone => ErrorCode::UnknownTopicOrPartition,
+        PartitionError::NotLeader => ErrorCode::NotLeaderOrFollower,
+        PartitionError::TimedOut => ErrorCode::RequestTimedOut,
+        PartitionError::NotAvailable => ErrorCode::OffsetNotAvailable,
+        PartitionError::BeyondHighWatermark { .. } => ErrorCode::OffsetOutOfRange,
+        PartitionError::Read(error) => match error {
+            ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            ReadError::Corrupt { .. } => ErrorCode::CorruptMessage,
+            ReadError::Offline(_) | ReadError::Io(_) => ErrorCode::KafkaStorageError,
+        },
+        PartitionError::Storage(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Returns an error and its causes as one line, cut to what the protocol can say.
+pub(crate) fn error_text(error: &dyn std::error::Error) -> String {
+    let mut text = with_causes(error);
+    if let Some((end, _)) = text.char_indices().nth(TEXT_LENGTH_MAX) {
+        text.truncate(end);
+    }
+    text
+}

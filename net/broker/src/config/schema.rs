@@ -1,0 +1,171 @@
+//! What the controller asks before it writes a config.
+
+use std::sync::Arc;
+
+use controller::image::{Configs, Topic};
+use controller::record::ConfigScope;
+use controller::{ConfigRefusal, ConfigSchema, Image, ResourceKind};
+use storage::Durability;
+
+use super::key::{TopicKey, nearest};
+use super::kind::{InvalidValue, Kind, Value};
+use super::layers::{ConfigSource, layers, restriction};
+use super::node::{self, NodeConfig};
+use super::topic::TopicConfig;
+use super::topic_keys::{self, TOPIC_KEYS};
+use super::{broker_keys, kafka_names};
+
+/// The table of keys, as the controller needs it.
+#[derive(Clone, Debug)]
+pub(crate) struct Schema {
+    node: Arc<NodeConfig>,
+}
+
+impl Schema {
+    /// Makes the schema of one node: its file holds defaults of lists.
+    pub(crate) fn new(node: Arc<NodeConfig>) -> Self {
+        Self { node }
+    }
+}
+
+impl ConfigSchema for Schema {
+    fn check(&self, kind: ResourceKind, name: &str, value: &str) -> Result<String, ConfigRefusal> {
+        let row = find(kind, name).ok_or_else(|| refusal(kind, name))?;
+        match row.key.parse(value) {
+            Ok(value) => Ok(value.to_string()),
+            Err(InvalidValue::Config(refusal)) => Err(refusal),
+            // Addresses and paths are fixed when the node starts.
+            Err(
+                InvalidValue::Address(_)
+                | InvalidValue::Listeners(_)
+                | InvalidValue::Paths(_)
+                | InvalidValue::Voters(_),
+            ) => Err(ConfigRefusal::ReadOnly),
+        }
+    }
+
+    fn check_scope(&self, scope: ConfigScope, name: &str) -> Result<(), ConfigRefusal> {
+        let source = match scope {
+            ConfigScope::Topic(_) => ConfigSource::Topic,
+            ConfigScope::Broker(_) => ConfigSource::Broker,
+            ConfigScope::AllBrokers => ConfigSource::AllBrokers,
+        };
+        let allowed = restriction(&self.node, name, source);
+        allowed.map_or(Ok(()), |allowed| Err(ConfigRefusal::Scope { allowed }))
+    }
+
+    /// As in Kafka, only topics are looked at: with what they take from the broker.
+    fn check_together(
+        &self,
+        image: &Image,
+        kind: ResourceKind,
+        configs: &Configs,
+    ) -> Result<(), (&'static str, ConfigRefusal)> {
+        let number = |name| {
+            let row = topic_keys::find(name).expect("the name stands in the table");
+            let layers = layers(row, Some(configs), &self.node, image);
+            match row.key.parse(layers.first()?.value) {
+                Ok(Value::Integer(number)) => Some(number),
+                _ => None,
+            }
+        };
+        let (least, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+        match (kind, number(least), number(other)) {
+            (ResourceKind::Topic, Some(value), Some(max)) if value > max => {
+                Err((least, ConfigRefusal::MoreThan { value, other, max }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn list_default(&self, kind: ResourceKind, name: &str) -> Option<&str> {
+        let key = &find(kind, name)?.key;
+        let is_list = matches!(key.kind, Kind::List(_) | Kind::Replicas);
+        let default = self.node.given(key.name).or(key.default);
+        default.filter(|_| is_list)
+    }
+
+    fn survives_power_loss(&self, image: &Image, topic: &Topic) -> bool {
+        TopicConfig::effective(&self.node, image, topic).durability() == Durability::Group
+    }
+}
+
+/// Finds a config that may change while the node runs.
+fn find(kind: ResourceKind, name: &str) -> Option<&'static TopicKey> {
+    match kind {
+        ResourceKind::Topic => topic_keys::find(name),
+        ResourceKind::Broker => topic_keys::find_by_key(name).or_else(|| broker_keys::find(name)),
+    }
+}
+
+fn refusal(kind: ResourceKind, name: &str) -> ConfigRefusal {
+    let nearest = match kind {
+        ResourceKind::Topic => match topic_keys::find_by_key(name) {
+            Some(row) => Some(row.name),
+            None => nearest(name, topic_keys::rows().map(|row| row.name)),
+        },
+        ResourceKind::Broker if is_fixed(name) => return ConfigRefusal::ReadOnly,
+        ResourceKind::Broker => nearest(name, TOPIC_KEYS.iter().map(|row| row.key.name)),
+    };
+    ConfigRefusal::Unknown { nearest }
+}
+
+/// Whether a broker tells the config and takes no other value while it runs.
+fn is_fixed(name: &str) -> bool {
+    node::find(name).is_some() || kafka_names::find(name).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn schema() -> Schema {
+        Schema::new(Arc::new(NodeConfig::default()))
+    }
+
+    #[test]
+    fn topics_and_brokers_have_their_own_names() {
+        let check = |kind, name| schema().check(kind, name, "5").map(|_| ());
+        assert_eq!(check(ResourceKind::Topic, "retention.ms"), Ok(()));
+        assert_eq!(check(ResourceKind::Broker, "log.retention.ms"), Ok(()));
+        assert_eq!(
+            check(ResourceKind::Topic, "log.retention.ms"),
+            Err(ConfigRefusal::Unknown {
+                nearest: Some("retention.ms")
+            })
+        );
+        assert_eq!(
+            check(ResourceKind::Topic, "message.format.version"),
+            Err(ConfigRefusal::Unknown { nearest: None })
+        );
+        for fixed in ["num.partitions", "advertised.listeners", "num.io.threads"] {
+            let checked = check(ResourceKind::Broker, fixed);
+            assert_eq!(checked, Err(ConfigRefusal::ReadOnly), "{fixed}");
+        }
+    }
+
+    #[test]
+    fn lists_start_from_what_the_file_says() {
+        let schema = schema();
+        assert_eq!(
+            schema.list_default(ResourceKind::Topic, "cleanup.policy"),
+            Some("delete")
+        );
+        assert_eq!(
+            schema.list_default(ResourceKind::Topic, "retention.ms"),
+            None
+        );
+        assert_eq!(schema.list_default(ResourceKind::Topic, "no.such"), None);
+        let node = NodeConfig::parse("", &["log.cleanup.policy="]).unwrap();
+        let schema = Schema::new(Arc::new(node));
+        assert_eq!(
+            schema.list_default(ResourceKind::Topic, "cleanup.policy"),
+            Some("")
+        );
+        assert_eq!(
+            schema.list_default(ResourceKind::Broker, "log.cleanup.policy"),
+            Some("")
+        );
+    }
+}

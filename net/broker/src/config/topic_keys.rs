@@ -1,0 +1,290 @@
+//! The keys that are defaults of topics: each has a topic config that overrides it, and may be
+//! changed while the node runs.
+//!
+//! *Source*: names, types, ranges and defaults as a Kafka 4.3 broker describes them, where the key is
+//! Kafka's; `durability` is riverrun's own.
+
+use types::limits::BATCH_SIZE_MAX;
+
+use super::kept_keys::KEPT_KEYS;
+use super::key::{INT_MAX, Key, TopicKey};
+use super::kind::{Kind, Unit};
+
+/// Returns every topic config: those with a key of the node, then those that are kept only.
+pub(super) fn rows() -> impl Iterator<Item = &'static TopicKey> {
+    TOPIC_KEYS.iter().chain(KEPT_KEYS)
+}
+
+/// Finds a topic config by its own name.
+pub(super) fn find(name: &str) -> Option<&'static TopicKey> {
+    rows().find(|row| row.name == name)
+}
+
+/// Finds a topic config by the name of the node's key.
+pub(super) fn find_by_key(name: &str) -> Option<&'static TopicKey> {
+    TOPIC_KEYS.iter().find(|row| row.key.name == name)
+}
+
+/// As in Kafka.
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+const BATCH_BYTES_MAX: i64 = BATCH_SIZE_MAX.0.cast_signed();
+const ANY_TIME: Kind = Kind::Integer {
+    min: 0,
+    max: i64::MAX,
+};
+const COMPRESSIONS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
+const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
+const DURABILITIES: &[&str] = &["group", "os"];
+const CLEANUP_POLICIES: Kind = Kind::List(&["compact", "delete"]);
+
+/// The rows, in the order in which people read them.
+pub(super) const TOPIC_KEYS: &[TopicKey] = &[
+    TopicKey {
+        name: "retention.ms",
+        key: Key {
+            name: "log.retention.ms",
+            kind: Kind::Integer {
+                min: -1,
+                max: i64::MAX,
+            },
+            unit: Unit::Milliseconds,
+            default: Some("604800000"),
+            doc: "Segments whose newest record is older than this are deleted. -1 disables \
+                  deletion by age.",
+        },
+    },
+    TopicKey {
+        name: "retention.bytes",
+        key: Key {
+            name: "log.retention.bytes",
+            kind: Kind::Integer {
+                min: i64::MIN,
+                max: i64::MAX,
+            },
+            unit: Unit::Bytes,
+            default: Some("-1"),
+            doc: "The oldest segments of a partition are deleted as long as the remaining ones \
+                  have at least this size. A negative value disables deletion by size.",
+        },
+    },
+    TopicKey {
+        name: "segment.bytes",
+        key: Key {
+            name: "log.segment.bytes",
+            kind: Kind::Integer {
+                min: SEGMENT_BYTES_MIN,
+                max: INT_MAX,
+            },
+            unit: Unit::Bytes,
+            default: Some("1073741824"),
+            doc: "The maximum size of a segment. Retention deletes whole segments.",
+        },
+    },
+    TopicKey {
+        name: "segment.ms",
+        key: Key {
+            name: "log.roll.ms",
+            kind: Kind::Integer {
+                min: 1,
+                max: i64::MAX,
+            },
+            unit: Unit::Milliseconds,
+            default: Some("604800000"),
+            doc: "A new segment is started when the timestamp of a new batch is this much later \
+                  than that of the first batch in the current one, so that retention can delete \
+                  the old one.",
+        },
+    },
+    TopicKey {
+        name: "segment.jitter.ms",
+        key: Key {
+            name: "log.roll.jitter.ms",
+            kind: ANY_TIME,
+            unit: Unit::Milliseconds,
+            default: Some("0"),
+            doc: "The maximum random time by which a partition starts a new segment earlier than \
+                  segment.ms says, so that many partitions do not do so at the same time.",
+        },
+    },
+    TopicKey {
+        name: "index.interval.bytes",
+        key: Key {
+            name: "log.index.interval.bytes",
+            kind: Kind::Integer {
+                min: 0,
+                max: INT_MAX,
+            },
+            unit: Unit::Bytes,
+            default: Some("4096"),
+            doc: "The distance between index entries, in bytes of the log. Lower values find \
+                  offsets faster, higher values keep the index smaller.",
+        },
+    },
+    TopicKey {
+        name: "max.message.bytes",
+        key: Key {
+            name: "message.max.bytes",
+            kind: Kind::Integer {
+                min: 0,
+                max: BATCH_BYTES_MAX,
+            },
+            unit: Unit::Bytes,
+            default: Some("1048588"),
+            doc: "The maximum size of a record batch, as the producer sent it.",
+        },
+    },
+    TopicKey {
+        name: "compression.type",
+        key: Key {
+            name: "compression.type",
+            kind: Kind::Choice(COMPRESSIONS),
+            unit: Unit::None,
+            default: Some("producer"),
+            doc: "How batches are stored: as the producer sent them, or recompressed by the \
+                  broker.",
+        },
+    },
+    TopicKey {
+        name: "message.timestamp.type",
+        key: Key {
+            name: "log.message.timestamp.type",
+            kind: Kind::Choice(TIMESTAMP_TYPES),
+            unit: Unit::None,
+            default: Some("CreateTime"),
+            doc: "Whether records keep the producer's timestamp, or get the time at which the \
+                  broker appends them.",
+        },
+    },
+    TopicKey {
+        name: "message.timestamp.before.max.ms",
+        key: Key {
+            name: "log.message.timestamp.before.max.ms",
+            kind: Kind::Integer {
+                min: 0,
+                max: i64::MAX,
+            },
+            unit: Unit::Milliseconds,
+            default: Some("9223372036854775807"),
+            doc: "A record whose timestamp is further in the past than this is refused. Only with \
+                  CreateTime.",
+        },
+    },
+    TopicKey {
+        name: "message.timestamp.after.max.ms",
+        key: Key {
+            name: "log.message.timestamp.after.max.ms",
+            kind: Kind::Integer {
+                min: 0,
+                max: i64::MAX,
+            },
+            unit: Unit::Milliseconds,
+            default: Some("3600000"),
+            doc: "A record whose timestamp is further in the future than this is refused. Only \
+                  with CreateTime.",
+        },
+    },
+    TopicKey {
+        name: "min.insync.replicas",
+        key: Key {
+            name: "min.insync.replicas",
+            kind: Kind::Integer {
+                min: 1,
+                max: INT_MAX,
+            },
+            unit: Unit::None,
+            default: Some("1"),
+            doc: "With acks=all, a write is refused while fewer replicas than this are in sync. If \
+                  a partition has fewer replicas, all of them must be in sync.",
+        },
+    },
+    TopicKey {
+        name: "cleanup.policy",
+        key: Key {
+            name: "log.cleanup.policy",
+            kind: CLEANUP_POLICIES,
+            unit: Unit::None,
+            default: Some("delete"),
+            doc: "How old data is removed. delete: segments are deleted by age and size, as the \
+                  retention configs say. compact: records must have keys, and only the last \
+                  record of each key is kept. Without delete, nothing is deleted by age or size.",
+        },
+    },
+    TopicKey {
+        name: "min.cleanable.dirty.ratio",
+        key: Key {
+            name: "log.cleaner.min.cleanable.ratio",
+            kind: Kind::Fraction,
+            unit: Unit::None,
+            default: Some("0.5"),
+            doc: "The proportion of a partition that must be new before it is compacted again.",
+        },
+    },
+    TopicKey {
+        name: "min.compaction.lag.ms",
+        key: Key {
+            name: "log.cleaner.min.compaction.lag.ms",
+            kind: ANY_TIME,
+            unit: Unit::Milliseconds,
+            default: Some("0"),
+            doc: "The minimum time before a record of a compacted topic can be removed.",
+        },
+    },
+    TopicKey {
+        name: "max.compaction.lag.ms",
+        key: Key {
+            name: "log.cleaner.max.compaction.lag.ms",
+            kind: Kind::Integer {
+                min: 1,
+                max: i64::MAX,
+            },
+            unit: Unit::Milliseconds,
+            default: Some("9223372036854775807"),
+            doc: "The maximum time before a record of a compacted topic is compacted. It also \
+                  limits the age of the last segment.",
+        },
+    },
+    TopicKey {
+        name: "delete.retention.ms",
+        key: Key {
+            name: "log.cleaner.delete.retention.ms",
+            kind: ANY_TIME,
+            unit: Unit::Milliseconds,
+            default: Some("86400000"),
+            doc: "How long a compacted topic keeps the tombstone of a deleted key, counted from \
+                  the first compaction of the tombstone.",
+        },
+    },
+    TopicKey {
+        name: "durability",
+        key: Key {
+            name: "durability",
+            kind: Kind::Choice(DURABILITIES),
+            unit: Unit::None,
+            default: Some("group"),
+            doc: "What an acknowledgement guarantees. group: the write is synced to disk; all \
+                  partitions of a core share one sync. os: the write is passed to the operating \
+                  system, and synced within 50 ms or 1 MiB.",
+        },
+    },
+];
+
+#[cfg(test)]
+mod tests {
+
+    use types::limits::BATCH_SIZE_MAX_DEFAULT;
+
+    use super::*;
+
+    #[test]
+    fn every_default_is_one_of_its_own_kind() {
+        for row in rows() {
+            assert!(row.key.default_value().is_some(), "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn the_largest_batch_is_the_one_the_bounds_name() {
+        let default = find("max.message.bytes").and_then(|row| row.key.default);
+        assert_eq!(default, Some(BATCH_SIZE_MAX_DEFAULT.0.to_string().as_str()));
+    }
+}

@@ -1,0 +1,474 @@
+//! The life of this node's broker: it registers, says that it runs, and leaves in order.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use controller::request::{ProducerIdBlock, Resignation};
+use controller::{Reply, Request};
+use replica::LeadershipCheck;
+use runtime::{Either, Queue, Semaphore, TaskGroup, Watch, race};
+use types::{
+    BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, ProducerId, TimestampMs,
+    TopicPartition,
+};
+use wire::cluster::calls::{
+    AllocateProducerIds, AlterPartitions, Forward, ForwardToLeader, Heartbeat, LogEnd, Proposal,
+    QueryLeader, ReadTimestamps, RecordOffset, RegisterBroker, ReportLogEnds, Resign,
+    ResignedPartition, TakeOffline,
+};
+
+use super::driver::{CONTROLLER_WAIT, ControllerDriver};
+use super::error::ControlError;
+use super::forwarder::Forwarder;
+use super::rpc_handlers::clocks_differ;
+use super::rpc_service::{NodeService, RpcHandler};
+use crate::causes::with_causes;
+use crate::partition::PartitionOffset;
+use crate::rpc::{CallError, Calls, Warnings};
+
+/// How long the controller may take for an answer; another one leads by then.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long until the controller is looked for again.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(20);
+
+/// The pause between heartbeats. It is a fifth of the shortest `broker.session.timeout.ms`, because a new
+/// controller applies its own value until it has heard this broker's.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A registration that is refused so often stays refused: at first the metadata here may be behind.
+const REFUSALS_MAX: u32 = 20;
+const REFUSED_RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// How long a node waits at its end for others to take over.
+const FAREWELL: Duration = Duration::from_secs(5);
+
+/// How long a node that has left still waits for the controller on behalf of a client.
+const STOPPING_WAIT: Duration = Duration::from_secs(1);
+
+/// How far a controlled shutdown has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Running,
+    Leaving,
+    Left,
+}
+
+/// This node's broker, as the controller sees it; on the first shard.
+pub(crate) struct BrokerLifecycle {
+    calls: Rc<Calls>,
+    service: Rc<NodeService>,
+    controller: Rc<ControllerDriver>,
+    epoch: Cell<Option<BrokerEpoch>>,
+    session_timeout: Duration,
+    forwarder: Forwarder,
+    /// Clients' requests reach the controller one at a time, so that an election never waits for a burst.
+    client_turn: Semaphore,
+    stage: Watch<Stage>,
+}
+
+impl BrokerLifecycle {
+    pub(crate) fn new(
+        calls: Rc<Calls>,
+        service: Rc<NodeService>,
+        controller: Rc<ControllerDriver>,
+        session_timeout: Duration,
+    ) -> Self {
+        let own_calls = Calls::new(Rc::clone(calls.dialer()));
+        Self {
+            forwarder: Forwarder::new(own_calls, Rc::clone(&service), Rc::clone(&controller)),
+            client_turn: Semaphore::new(1),
+            stage: Watch::new(Stage::Running),
+            calls,
+            service,
+            controller,
+            epoch: Cell::new(None),
+            session_timeout,
+        }
+    }
+
+    fn node(&self) -> NodeId {
+        self.calls.dialer().identity().node
+    }
+
+    /// Sends a request to the controller. The call ends when another node takes over, because that one starts
+    /// this broker's lease at once.
+    async fn ask<C: RpcHandler + Clone>(&self, call: &C) -> Result<C::Response, CallError> {
+        let leader = self.controller.leader().ok_or(CallError::NotController)?;
+        if leader == self.node() {
+            return Ok(call.clone().serve(&self.service, leader).await?);
+        }
+        let response = Box::pin(self.calls.ask(leader, call, PATIENCE));
+        match race(response, self.controller.replaced(leader)).await {
+            Either::Left(response) => response,
+            Either::Right(()) => {
+                self.calls.forget(leader);
+                Err(CallError::Lost)
+            }
+        }
+    }
+
+    /// Repeats a request until a controller responds, but no longer than `patience`.
+    async fn ask_any<C: RpcHandler + Clone>(
+        &self,
+        call: &C,
+        patience: Duration,
+    ) -> Result<C::Response, CallError> {
+        let deadline = runtime::now().after(patience);
+        loop {
+            match self.ask(call).await {
+                Err(
+                    CallError::NotController
+                    | CallError::Unreachable(_)
+                    | CallError::Lost
+                    | CallError::TimedOut,
+                ) if runtime::now() < deadline => {
+                    runtime::sleep(ASK_AGAIN_AFTER).await;
+                }
+                answered => return answered,
+            }
+        }
+    }
+
+    /// Registers this start of the broker; every shard knows it when this returns.
+    ///
+    /// *Errors*: [`CallError::Refused`]: another process has the node's number, or its release is too old.
+    pub(crate) async fn register(&self, mut message: RegisterBroker) -> Result<(), CallError> {
+        let mut refusals = 0;
+        loop {
+            let present = {
+                let image = self.controller.image();
+                image.broker(self.node()).map(|broker| broker.epoch.0)
+            };
+            message.replaces = present.unwrap_or(-1);
+            match self.ask(&message).await {
+                Ok(registered) => {
+                    let revision = u64::try_from(registered.revision).unwrap_or(0);
+                    self.controller.wait_for_revision(revision).await;
+                    self.epoch.set(Some(BrokerEpoch(registered.broker_epoch)));
+                    return Ok(());
+                }
+                Err(CallError::Refused { reason }) => {
+                    refusals += 1;
+                    if refusals == REFUSALS_MAX {
+                        return Err(CallError::Refused { reason });
+                    }
+                    runtime::sleep(REFUSED_RETRY_AFTER).await;
+                }
+                Err(_) => runtime::sleep(ASK_AGAIN_AFTER).await,
+            }
+        }
+    }
+
+    fn heartbeat(&self, wants_shutdown: bool) -> Heartbeat {
+        let revision = self.controller.told_revision();
+        Heartbeat {
+            broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
+            revision: i64::try_from(revision).unwrap_or(i64::MAX),
+            wants_shutdown,
+            clock: runtime::wall_clock().0,
+            session_timeout_ms: i32::try_from(self.session_timeout.as_millis()).unwrap_or(i32::MAX),
+        }
+    }
+
+    /// Sends heartbeats until [`Self::leave`] does; registers again if the controller has forgotten the broker.
+    pub(crate) async fn keep_alive(&self, registration: RegisterBroker) {
+        let leaving = self.stage.wait_until(|&stage| stage != Stage::Running);
+        race(leaving, self.send_heartbeats(registration)).await;
+    }
+
+    async fn send_heartbeats(&self, registration: RegisterBroker) {
+        let mut was_fenced = false;
+        let clocks = Warnings::new("the clock of the controller's node is wrong, or this one's is");
+        loop {
+            match self.ask(&self.heartbeat(false)).await {
+                Ok(answer) => {
+                    if let (Some(difference), Some(leader)) =
+                        (clocks_differ(answer.clock), self.controller.leader())
+                    {
+                        clocks.tell(&leader, difference);
+                    }
+                    if answer.is_fenced != was_fenced {
+                        if answer.is_fenced {
+                            tracing::warn!(
+                                "the controller had not heard from this broker: other brokers have taken over"
+                            );
+                        } else {
+                            tracing::info!("this broker takes part again");
+                        }
+                        was_fenced = answer.is_fenced;
+                    }
+                    // One that is fenced has caught up soon.
+                    let next = if answer.is_fenced {
+                        HEARTBEAT_INTERVAL / 2
+                    } else {
+                        HEARTBEAT_INTERVAL
+                    };
+                    runtime::sleep(next).await;
+                }
+                Err(CallError::Refused { reason }) => {
+                    tracing::warn!(reason, "the broker registers again");
+                    if let Err(error) = self.register(registration.clone()).await {
+                        let reason = with_causes(&error);
+                        tracing::error!(reason, "this broker takes part in the cluster no more");
+                        return;
+                    }
+                }
+                Err(_) => runtime::sleep(ASK_AGAIN_AFTER).await,
+            }
+        }
+    }
+
+    /// Has others take over before the node stops; returns when they have, or will not in time.
+    pub(crate) async fn leave(&self) {
+        self.stage.set(Stage::Leaving);
+        let leaving = async {
+            loop {
+                match self.ask(&self.heartbeat(true)).await {
+                    Ok(answer) if answer.should_shut_down => return,
+                    Err(CallError::Refused { .. }) => return,
+                    Ok(_) | Err(_) => runtime::sleep(ASK_AGAIN_AFTER / 4).await,
+                }
+            }
+        };
+        if runtime::timeout(FAREWELL, leaving).await.is_err() {
+            tracing::warn!("no other broker has taken over in time");
+        }
+        self.stage.set(Stage::Left);
+    }
+
+    /// Proposes in-sync replicas; what came of it, committed metadata tells.
+    pub(crate) async fn propose(&self, proposals: Vec<Proposal>) {
+        let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
+            return;
+        };
+        let call = AlterPartitions {
+            broker_epoch,
+            proposals,
+        };
+        if let Err(error) = self.ask(&call).await {
+            let reason = with_causes(&error);
+            tracing::debug!(reason, "in-sync replicas could not be proposed");
+        }
+    }
+
+    /// Tells the controller of logs whose data directory has failed.
+    pub(crate) async fn take_offline(&self, logs: Vec<i64>) {
+        let Some(BrokerEpoch(broker_epoch)) = self.epoch.get() else {
+            return;
+        };
+        let call = TakeOffline { broker_epoch, logs };
+        if let Err(error) = self.ask_any(&call, CONTROLLER_WAIT).await {
+            let reason = with_causes(&error);
+            tracing::warn!(
+                reason,
+                "the controller was not told of a failed data directory"
+            );
+        }
+    }
+
+    /// Gives up this node's part in partitions, because of its disk.
+    pub(crate) async fn resign(&self, partitions: Vec<(TopicPartition, Resignation)>) {
+        let resigned = |(id, resignation): (TopicPartition, _)| ResignedPartition {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            successor: match resignation {
+                Resignation::Leadership {
+                    successor: Some(node),
+                } => node.0,
+                _ => -1,
+            },
+            is_follower: resignation == Resignation::Eligibility,
+        };
+        let call = Resign {
+            broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
+            partitions: partitions.into_iter().map(resigned).collect(),
+        };
+        if let Err(error) = self.ask(&call).await {
+            let reason = with_causes(&error);
+            tracing::debug!(reason, "the controller was not told of a resignation");
+        }
+    }
+
+    /// Tells the controller how far logs reach whose partitions have no leader.
+    pub(crate) async fn report_log_ends(&self, logs: Vec<LogEnd>) {
+        let call = ReportLogEnds {
+            broker_epoch: self.epoch.get().map_or(-1, |epoch| epoch.0),
+            logs,
+        };
+        if let Err(error) = self.ask(&call).await {
+            let reason = with_causes(&error);
+            tracing::debug!(
+                reason,
+                "the controller was not told of partitions without a leader"
+            );
+        }
+    }
+
+    /// Forwards a client's request to the controller, and returns the body of the response once this node has
+    /// the metadata that resulted from it; `None` if no controller responds before the deadline.
+    pub(crate) async fn forward(&self, request: Forward, deadline: Monotonic) -> Option<Bytes> {
+        let forwarding = Box::pin(self.forwarder.forward(request, deadline));
+        let forwarded = self.before(deadline, forwarding).await.ok()??;
+        let revision = u64::try_from(forwarded.revision).unwrap_or(0);
+        // The response is true even if the metadata is late.
+        let applied = self.controller.wait_for_revision(revision);
+        let _late = self.before(deadline, applied).await;
+        Some(forwarded.body)
+    }
+
+    /// Has another node serve a client's request for partitions that it has taken over.
+    ///
+    /// *Errors*: [`CallError`].
+    pub(crate) async fn pass_on(&self, node: NodeId, request: Forward) -> Result<Bytes, CallError> {
+        let call = ForwardToLeader { request };
+        let answered = self.calls.ask(node, &call, PATIENCE).await;
+        answered.map(|answered| answered.body)
+    }
+
+    /// Makes sure that this node still leads a partition, by asking the other replicas for its leader; `false` if
+    /// another one may lead.
+    pub(crate) async fn still_leads(
+        self: &Rc<Self>,
+        partition: TopicPartition,
+        leadership_check: &LeadershipCheck,
+    ) -> bool {
+        let loyal = Rc::new(RefCell::new(BTreeSet::new()));
+        let answered = Rc::new(Watch::new(0));
+        let asking = TaskGroup::new();
+        for &node in &leadership_check.nodes {
+            let (broker, loyal) = (Rc::clone(self), Rc::clone(&loyal));
+            let (answered, epoch) = (Rc::clone(&answered), leadership_check.leader_epoch);
+            asking.spawn(Queue::Latency, async move {
+                if broker.knows_no_newer(node, partition, epoch).await {
+                    loyal.borrow_mut().insert(node);
+                }
+                answered.update(|count| *count += 1);
+            });
+        }
+        loop {
+            let more = answered.changed();
+            if leadership_check.is_confirmed(&loyal.borrow()) {
+                return true;
+            }
+            if answered.get() == leadership_check.nodes.len() {
+                return false;
+            }
+            more.await;
+        }
+    }
+
+    async fn knows_no_newer(
+        &self,
+        node: NodeId,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        let call = QueryLeader {
+            topic_id: partition.topic,
+            partition: partition.partition.get(),
+        };
+        match self.calls.ask(node, &call, PATIENCE).await {
+            Ok(known) => known.leader_epoch <= epoch.get(),
+            // An earlier release does not tell.
+            Err(CallError::Refused { .. }) => true,
+            Err(_) => false,
+        }
+    }
+
+    /// Asks another node when the first record at or behind each place was stamped; a place where it cannot
+    /// be read is left out.
+    ///
+    /// *Errors*: [`CallError`].
+    pub(crate) async fn timestamps(
+        &self,
+        node: NodeId,
+        places: Vec<PartitionOffset>,
+    ) -> Result<Vec<(PartitionOffset, TimestampMs)>, CallError> {
+        let call = ReadTimestamps {
+            offsets: places.into_iter().map(place_message).collect(),
+        };
+        let answered = self.calls.ask(node, &call, PATIENCE).await?;
+        let found = answered.found.iter();
+        let found = found.filter_map(|it| Some((place_of(&it.record)?, TimestampMs(it.timestamp))));
+        Ok(found.collect())
+    }
+
+    /// Executes a request if this node is the controller. Producer IDs come from whichever node is.
+    pub(crate) async fn execute(
+        &self,
+        request: Request,
+        deadline: Monotonic,
+    ) -> Result<Reply, ControlError> {
+        let done = async {
+            match request {
+                Request::AllocateProducerIds(_) => self.allocate_producer_ids().await,
+                request => self.decide_here(request).await,
+            }
+        };
+        self.before(deadline, Box::pin(done)).await?
+    }
+
+    async fn allocate_producer_ids(&self) -> Result<Reply, ControlError> {
+        let broker_epoch = self.epoch.get().map_or(-1, |epoch| epoch.0);
+        let call = AllocateProducerIds { broker_epoch };
+        let given = self.ask_any(&call, CONTROLLER_WAIT).await;
+        let given = given.map_err(|_| ControlError::Elsewhere)?;
+        Ok(Reply::AllocateProducerIds(ProducerIdBlock {
+            first: ProducerId(given.first),
+            count: u32::try_from(given.count).unwrap_or(0),
+        }))
+    }
+
+    /// Waits for the end of an election, and executes a request if this node has won it.
+    async fn decide_here(&self, request: Request) -> Result<Reply, ControlError> {
+        let _turn = self.client_turn.acquire(1).await;
+        let controller = &self.controller;
+        let elected = race(controller.wait_to_lead(), controller.replaced(self.node()));
+        match (elected.await, self.service.active()) {
+            (Either::Left(()), Ok(active)) => active.execute(request).await,
+            _ => Err(ControlError::Elsewhere),
+        }
+    }
+
+    /// Runs work for a client until its deadline, or until the node is about to close its connections.
+    async fn before<T>(
+        &self,
+        deadline: Monotonic,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ControlError> {
+        if runtime::now() >= deadline {
+            return Err(ControlError::TimedOut);
+        }
+        let stopping = async {
+            self.stage.wait_until(|&it| it == Stage::Left).await;
+            runtime::sleep(STOPPING_WAIT).await;
+        };
+        match race(work, race(runtime::sleep_until(deadline), stopping)).await {
+            Either::Left(done) => Ok(done),
+            Either::Right(Either::Left(())) => Err(ControlError::TimedOut),
+            Either::Right(Either::Right(())) => Err(ControlError::Stopping),
+        }
+    }
+}
+
+/// Names a place to another node.
+pub(crate) fn place_message((partition, offset): PartitionOffset) -> RecordOffset {
+    RecordOffset {
+        topic_id: partition.topic,
+        partition: partition.partition.get(),
+        offset: offset.get(),
+    }
+}
+
+/// Returns the place that another node means; `None` if there can be no such place.
+pub(crate) fn place_of(message: &RecordOffset) -> Option<PartitionOffset> {
+    let partition = TopicPartition {
+        topic: message.topic_id,
+        partition: PartitionIndex::new(message.partition)?,
+    };
+    Some((partition, Offset::new(message.offset)?))
+}

@@ -1,0 +1,362 @@
+//! Handlers for RPCs from other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use controller::image::{self, DirectoryId, LEVEL_CLUSTER, Run};
+use controller::request::{
+    IsrProposal, LogCondition, Mode, ProducerIdBlock, Registration, ReportedLogs, Resignation,
+};
+use controller::{Heartbeat, LogEnd, Reply, Request};
+use types::{
+    BrokerEpoch, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TopicId,
+    TopicPartition,
+};
+use wire::api::ApiKey;
+use wire::cluster::calls::{self, CallRejection, Forward, Forwarded};
+
+use super::active::ActiveController;
+use super::error::ControlError;
+use super::rpc_service::{NodeService, RpcHandler};
+use crate::causes::with_causes;
+
+fn applied(active: &ActiveController) -> calls::Applied {
+    let revision = active.controller().image().revision();
+    calls::Applied {
+        revision: i64::try_from(revision).unwrap_or(i64::MAX),
+    }
+}
+
+/// Says why the controller did not do something.
+fn not_done(error: &ControlError) -> CallRejection {
+    match error {
+        ControlError::Refused(_) => CallRejection::Refused(with_causes(error)),
+        ControlError::Quorum(_)
+        | ControlError::Elsewhere
+        | ControlError::TimedOut
+        | ControlError::Stopping => CallRejection::NotController,
+    }
+}
+
+impl RpcHandler for calls::RegisterBroker {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::Registered, CallRejection> {
+        let active = service.active()?;
+        let controller = active.controller();
+        if controller.image().level() == LEVEL_CLUSTER - 1 {
+            // Of a node that was a cluster of its own: it is to become the first of several.
+            let raise = Request::UpdateFeatures {
+                level: i16::try_from(LEVEL_CLUSTER).expect("levels are small"),
+                mode: Mode::Commit,
+            };
+            let raised = controller.execute(&raise).await;
+            raised.map_err(|error| not_done(&error))?;
+        }
+        let mut registration = registration(self, from);
+        registration.restarting = active.hear_restart(&registration)?;
+        let request = Request::RegisterBroker(registration);
+        match controller.execute(&request).await {
+            Ok(Reply::RegisterBroker(BrokerEpoch(broker_epoch))) => {
+                let revision = controller.image().revision();
+                let revision = i64::try_from(revision).unwrap_or(i64::MAX);
+                Ok(calls::Registered {
+                    broker_epoch,
+                    revision,
+                })
+            }
+            Ok(_) => Err(CallRejection::NotController),
+            Err(error) => Err(not_done(&error)),
+        }
+    }
+}
+
+fn registration(message: calls::RegisterBroker, node: NodeId) -> Registration {
+    let endpoint = |it: calls::Endpoint| image::Endpoint {
+        listener: it.listener,
+        host: it.host,
+        port: it.port,
+    };
+    let incarnation = |log: i64| u64::try_from(log).ok().map(Incarnation);
+    let listed = |logs: Vec<i64>, condition: LogCondition| {
+        let logs = logs.into_iter().filter_map(incarnation);
+        logs.map(move |log| (log, condition)).collect::<Vec<_>>()
+    };
+    let intact = listed(message.intact_logs, LogCondition::Intact);
+    let lost = listed(message.lost_logs, LogCondition::Lost);
+    let unsynced = listed(message.unsynced_logs, LogCondition::Unsynced);
+    let offline = listed(message.offline_logs, LogCondition::Offline);
+    let run = Run {
+        generation: message.run_generation.cast_unsigned(),
+        id: message.run_id,
+    };
+    Registration {
+        replaces: (message.replaces >= 0).then_some(BrokerEpoch(message.replaces)),
+        rack: message.rack,
+        endpoints: message.endpoints.into_iter().map(endpoint).collect(),
+        internal_endpoints: message
+            .internal_endpoints
+            .into_iter()
+            .map(endpoint)
+            .collect(),
+        directories: message.directories.into_iter().map(DirectoryId).collect(),
+        logs: ReportedLogs {
+            listed: intact
+                .into_iter()
+                .chain(lost)
+                .chain(unsynced)
+                .chain(offline)
+                .collect::<BTreeMap<_, _>>(),
+            others: LogCondition::Intact,
+        },
+        stopped_runs: message.stopped_runs,
+        recent_logs: (message.recent_logs.into_iter().filter_map(incarnation)).collect(),
+        newest_log: incarnation(message.newest_log),
+        level_max: u16::try_from(message.level_max).unwrap_or(0),
+        ..Registration::new(node, run)
+    }
+}
+
+impl RpcHandler for calls::Heartbeat {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::HeartbeatResponse, CallRejection> {
+        let session_timeout = u64::try_from(self.session_timeout_ms).ok();
+        let heartbeat = Heartbeat {
+            node: from,
+            epoch: BrokerEpoch(self.broker_epoch),
+            revision: u64::try_from(self.revision).unwrap_or(0),
+            wants_fence: false,
+            wants_shutdown: self.wants_shutdown,
+            session_timeout: session_timeout
+                .filter(|&it| it > 0)
+                .map(Duration::from_millis),
+        };
+        let active = service.active()?;
+        if let Some(difference) = clocks_differ(self.clock) {
+            active.clocks.tell(&from, difference);
+        }
+        let reply = active.hear(&heartbeat).await?;
+        Ok(calls::HeartbeatResponse {
+            is_fenced: reply.is_fenced,
+            should_shut_down: reply.should_shut_down,
+            clock: runtime::wall_clock().0,
+        })
+    }
+}
+
+impl RpcHandler for calls::NodeStatus {
+    async fn serve(self, _service: &NodeService, _from: NodeId) -> Result<Self, CallRejection> {
+        Ok(own_status())
+    }
+}
+
+/// Says how this node is.
+pub fn own_status() -> calls::NodeStatus {
+    calls::NodeStatus {
+        clock: runtime::wall_clock().0,
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+    }
+}
+
+/// A clock may be wrong by so much before somebody should know: records and their deletion go by it.
+const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Says how far the clock of another node is from this one's, if that is too much.
+pub fn clocks_differ(theirs: i64) -> Option<String> {
+    let ahead = theirs.saturating_sub(runtime::wall_clock().0);
+    let difference = Duration::from_millis(ahead.unsigned_abs());
+    let direction = if ahead > 0 { "ahead" } else { "behind" };
+    (difference > CLOCK_DIFFERENCE_MAX).then(|| {
+        let seconds = difference.as_secs();
+        format!(
+            "its clock is {seconds} s {direction}: check the time synchronisation of both nodes"
+        )
+    })
+}
+
+impl RpcHandler for calls::AlterPartitions {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, CallRejection> {
+        let proposals = self.proposals.into_iter().filter_map(proposal).collect();
+        let request = Request::AlterPartitions {
+            node: from,
+            epoch: BrokerEpoch(self.broker_epoch),
+            proposals,
+        };
+        // What came of each, the leader finds in committed metadata.
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
+        done.map_err(|error| not_done(&error))?;
+        Ok(applied(active))
+    }
+}
+
+impl RpcHandler for calls::Resign {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, CallRejection> {
+        let resigned = |it: calls::ResignedPartition| {
+            let resignation = if it.is_follower {
+                Resignation::Eligibility
+            } else {
+                let successor = (it.successor >= 0).then_some(NodeId(it.successor));
+                Resignation::Leadership { successor }
+            };
+            Some((partition_id(it.topic_id, it.partition)?, resignation))
+        };
+        let partitions = self.partitions.into_iter().filter_map(resigned);
+        let request = Request::Resign {
+            node: from,
+            epoch: BrokerEpoch(self.broker_epoch),
+            partitions: partitions.collect(),
+        };
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
+        done.map_err(|error| not_done(&error))?;
+        Ok(applied(active))
+    }
+}
+
+impl RpcHandler for calls::ReportLogEnds {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::Applied, CallRejection> {
+        let broker_epoch = BrokerEpoch(self.broker_epoch);
+        let end = |it: calls::LogEnd| {
+            let log = LogEnd {
+                incarnation: Incarnation(it.incarnation.cast_unsigned()),
+                broker_epoch,
+                leader_epoch: LeaderEpoch::new(it.leader_epoch)?,
+                last_epoch: LeaderEpoch::new(it.last_epoch)?,
+                end: Offset::new(it.end)?,
+                is_synced: (it.is_synced >= 0).then_some(it.is_synced > 0),
+            };
+            Some((partition_id(it.topic_id, it.partition)?, log))
+        };
+        let active = service.active()?;
+        let ends = self.logs.into_iter().filter_map(end);
+        active.hear_log_ends(ends).await?;
+        Ok(applied(active))
+    }
+}
+
+impl RpcHandler for calls::ReadBatches {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::FoundBatches, CallRejection> {
+        let read = service.worker()?.read_batches(self).await;
+        read.ok_or_else(|| CallRejection::Refused("the records are not here".to_owned()))
+    }
+}
+
+impl RpcHandler for calls::ReadTimestamps {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::FoundTimestamps, CallRejection> {
+        let read = service.worker()?.read_timestamps(self).await;
+        read.ok_or_else(|| CallRejection::Refused("the node is stopping".to_owned()))
+    }
+}
+
+impl RpcHandler for calls::QueryLeader {
+    async fn serve(
+        self,
+        service: &NodeService,
+        _from: NodeId,
+    ) -> Result<calls::KnownLeader, CallRejection> {
+        let worker = service.worker()?;
+        let partition = partition_id(self.topic_id, self.partition);
+        let known = partition.and_then(|partition| worker.leader_epoch(partition));
+        Ok(calls::KnownLeader {
+            leader_epoch: known.map_or(-1, LeaderEpoch::get),
+        })
+    }
+}
+
+fn partition_id(topic: TopicId, index: i32) -> Option<TopicPartition> {
+    let partition = PartitionIndex::new(index)?;
+    Some(TopicPartition { topic, partition })
+}
+
+/// Reads a proposal; `None` if it names what cannot be.
+fn proposal(message: calls::Proposal) -> Option<IsrProposal> {
+    let member = |it: calls::Member| (NodeId(it.node_id), BrokerEpoch(it.broker_epoch));
+    Some(IsrProposal {
+        partition: partition_id(message.topic_id, message.partition)?,
+        leader_epoch: LeaderEpoch::new(message.leader_epoch)?,
+        partition_epoch: PartitionEpoch(message.partition_epoch),
+        isr: message.in_sync.into_iter().map(member).collect(),
+    })
+}
+
+impl RpcHandler for calls::TakeOffline {
+    async fn serve(self, service: &NodeService, from: NodeId) -> Result<calls::Applied, CallRejection> {
+        let logs = self.logs.into_iter();
+        let logs: BTreeSet<Incarnation> = logs
+            .filter_map(|log| u64::try_from(log).ok().map(Incarnation))
+            .collect();
+        let request = Request::TakeOffline {
+            node: from,
+            epoch: BrokerEpoch(self.broker_epoch),
+            logs,
+        };
+        let active = service.active()?;
+        let done = active.controller().execute(&request).await;
+        done.map_err(|error| not_done(&error))?;
+        Ok(applied(active))
+    }
+}
+
+impl RpcHandler for calls::AllocateProducerIds {
+    async fn serve(
+        self,
+        service: &NodeService,
+        from: NodeId,
+    ) -> Result<calls::ProducerIds, CallRejection> {
+        let request = Request::AllocateProducerIds(from);
+        match service.active()?.controller().execute(&request).await {
+            Ok(Reply::AllocateProducerIds(ProducerIdBlock { first, count })) => {
+                Ok(calls::ProducerIds {
+                    first: first.0,
+                    count: i32::try_from(count).unwrap_or(i32::MAX),
+                })
+            }
+            Ok(_) => Err(CallRejection::NotController),
+            Err(error) => Err(not_done(&error)),
+        }
+    }
+}
+
+impl RpcHandler for Forward {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<Forwarded, CallRejection> {
+        if !service.active()?.controller().leads() {
+            return Err(CallRejection::NotController);
+        }
+        let answered = service.worker()?.execute(self).await;
+        answered.ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))
+    }
+}
+
+impl RpcHandler for calls::ForwardToLeader {
+    async fn serve(self, service: &NodeService, _from: NodeId) -> Result<calls::ForwardedToLeader, CallRejection> {
+        let passed_on = [ApiKey::Produce, ApiKey::ListOffsets];
+        if !passed_on
+            .iter()
+            .any(|key| key.wire() == self.request.api_key)
+        {
+            return Err(CallRejection::Refused(
+                "such a request is not passed on".to_owned(),
+            ));
+        }
+        let answered = service.worker()?.execute(self.request).await;
+        let answered = answered
+            .ok_or_else(|| CallRejection::Refused("the request cannot be answered".to_owned()))?;
+        Ok(calls::ForwardedToLeader {
+            body: answered.body,
+        })
+    }
+}

@@ -1,0 +1,433 @@
+//! Reading at the owners: one request to each, all at once, put together in the client's order.
+//!
+//! Reads of many partitions of one shard, for one request.
+//!
+//! What is in memory is taken at once. What is on a disk is read several partitions at a time: one
+//! after the other, each would wait for its files alone.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use controller::Image;
+use runtime::{Queue, Responder};
+use server::{Reservation, ResponseBudget};
+use types::limits::BATCH_SIZE_MAX_DEFAULT;
+use types::{ByteCount, ErrorCode, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
+
+use super::session::{PartitionRef, Want};
+use crate::api::{ByOwner, Group, check_epoch, check_leader, partition_error_code, resolve};
+use crate::partition::{PartitionData, PartitionError};
+use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
+
+/// The memory of one partition in a response, without its records.
+const PARTITION_HEAD_SIZE: usize = 48;
+
+/// Which replicas a consumer may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadSource {
+    Leader,
+    /// The nearest one, perhaps (KIP-392).
+    AnyReplica,
+}
+
+/// What one fetch reads, checked and sorted by owner.
+pub(super) struct Reading {
+    /// The error of each wanted partition that cannot be read, in the client's order.
+    refused: Vec<Option<ErrorCode>>,
+    /// The nearer replica from which each partition is to be read, if there is one.
+    nearer: Vec<Option<NodeId>>,
+    sorted: ByOwner<ReadPart>,
+    size_max: ByteCount,
+    /// The sum of the limits of the partitions.
+    wanted: ByteCount,
+}
+
+/// What was read, in the client's order.
+pub(super) struct Gathered {
+    pub(super) portions: Vec<Result<PartitionData, ErrorCode>>,
+    /// The nearer replica from which each partition is to be read, if there is one.
+    pub(super) nearer: Vec<Option<NodeId>>,
+    pub(super) size: ByteCount,
+    /// Whether something failed that is told at once.
+    pub(super) has_error: bool,
+}
+
+impl Reading {
+    /// Sorts the wanted partitions by owner.
+    pub(super) fn plan(
+        shard: &Shard,
+        wants: &[(PartitionRef, Want)],
+        source: ReadSource,
+        rack: &str,
+        size_max: ByteCount,
+    ) -> Self {
+        let image = shard.image();
+        let mut reading = Self {
+            refused: Vec::with_capacity(wants.len()),
+            nearer: Vec::with_capacity(wants.len()),
+            sorted: ByOwner::new(),
+            size_max,
+            wanted: ByteCount::ZERO,
+        };
+        for (slot, (named, want)) in wants.iter().enumerate() {
+            let checked = check(&image, named, *want, source, shard.node());
+            reading.refused.push(checked.as_ref().err().copied());
+            let nearer = match &checked {
+                Ok((partition, _)) if !rack.is_empty() => {
+                    nearer(&image, *partition, rack, shard.node())
+                }
+                _ => None,
+            };
+            reading.nearer.push(nearer);
+            let Ok((partition, from)) = checked else {
+                continue;
+            };
+            let limit = u64::try_from(want.bytes_max).unwrap_or(0).min(size_max.0);
+            reading.wanted.0 += limit;
+            let part = ReadPart {
+                partition,
+                from,
+                size_max: ByteCount(limit),
+            };
+            reading
+                .sorted
+                .push(shard.router.owner(partition), slot, part);
+        }
+        reading
+    }
+
+    /// Returns whether there is nothing to wait for.
+    pub(super) fn is_empty(&self) -> bool {
+        self.sorted.groups().is_empty()
+    }
+
+    /// Returns, for each owner, its partitions and from where on each has news.
+    pub(super) fn positions(
+        &self,
+        gathered: &Gathered,
+    ) -> Vec<(ShardId, Vec<(TopicPartition, Offset)>)> {
+        let position = |(part, &slot): (&ReadPart, &usize)| {
+            let portion = gathered.portions[slot].as_ref();
+            let until = portion.map_or(part.from, |portion| portion.high_watermark);
+            (part.partition, until.max(part.from))
+        };
+        let groups = self.sorted.groups().iter();
+        groups
+            .map(|group| {
+                let parts = group.parts.iter().zip(&group.slots);
+                (group.owner, parts.map(position).collect())
+            })
+            .collect()
+    }
+
+    /// Reads as much as there is memory for, and waits for memory only if the first batch does not fit.
+    pub(super) async fn gather_within(
+        &self,
+        shard: &Rc<Shard>,
+        room: &ResponseBudget,
+    ) -> (Gathered, Reservation) {
+        let heads = ByteCount::from(self.refused.len() * PARTITION_HEAD_SIZE).0;
+        let owners = ByteCount::from(self.sorted.groups().len().max(1)).0;
+        let mut first_batch = ByteCount::ZERO;
+        loop {
+            let needed = ByteCount(heads + first_batch.0);
+            let memory = room
+                .for_response(needed, self.wanted.min(self.size_max))
+                .await;
+            let records = ByteCount(memory.size().0 - heads);
+            // Batches of the tail are in memory already, so they count only once it is known which are sent.
+            let budget = ReadBudget {
+                size_max: self.size_max,
+                shared_max: records.max(room.share()),
+                checked_max: ByteCount(records.0 / owners).max(first_batch),
+            };
+            let gathered = self.gather(shard, budget).await;
+            match gathered.within(records.max(room.share())) {
+                Ok(gathered) => return (gathered, memory),
+                Err(size) => first_batch = first_batch.max(size),
+            }
+        }
+    }
+
+    /// Reads at every owner.
+    async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> Gathered {
+        let mut replies = Vec::new();
+        for Group {
+            owner,
+            slots,
+            parts,
+        } in self.sorted.groups()
+        {
+            if *owner != shard.id() {
+                let ask = ShardRequest::Read {
+                    parts: parts.clone(),
+                    budget,
+                };
+                replies.push((slots, shard.mesh.call(*owner, ask).await));
+            }
+        }
+        let mut portions: Vec<Option<Result<PartitionData, ErrorCode>>> = self
+            .refused
+            .iter()
+            .map(|refused| refused.map(Err))
+            .collect();
+        for Group {
+            owner,
+            slots,
+            parts,
+        } in self.sorted.groups()
+        {
+            if *owner == shard.id() {
+                place(&mut portions, slots, read_each(shard, parts, budget).await);
+            }
+        }
+        for (slots, reply) in replies {
+            match reply.await {
+                Ok(ShardResponse::Read(results)) => place(&mut portions, slots, results),
+                // The owner is stopping.
+                Ok(_) | Err(_) => {
+                    for &slot in slots {
+                        portions[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
+                    }
+                }
+            }
+        }
+        let portions = portions
+            .into_iter()
+            .map(|portion| portion.expect("every slot is filled"));
+        self.fit(portions.collect())
+    }
+
+    /// Keeps to the limit of the whole answer: beyond it later partitions give nothing, except that
+    /// the first records of an answer are always sent (KIP-74).
+    fn fit(&self, mut portions: Vec<Result<PartitionData, ErrorCode>>) -> Gathered {
+        let mut size = ByteCount::ZERO;
+        let mut has_error = false;
+        for (portion, refused) in portions.iter_mut().zip(&self.refused) {
+            match portion {
+                Ok(portion) => {
+                    let total = size.0 + portion.size.0;
+                    if size > ByteCount::ZERO && total > self.size_max.0 {
+                        portion.chunks.clear();
+                        portion.size = ByteCount::ZERO;
+                    } else {
+                        size = ByteCount(total);
+                    }
+                }
+                Err(_) => has_error |= !refused.is_some_and(is_unknown),
+            }
+        }
+        Gathered {
+            portions,
+            nearer: self.nearer.clone(),
+            size,
+            // Who is sent elsewhere need not wait here.
+            has_error: has_error || self.nearer.iter().any(Option::is_some),
+        }
+    }
+}
+
+impl Gathered {
+    /// Drops what would take more than `memory_max` in memory: a client may hold it for long.
+    ///
+    /// *Errors*: the memory that the first batch needs, if it does not fit. That one is never left out (KIP-74).
+    fn within(mut self, mut memory_max: ByteCount) -> Result<Self, ByteCount> {
+        self.size = ByteCount::ZERO;
+        for portion in self.portions.iter_mut().flatten() {
+            portion.fit_memory(&mut memory_max);
+            self.size.0 += portion.size.0;
+            if self.size == ByteCount::ZERO && portion.needs_memory > ByteCount::ZERO {
+                return Err(portion.needs_memory);
+            }
+        }
+        Ok(self)
+    }
+}
+
+fn place(
+    portions: &mut [Option<Result<PartitionData, ErrorCode>>],
+    slots: &[usize],
+    results: Vec<Result<PartitionData, PartitionError>>,
+) {
+    for (&slot, result) in slots.iter().zip(results) {
+        portions[slot] = Some(result.map_err(|error| partition_error_code(&error)));
+    }
+}
+
+/// Whether metadata does not know a partition. That is answered with the rest, and ends no wait: a client
+/// that reads other partitions, too, would else ask again and again while a topic is not there.
+///
+/// *Source*: `KafkaApis.handleFetchRequest`.
+pub(super) fn is_unknown(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId
+    )
+}
+
+/// Returns the replica in sync in the rack of a client, if the leader, which is asked, is in another.
+///
+/// *Source*: KIP-392, `RackAwareReplicaSelector`.
+fn nearer(image: &Image, id: TopicPartition, rack: &str, node: NodeId) -> Option<NodeId> {
+    let entry = image.partition(id)?;
+    let is_there = |node: NodeId| {
+        let broker = image.broker(node);
+        broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+    };
+    if entry.leader != Some(node) || is_there(node) {
+        return None;
+    }
+    entry.isr().find(|&node| is_there(node))
+}
+
+/// Checks what metadata alone decides.
+fn check(
+    image: &Image,
+    named: &PartitionRef,
+    want: Want,
+    source: ReadSource,
+    node: NodeId,
+) -> Result<(TopicPartition, Offset), ErrorCode> {
+    let topic = resolve(image, &named.topic.on_wire())?;
+    let partition =
+        PartitionIndex::new(named.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let entry = topic
+        .partition(partition)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    // Here any negative epoch is none.
+    let claimed = want.current_leader_epoch.max(-1);
+    if source == ReadSource::Leader || entry.replica(node).is_none() {
+        check_leader(entry, node, claimed)?;
+    } else {
+        check_epoch(entry.leader_epoch, claimed)?;
+    }
+    let from = Offset::new(want.fetch_offset).ok_or(ErrorCode::OffsetOutOfRange)?;
+    Ok((
+        TopicPartition {
+            topic: topic.id,
+            partition,
+        },
+        from,
+    ))
+}
+
+/// How many partitions are read from disks at a time: what is read comes before a commit round's write
+/// (docs/decisions/0001-fetch-path.md).
+const READS_MAX: usize = 4;
+
+type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError>> + 'a>>;
+
+/// 1. `left` and `checked_left` are what the response may still hold, less what the reads under way may bring.
+struct Reads<'a> {
+    portions: Vec<Option<Result<PartitionData, PartitionError>>>,
+    left: ByteCount,
+    shared_left: ByteCount,
+    checked_left: ByteCount,
+    /// Whether the memory is spent.
+    is_spent: bool,
+    under_way: Vec<(usize, Reserved, Read<'a>)>,
+}
+
+/// The parts of `left` and `checked_left` that one read may use.
+type Reserved = (ByteCount, ByteCount);
+
+/// Serves the reads that a fetch on another shard has sent to this one.
+pub(crate) fn serve_read(
+    shard: &Rc<Shard>,
+    parts: Vec<ReadPart>,
+    budget: ReadBudget,
+    responder: Responder<ShardResponse>,
+) {
+    let owner = Rc::clone(shard);
+    shard.tasks.spawn(Queue::Latency, async move {
+        responder.respond(ShardResponse::Read(read_each(&owner, &parts, budget).await));
+    });
+}
+
+/// Reads what is there of each partition, in order, until the budget is spent.
+async fn read_each(
+    shard: &Shard,
+    parts: &[ReadPart],
+    budget: ReadBudget,
+) -> Vec<Result<PartitionData, PartitionError>> {
+    shard.ready().await;
+    let mut reads = Reads {
+        portions: parts.iter().map(|_| None).collect(),
+        left: budget.size_max,
+        shared_left: budget.shared_max,
+        checked_left: budget.checked_max,
+        is_spent: false,
+        under_way: Vec::new(),
+    };
+    for (slot, part) in parts.iter().enumerate() {
+        let is_short = part.size_max > reads.left
+            || part.size_max.max(BATCH_SIZE_MAX_DEFAULT) > reads.checked_left;
+        if (is_short && !reads.under_way.is_empty()) || reads.under_way.len() == READS_MAX {
+            reads.finish().await;
+        }
+        let Some(partition) = shard.partition(part.partition) else {
+            reads.portions[slot] = Some(Err(if shard.is_elsewhere(part.partition) {
+                PartitionError::NotLeader
+            } else {
+                PartitionError::Gone
+            }));
+            continue;
+        };
+        let size_max = part.size_max.min(reads.left);
+        if reads.left == ByteCount::ZERO || reads.is_spent {
+            reads.put(slot, partition.nothing());
+        } else if partition.is_in_memory(part.from) {
+            let size_max = size_max.min(reads.shared_left);
+            reads.put(
+                slot,
+                partition
+                    .read(part.from, size_max, reads.checked_left)
+                    .await,
+            );
+        } else {
+            reads.left.0 -= size_max.0;
+            let memory_max = reads.checked_left.min(size_max.max(BATCH_SIZE_MAX_DEFAULT));
+            reads.checked_left.0 -= memory_max.0;
+            let read =
+                Box::pin(async move { partition.read(part.from, size_max, memory_max).await });
+            reads.under_way.push((slot, (size_max, memory_max), read));
+        }
+        runtime::yield_if_due().await;
+    }
+    reads.finish().await;
+    let portions = reads.portions.into_iter();
+    portions
+        .map(|portion| portion.expect("every part was read or refused"))
+        .collect()
+}
+
+impl Reads<'_> {
+    fn put(&mut self, slot: usize, portion: Result<PartitionData, PartitionError>) {
+        if let Ok(portion) = &portion {
+            // The first batch of a portion is whole, however large.
+            self.left.0 = self.left.0.saturating_sub(portion.size.0);
+            self.shared_left.0 = self.shared_left.0.saturating_sub(portion.memory().0);
+            let is_spent = self.shared_left == ByteCount::ZERO
+                || portion.needs_memory > ByteCount::ZERO
+                || (portion.checked > ByteCount::ZERO && portion.checked >= self.checked_left);
+            self.checked_left.0 = self.checked_left.0.saturating_sub(portion.checked.0);
+            self.is_spent |= is_spent;
+        }
+        self.portions[slot] = Some(portion);
+    }
+
+    /// Waits for what is under way.
+    async fn finish(&mut self) {
+        let (mut places, mut reads) = (Vec::new(), Vec::new());
+        for (slot, (size, memory), read) in self.under_way.drain(..) {
+            self.left.0 += size.0;
+            self.checked_left.0 += memory.0;
+            places.push(slot);
+            reads.push(read);
+        }
+        for (slot, portion) in places.into_iter().zip(runtime::join_all(reads).await) {
+            self.put(slot, portion);
+        }
+    }
+}

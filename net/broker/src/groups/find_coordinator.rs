@@ -1,0 +1,113 @@
+//! FindCoordinator (10): which broker keeps a group, or would keep a transaction.
+
+use std::rc::Rc;
+
+use coordinator::GroupId;
+use server::{Request, Session};
+use types::{ErrorCode, NodeId};
+use wire::messages::find_coordinator::{self, Coordinator, KEY_GROUP, KEY_TRANSACTION};
+
+use super::error::parse;
+use super::routing::partition_of;
+use crate::admin::auto_create;
+use crate::api::{
+    Address, HandlerResult, RequestContext, address, decode, outcome, own_address, respond,
+};
+use crate::config::OFFSETS_TOPIC;
+use crate::shard::Shard;
+
+/// From this version on a request names many keys.
+const BATCHED_VERSION: i16 = 4;
+
+/// Answers where the coordinators of some keys are.
+pub(crate) async fn find_coordinator(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: find_coordinator::Request = decode(request)?;
+    let batched = request.version >= BATCHED_VERSION;
+    let keys = if batched {
+        body.coordinator_keys
+    } else {
+        vec![body.key]
+    };
+    let served = serve(shard, body.key_type).await;
+    let found: Vec<Coordinator> = keys
+        .into_iter()
+        .map(|key| {
+            let found = served.clone().and_then(|()| {
+                let group = parse::<GroupId>(&key).map_err(|code| (code, None))?;
+                if body.key_type == KEY_TRANSACTION {
+                    return Ok((shard.node(), own_address(shard, session)));
+                }
+                leader(shard, session, &group)
+            });
+            coordinator(key, found)
+        })
+        .collect();
+    let codes = outcome(found.iter().map(|coordinator| coordinator.error_code));
+    let mut response = find_coordinator::Response::default();
+    if batched {
+        response.coordinators = found;
+    } else if let Some(found) = found.into_iter().next() {
+        response.error_code = found.error_code;
+        response.error_message = found.error_message;
+        response.node_id = found.node_id;
+        response.host = found.host;
+        response.port = found.port;
+    }
+    respond(&response, request.version, codes)
+}
+
+type Failure = (ErrorCode, Option<String>);
+
+/// Makes sure that coordinators of a kind can be found here.
+async fn serve(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
+    match key_type {
+        KEY_GROUP if shard.image().topic_named(OFFSETS_TOPIC).is_some() => Ok(()),
+        KEY_GROUP => match auto_create::create(shard, &[OFFSETS_TOPIC])
+            .await
+            .pop_first()
+        {
+            None => Ok(()),
+            Some((topic, (_, reason))) => {
+                let reason = format!("{topic} cannot be created: {}", reason.unwrap_or_default());
+                Err((ErrorCode::CoordinatorNotAvailable, Some(reason)))
+            }
+        },
+        // Where transactions would be kept; that there are none is for InitProducerId to say.
+        KEY_TRANSACTION => Ok(()),
+        _ => Err((ErrorCode::InvalidRequest, None)),
+    }
+}
+
+/// Finds the node that leads the partition of a group.
+fn leader(shard: &Shard, session: &Session, group: &GroupId) -> Result<(NodeId, Address), Failure> {
+    let image = shard.image();
+    let entry = partition_of(&image, group).and_then(|id| image.partition(id));
+    let leader = entry.and_then(|entry| entry.leader);
+    let broker = leader.and_then(|node| Some((node, image.broker(node)?)));
+    let (node, broker) = broker.ok_or((ErrorCode::CoordinatorNotAvailable, None))?;
+    Ok((node, address(shard, session, (node, broker))))
+}
+
+fn coordinator(key: String, found: Result<(NodeId, Address), Failure>) -> Coordinator {
+    match found {
+        Ok((node, address)) => Coordinator {
+            key,
+            node_id: node.0,
+            host: address.host,
+            port: address.port.into(),
+            ..Default::default()
+        },
+        Err((code, error_message)) => Coordinator {
+            key,
+            node_id: -1,
+            port: -1,
+            error_code: code.code(),
+            error_message,
+            ..Default::default()
+        },
+    }
+}

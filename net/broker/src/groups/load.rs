@@ -1,0 +1,487 @@
+//! A coordinator as its log says, and a log that says everything.
+//!
+//! Release 0.1.0 kept a snapshot beside the log and deleted the log before it. From such a log, the state as
+//! of its end is appended to it before anybody is served; then the snapshot goes:
+//!
+//! ```text
+//!              snapshot
+//!                 ▼
+//!   | deleted     | behind it         | the state as of here: the last value of each key |
+//!   0          start                 end
+//! ```
+//!
+//! If the node stops in between, the next start finds the snapshot and the same state, however much of it
+//! was appended.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use coordinator::record::DecodeError;
+use coordinator::{Coordinator, PersistentState, Record, RecordBytes, Settings, SnapshotError};
+use record::{BatchBuilder, BuildError, Compression, NewRecord};
+use runtime::{Chunk, LogRateLimiter};
+use storage::{AppendError, FirstBatch, FirstSequence, Log, ReadError, ReadLimits};
+use types::limits::INTERNAL_BATCH_SIZE_MAX;
+use types::{ByteCount, Offset, TimestampMs};
+
+use crate::causes::with_causes;
+use crate::partition::{AppendRefused, Partition};
+
+/// The size of the batches in which a state is appended, roughly.
+const PIECE_SIZE: usize = 64 * 1024;
+
+/// How long a log that does not take a batch, or keeps its snapshot, is left alone.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a coordinator cannot be made of its log. Its groups are not served, and nothing is lost.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    /// Whether there is a snapshot is not known, or it cannot be read.
+    #[error("the snapshot cannot be read")]
+    State(#[from] storage::Error),
+    /// The snapshot is not what was written.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The log does not begin where the snapshot ends.
+    #[error("the snapshot ends at offset {snapshot}, but the log has offsets {start} to {end}")]
+    Apart {
+        /// The first offset that the snapshot does not hold.
+        snapshot: Offset,
+        /// The first offset of the log.
+        start: Offset,
+        /// The end of the log.
+        end: Offset,
+    },
+    /// What the log lacks cannot be appended to it, now or later.
+    #[error("the snapshot cannot be moved into the log")]
+    Append(#[from] AppendRefused),
+    /// A record is larger than any batch.
+    #[error("a record of the snapshot is too large")]
+    TooLarge(#[from] BuildError),
+}
+
+/// Makes a coordinator of a partition's log, which has all of its state when this returns.
+///
+/// Waits as long as the disk has no room for what the log lacks. Compaction must be paused: a tombstone may be
+/// for what the snapshot has, or what is read first.
+pub(super) async fn load(
+    partition: &Partition,
+    settings: Settings,
+) -> Result<Coordinator, LoadError> {
+    let log = partition.log();
+    let Some(snapshot) = log.legacy_state().await? else {
+        let mut coordinator = Coordinator::new(settings);
+        replay(log, &mut coordinator, log.positions().start).await?;
+        return Ok(coordinator);
+    };
+    let read = move || Coordinator::from_snapshot(settings, &snapshot);
+    let (mut coordinator, end) = runtime::offload(read).await?;
+    check_place(log, end)?;
+    replay(log, &mut coordinator, end).await?;
+    append(partition, coordinator.persistent()).await?;
+    remove_snapshot(partition).await?;
+    Ok(coordinator)
+}
+
+/// Makes sure that nothing is missing between a snapshot and its log.
+fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
+    let positions = log.positions();
+    let (start, end) = (positions.start, positions.end);
+    if (start..=end).contains(&snapshot) {
+        return Ok(());
+    }
+    Err(LoadError::Apart {
+        snapshot,
+        start,
+        end,
+    })
+}
+
+/// Appends a state as records; they are committed when this returns.
+async fn append(partition: &Partition, persistent: &PersistentState) -> Result<(), LoadError> {
+    let mut piece: Vec<RecordBytes> = Vec::new();
+    let mut size = 0;
+    let mut records = persistent
+        .records()
+        .map(|record| record.encode())
+        .peekable();
+    while let Some(record) = records.next() {
+        size += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
+        piece.push(record);
+        if size >= PIECE_SIZE || records.peek().is_none() {
+            append_piece(partition, &piece).await?;
+            piece.clear();
+            size = 0;
+            runtime::yield_if_due().await;
+        }
+    }
+    let log = partition.log();
+    let committed = log.committed_to(log.positions().end).await;
+    committed.map_err(|why| AppendRefused::from(AppendError::from(why)).into())
+}
+
+async fn append_piece(partition: &Partition, piece: &[RecordBytes]) -> Result<(), LoadError> {
+    let told = LogRateLimiter::default();
+    loop {
+        let now = runtime::wall_clock();
+        match partition
+            .append(&batch(piece, now)?, now, FirstSequence::Any)
+            .await
+        {
+            Ok(_) => return Ok(()),
+            Err(refused) if !partition.is_in_service() => return Err(refused.into()),
+            Err(refused) => wait(partition, &told, &refused).await,
+        }
+    }
+}
+
+async fn remove_snapshot(partition: &Partition) -> Result<(), LoadError> {
+    let told = LogRateLimiter::default();
+    loop {
+        match partition.log().remove_legacy_state().await {
+            Ok(()) => return Ok(()),
+            Err(error) if !partition.is_in_service() => return Err(error.into()),
+            Err(error) => wait(partition, &told, &error).await,
+        }
+    }
+}
+
+/// Says what is in the way, and gives somebody time to remove it.
+async fn wait(partition: &Partition, told: &LogRateLimiter, reason: &dyn std::error::Error) {
+    if told.is_due() {
+        let (partition, reason) = (partition.id(), with_causes(reason));
+        tracing::warn!(%partition, reason, "the consumer groups of this partition wait for their snapshot to move into the log");
+    }
+    runtime::sleep(RETRY_INTERVAL).await;
+}
+
+/// How much of the log is read at a time: the coordinators of a shard read theirs side by side.
+const READ_SIZE: ByteCount = ByteCount::kib(256);
+
+/// Why a log cannot be replayed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayError {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A file of the log cannot be read.
+    #[error("the log cannot be read")]
+    Io(#[from] std::io::Error),
+    /// A batch is not what was written.
+    #[error("the batch at {offset} is damaged")]
+    Batch {
+        /// Where it begins, or the one before it ends.
+        offset: Offset,
+    },
+    /// A record is not one that a coordinator wrote.
+    #[error("the record at {offset} cannot be read")]
+    Record {
+        offset: Offset,
+        /// Why.
+        #[source]
+        source: DecodeError,
+    },
+}
+
+/// Applies every record from an offset on that the log has now.
+///
+/// Waits until they are committed: what a former leader has left may still be lost with this node.
+/// *Cost*: linear in the records; others have their turn meanwhile.
+async fn replay(log: &Log, coordinator: &mut Coordinator, from: Offset) -> Result<(), ReplayError> {
+    let until = log.positions().end;
+    log.committed_to(until).await.map_err(ReadError::from)?;
+    let mut next = from;
+    while next < until {
+        let limits = ReadLimits {
+            size_max: READ_SIZE,
+            until,
+            first_batch: FirstBatch::Whole,
+        };
+        let read = log.read(next, limits).await?;
+        for chunk in read.chunks {
+            apply(coordinator, &bytes_of(chunk).await?, next).await?;
+        }
+        // A log that was cut between two batches may end without one.
+        next = read.end.unwrap_or(until);
+    }
+    Ok(())
+}
+
+async fn bytes_of(chunk: Chunk) -> std::io::Result<Bytes> {
+    match chunk {
+        Chunk::Memory(bytes) => Ok(bytes),
+        Chunk::File {
+            reader,
+            position,
+            length,
+        } => {
+            let length = ByteCount(length).as_usize();
+            reader.read_at(position, length).await
+        }
+    }
+}
+
+/// Applies the records of whole batches that are at `from` or behind: the first batch may begin before it.
+async fn apply(
+    coordinator: &mut Coordinator,
+    batches: &[u8],
+    from: Offset,
+) -> Result<(), ReplayError> {
+    let mut end = from;
+    for batch in &mut record::Batches::new(batches) {
+        let damaged = ReplayError::Batch { offset: end };
+        let Ok(batch) = batch else {
+            return Err(damaged);
+        };
+        let Ok(batch) = record::check_stored(batch) else {
+            return Err(damaged);
+        };
+        let Ok(body) = record::decompress(&batch.batch(), INTERNAL_BATCH_SIZE_MAX) else {
+            return Err(damaged);
+        };
+        for found in record::Records::new(batch.header(), &body) {
+            let Ok(found) = found else {
+                return Err(damaged);
+            };
+            let offset = found.offset;
+            if offset < from {
+                continue;
+            }
+            let decoded = Record::decode(found.key, found.value);
+            let decoded = decoded.map_err(|source| ReplayError::Record { offset, source })?;
+            if let Some(record) = decoded {
+                coordinator.apply(record);
+            }
+            runtime::yield_if_due().await;
+        }
+        end = batch.end_offset();
+    }
+    Ok(())
+}
+
+/// Writes records as one batch.
+pub(super) fn batch(records: &[RecordBytes], now: TimestampMs) -> Result<Bytes, BuildError> {
+    let mut builder = BatchBuilder::new(Compression::None);
+    for record in records {
+        builder.push(&NewRecord {
+            timestamp: now,
+            key: Some(&record.key),
+            value: record.value.as_deref(),
+            headers: &[],
+        })?;
+    }
+    builder.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::path::Path;
+    use std::rc::Rc;
+
+    use controller::Image;
+    use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, Topic};
+    use coordinator::record::CommittedOffset;
+    use runtime::sim::{Crash, NodeHandle, Simulation};
+    use runtime::{BlockingWork, Mesh};
+    use storage::{DataDir, KnownLogs, LogId, OpenLog, ShardStore, StoreOptions, replay_journals};
+    use types::{
+        Incarnation, LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition,
+    };
+
+    use super::*;
+    use crate::config::{NodeConfig, OFFSETS_TOPIC, TopicConfig};
+
+    /// A state up to offset 17.
+    const SNAPSHOT: &[u8] =
+        include_bytes!("../../../../replication/coordinator/tests/golden/state.v1.snapshot");
+
+    /// At how many moments of an upgrade the power fails.
+    const MOMENTS: u32 = 40;
+
+    struct Node {
+        _dir: DataDir,
+        _store: ShardStore,
+        partition: Partition,
+    }
+
+    /// The partition of a cluster of one node.
+    fn alone() -> image::Partition {
+        image::Partition {
+            leader: Some(NodeId(1)),
+            leader_epoch: LeaderEpoch::ZERO,
+            partition_epoch: PartitionEpoch(0),
+            unclean_epoch: None,
+            replicas: vec![Replica {
+                node: NodeId(1),
+                incarnation: Incarnation(1),
+                state: ReplicaState::InSync,
+                is_offline: false,
+                reassignment: None,
+            }],
+        }
+    }
+
+    async fn open() -> Node {
+        let id = LogId {
+            partition: TopicPartition {
+                topic: TopicId([7; 16]),
+                partition: PartitionIndex::new(0).unwrap(),
+            },
+            incarnation: Incarnation(1),
+        };
+        let topic = Topic {
+            id: id.partition.topic,
+            name: OFFSETS_TOPIC.parse().unwrap(),
+            created_at: TimestampMs(0),
+            partitions: Vec::new(),
+            configs: Configs::new(),
+        };
+        let node = NodeConfig::parse("", &[] as &[&str]).unwrap();
+        let config = Rc::new(TopicConfig::effective(&node, &Image::empty(), &topic));
+        let dir = DataDir::open(Path::new("/data"), NodeId(1)).await.unwrap();
+        let known = KnownLogs::new([id], vec![Incarnation(2)..Incarnation(u64::MAX)]);
+        let journals = dir.journals().await.unwrap();
+        let replayed = replay_journals(dir.layout(), &journals, &known, dir.last_shutdown());
+        let replayed = replayed.await.unwrap();
+        dir.persist_ends(&replayed).await.unwrap();
+        let log = OpenLog {
+            id,
+            config: config.log(),
+            end: replayed.end_of(id.incarnation),
+        };
+        let options = StoreOptions {
+            journal_file_size: ByteCount::kib(256),
+            journal_file_size_max: ByteCount::kib(256),
+            journal_size_max: ByteCount::mib(1),
+            reserve_size: ByteCount::kib(64),
+            ..StoreOptions::default()
+        };
+        let work = BlockingWork::new();
+        let store = ShardStore::open(dir.layout(), ShardId(0), options, vec![log], work.clone());
+        let store = store.await.unwrap();
+        dir.retire_journals(1).await.unwrap();
+        let log = store.log(id.incarnation).unwrap();
+        let partition = Partition::new(log, config, work);
+        partition.follow(&alone(), NodeId(1));
+        Node {
+            partition,
+            _dir: dir,
+            _store: store,
+        }
+    }
+
+    /// Commits of one group, with notes that fill several pieces.
+    fn commits(count: i32) -> Vec<Record> {
+        let commit = |index| Record::Offset {
+            group: "busy".parse().unwrap(),
+            topic: "t".parse().unwrap(),
+            partition: PartitionIndex::new(index).unwrap(),
+            value: Some(CommittedOffset {
+                offset: i64::from(index),
+                leader_epoch: None,
+                metadata: "n".repeat(4_000).parse().unwrap(),
+                committed_at: TimestampMs(1_700_000_000_000),
+                expire_at: None,
+                topic_id: TopicId::ZERO,
+            }),
+        };
+        (0..count).map(commit).collect()
+    }
+
+    /// Leaves what release 0.1.0 does: a snapshot, and the log behind it.
+    async fn prepare() {
+        let node = open().await;
+        let log = node.partition.log();
+        for (record, offset) in commits(17).iter().chain(&commits(60)).zip(1..) {
+            let record = [record.encode()];
+            append_piece(&node.partition, &record).await.unwrap();
+            log.durable_to(log.positions().end).await.unwrap();
+            if offset == 17 {
+                log.delete_prefix(log.positions().end).await.unwrap();
+            }
+        }
+        let directory = log.directory().join("logs").join(log.id().directory_name());
+        runtime::create_dir_all(&directory).await.unwrap();
+        let path = directory.join("state");
+        runtime::write_file_durably(&path, SNAPSHOT).await.unwrap();
+    }
+
+    /// What the log was like before a coordinator was loaded, and how long that took.
+    #[derive(Clone, Copy)]
+    struct Upgrade {
+        was_begun: bool,
+        took: Duration,
+    }
+
+    async fn upgrade() -> Upgrade {
+        let node = open().await;
+        let log = node.partition.log();
+        let has_snapshot = log.legacy_state().await.unwrap().is_some();
+        let is_begun = log.positions().end.get() > 17 + 60;
+        let began = runtime::now();
+        let loaded = load(&node.partition, Settings::default()).await.unwrap();
+        let took = runtime::now().since(began);
+        let (mut want, _) = Coordinator::from_snapshot(Settings::default(), SNAPSHOT).unwrap();
+        for record in commits(60) {
+            want.apply(record);
+        }
+        assert!(
+            loaded.persistent() == want.persistent(),
+            "something is lost"
+        );
+        assert_eq!(log.legacy_state().await.unwrap(), None);
+        Upgrade {
+            was_begun: has_snapshot && is_begun,
+            took,
+        }
+    }
+
+    /// Makes a node that release 0.1.0 has left.
+    fn prepared(simulation: &Simulation) -> NodeHandle {
+        let node = simulation.spawn_node("node", 1, |_: Mesh<(), ()>| prepare());
+        simulation.join(&node);
+        simulation.crash(&node, Crash::Process);
+        node
+    }
+
+    /// Starts the node and waits until its coordinator is loaded.
+    fn upgraded(simulation: &Simulation, node: &NodeHandle) -> Upgrade {
+        let told = Rc::new(Cell::new(None));
+        let tell = Rc::clone(&told);
+        simulation.restart(node, move |_: Mesh<(), ()>| {
+            let tell = Rc::clone(&tell);
+            async move { tell.set(Some(upgrade().await)) }
+        });
+        simulation.join(node);
+        simulation.crash(node, Crash::Power);
+        told.get().expect("it has ended")
+    }
+
+    #[test]
+    fn a_snapshot_moves_into_its_log_whenever_the_power_fails() {
+        let simulation = Simulation::new(1);
+        let node = prepared(&simulation);
+        let began = simulation.now();
+        let took = upgraded(&simulation, &node).took;
+        let load_begins = simulation.now().since(began).saturating_sub(took);
+        let mut cut = 0;
+        for moment in 0..MOMENTS {
+            let simulation = Simulation::new(1);
+            let node = prepared(&simulation);
+            simulation.restart(&node, |_: Mesh<(), ()>| async {
+                upgrade().await;
+            });
+            simulation.run_for(load_begins + took * moment / MOMENTS);
+            simulation.crash(&node, Crash::Power);
+            cut += u32::from(upgraded(&simulation, &node).was_begun);
+            assert!(!upgraded(&simulation, &node).was_begun);
+        }
+        assert!(
+            cut > 0,
+            "no upgrade was cut between its records and its end"
+        );
+    }
+}

@@ -1,0 +1,159 @@
+//! Routes a request from any shard to the coordinator of its group, or to all coordinators.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use controller::Image;
+use coordinator::{GroupError, GroupId, List, Listed, Request, Response};
+use runtime::{Queue, Receiver, Responder};
+use types::{PartitionIndex, ShardId, TopicPartition};
+
+use super::coordinators::Coordinators;
+use super::lag::Committed;
+use crate::config::OFFSETS_TOPIC;
+use crate::replication::still_leads;
+use crate::shard::{Shard, ShardRequest, ShardResponse};
+
+/// A question to a coordinator that was asked and not answered yet.
+pub(super) enum PendingResponse {
+    /// Of this shard.
+    Here(Receiver<Response>),
+    /// Of another one.
+    There(ShardId, runtime::Reply<ShardResponse>),
+    /// It cannot be asked.
+    Refused(GroupError),
+}
+
+impl PendingResponse {
+    /// Waits for the answer.
+    pub(super) async fn response(self) -> Result<Response, GroupError> {
+        match self {
+            Self::Here(answer) => answer.await.map_err(|_| GroupError::NotCoordinator),
+            Self::There(_, reply) => match reply.await {
+                Ok(ShardResponse::Coordinated(answer)) => answer,
+                Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
+            },
+            Self::Refused(error) => Err(error),
+        }
+    }
+
+    /// Returns the shard that serves the request, unless it was refused.
+    pub(super) fn owner(&self, shard: &Shard) -> Option<ShardId> {
+        match self {
+            Self::Here(_) => Some(shard.id()),
+            Self::There(owner, _) => Some(*owner),
+            Self::Refused(_) => None,
+        }
+    }
+}
+
+/// Asks the coordinator of a group, whichever shard it is on. When this returns, the question has its
+/// place behind those asked before.
+pub(super) async fn submit(
+    shard: &Shard,
+    coordinators: &Coordinators,
+    group: &GroupId,
+    request: Request,
+) -> PendingResponse {
+    let Some(partition) = partition_of(&shard.image(), group) else {
+        return PendingResponse::Refused(GroupError::NotCoordinator);
+    };
+    let index = partition.partition;
+    let owner = shard.router.owner(partition);
+    if owner == shard.id() {
+        return match coordinators.submit(index, request) {
+            Ok(answer) => PendingResponse::Here(answer),
+            Err(error) => PendingResponse::Refused(error),
+        };
+    }
+    let message = ShardRequest::Coordinate {
+        partition: index,
+        request: Box::new(request),
+    };
+    PendingResponse::There(owner, shard.mesh.call(owner, message).await)
+}
+
+/// Serves a request that [`submit`] has sent from another shard.
+///
+/// It reaches the coordinator before this returns, so the requests of one shard keep their order.
+pub(crate) fn serve_request(
+    shard: &Shard,
+    coordinators: &Coordinators,
+    partition: PartitionIndex,
+    request: Request,
+    responder: Responder<ShardResponse>,
+) {
+    match coordinators.submit(partition, request) {
+        Ok(response) => shard.tasks.spawn(Queue::Latency, async move {
+            let response = response.await.map_err(|_| GroupError::NotCoordinator);
+            responder.respond(ShardResponse::Coordinated(response));
+        }),
+        Err(error) => responder.respond(ShardResponse::Coordinated(Err(error))),
+    }
+}
+
+/// Makes sure that this node coordinates groups, as it does if it leads their partitions: one that is cut off from
+/// the others may have been replaced, and does not know what was committed since.
+///
+/// To be called after their answers were found, and before they are given.
+pub(super) async fn still_coordinates(
+    shard: &Shard,
+    groups: impl Iterator<Item = GroupId>,
+) -> bool {
+    let partitions: BTreeSet<TopicPartition> = {
+        let image = shard.image();
+        let has_others = |id: &TopicPartition| {
+            let partition = image.partition(*id);
+            partition.is_none_or(|it| it.replicas.len() > 1)
+        };
+        let partitions = groups.filter_map(|group| partition_of(&image, &group));
+        partitions.filter(has_others).collect()
+    };
+    let mut replies = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let owner = shard.router.owner(partition);
+        let confirm = move |shard: Rc<Shard>| async move { still_leads(&shard, partition).await };
+        replies.push(shard.run_on(owner, Queue::Latency, confirm).await);
+    }
+    for reply in replies {
+        if !matches!(reply.await, Ok(true)) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Lists the groups of the whole node.
+pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
+    let replies = shard.run_on_all(Queue::Latency, |shard| async move {
+        shard.service::<Coordinators>().list(&list).await
+    });
+    let mut all = Vec::new();
+    for reply in replies.await {
+        all.extend(reply.await.map_err(|_| GroupError::NotAvailable)??);
+    }
+    Ok(all)
+}
+
+/// Returns what the groups of the whole node have committed; a shard that is gone is left out.
+pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
+    let replies = shard.run_on_all(Queue::Background, |shard| async move {
+        shard.service::<Coordinators>().committed().await
+    });
+    let mut all = Vec::new();
+    for reply in replies.await {
+        all.extend(reply.await.unwrap_or_default());
+    }
+    all
+}
+
+/// Returns the partition that is the log of a group's coordinator; `None` before the topic is there.
+pub(super) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
+    let topic = image.topic_named(OFFSETS_TOPIC)?;
+    let count = i32::try_from(topic.partitions.len()).ok()?;
+    let partition = group.partition(count);
+    Some(TopicPartition {
+        topic: topic.id,
+        partition,
+    })
+}

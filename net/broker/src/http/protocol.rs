@@ -1,0 +1,223 @@
+//! As much of HTTP/1.1 as a scraper and a load balancer need: one GET or HEAD, one answer, then the end.
+
+use bytes::Bytes;
+
+/// The longest request head that is read: browsers bring the cookies of everything on this machine.
+pub(super) const REQUEST_SIZE_MAX: usize = 16 * 1024;
+
+/// A page may load what this port serves, and nothing else; no other page may hold it.
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                              connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// How many header fields a request may have.
+const HEADERS_MAX: usize = 128;
+
+/// What to make of the bytes that have arrived.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Parsed {
+    /// The request is not complete yet.
+    Partial,
+    /// A request for a path.
+    Complete(HttpRequest),
+    /// A method that is not served.
+    Method,
+    /// The head is larger than what is read.
+    TooLarge,
+    /// Not HTTP.
+    Bad,
+}
+
+/// What a request asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HttpRequest {
+    /// The path, without a query.
+    pub(crate) path: String,
+    /// What stands behind the question mark.
+    pub(super) query: String,
+    /// The name of the server, as the client knows it, without its port.
+    pub(crate) host: String,
+    /// What of the answer is wanted.
+    pub(crate) part: Part,
+}
+
+/// What of an answer is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// All of it: GET.
+    Whole,
+    /// What stands before the body: HEAD.
+    Head,
+}
+
+/// Reads a request's head.
+pub(super) fn parse(bytes: &[u8]) -> Parsed {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut headers);
+    match request.parse(bytes) {
+        Ok(httparse::Status::Partial) if bytes.len() < REQUEST_SIZE_MAX => Parsed::Partial,
+        Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => Parsed::TooLarge,
+        Ok(httparse::Status::Complete(_)) => {
+            let part = match request.method {
+                Some("GET") => Part::Whole,
+                Some("HEAD") => Part::Head,
+                _ => return Parsed::Method,
+            };
+            let path = path_of(request.path.unwrap_or_default());
+            let (path, query) = path.split_once('?').unwrap_or((path, ""));
+            let (path, query) = (path.to_owned(), query.to_owned());
+            let mut headers = request.headers.iter();
+            let host = headers.find(|header| header.name.eq_ignore_ascii_case("host"));
+            let host = host.map_or_else(Default::default, |it| String::from_utf8_lossy(it.value));
+            Parsed::Complete(HttpRequest {
+                path,
+                query,
+                host: without_port(host.trim()).to_owned(),
+                part,
+            })
+        }
+        Err(_) => Parsed::Bad,
+    }
+}
+
+/// Takes the port off a host, and the brackets off an IPv6 address.
+fn without_port(host: &str) -> &str {
+    if let Some(rest) = host.strip_prefix('[') {
+        return rest.split(']').next().unwrap_or(rest);
+    }
+    host.split(':').next().unwrap_or(host)
+}
+
+/// Takes the path and the query out of a target, which names the server too if it came through a proxy.
+fn path_of(target: &str) -> &str {
+    match target.strip_prefix("http://") {
+        Some(rest) => rest.find('/').map_or("/", |start| &rest[start..]),
+        None => target,
+    }
+}
+
+/// An answer.
+#[derive(Debug)]
+pub(crate) struct Response {
+    /// The code and its name.
+    pub(crate) status: &'static str,
+    /// What the body is.
+    pub(super) content_type: &'static str,
+    /// The body, which may be long.
+    pub(crate) body: Bytes,
+}
+
+impl Response {
+    /// Makes one of text for people.
+    pub(crate) fn text(status: &'static str, body: impl Into<Bytes>) -> Self {
+        Self {
+            status,
+            content_type: "text/plain; charset=utf-8",
+            body: body.into(),
+        }
+    }
+
+    pub(super) fn json(status: &'static str, document: &serde_json::Value) -> Self {
+        Self {
+            status,
+            content_type: "application/json",
+            body: document.to_string().into(),
+        }
+    }
+
+    /// Writes it: its head, and its body unless that is not wanted.
+    pub(super) fn into_pieces(self, part: Part) -> Vec<Bytes> {
+        let Self {
+            status,
+            content_type,
+            body,
+        } = self;
+        // Required beside a method that is not served, and true beside anything else.
+        let head = format!(
+            "HTTP/1.1 {status}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\
+             allow: GET, HEAD\r\ncache-control: no-store\r\nx-content-type-options: nosniff\r\n\
+             content-security-policy: {CONTENT_POLICY}\r\nconnection: close\r\n\r\n",
+            body.len()
+        );
+        let mut pieces = vec![Bytes::from(head)];
+        pieces.extend((part == Part::Whole).then_some(body));
+        pieces
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn asked(path: &str, part: Part) -> Parsed {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let (path, query) = (path.to_owned(), query.to_owned());
+        let host = String::new();
+        Parsed::Complete(HttpRequest {
+            path,
+            query,
+            host,
+            part,
+        })
+    }
+
+    #[test]
+    fn requests_are_read_as_they_arrive() {
+        let whole = b"GET /metrics?x=1 HTTP/1.1\r\n\r\n";
+        for end in 0..whole.len() {
+            assert_eq!(parse(&whole[..end]), Parsed::Partial, "{end} bytes");
+        }
+        assert_eq!(parse(whole), asked("/metrics?x=1", Part::Whole));
+        let head = parse(b"HEAD /readyz HTTP/1.0\r\n\r\n");
+        assert_eq!(head, asked("/readyz", Part::Head));
+        assert_eq!(parse(b"POST / HTTP/1.1\r\n\r\n"), Parsed::Method);
+        assert_eq!(parse(b"\0\0\0\x10nonsense\r\n\r\n"), Parsed::Bad);
+    }
+
+    #[test]
+    fn a_target_may_name_the_server() {
+        for (target, path) in [
+            ("http://127.0.0.1:9/metrics?a=/b", "/metrics?a=/b"),
+            ("http://host", "/"),
+            ("/healthz", "/healthz"),
+        ] {
+            let request = format!("GET {target} HTTP/1.1\r\n\r\n");
+            assert_eq!(parse(request.as_bytes()), asked(path, Part::Whole));
+        }
+    }
+
+    #[test]
+    fn the_name_of_the_server_has_no_port() {
+        for (host, want) in [
+            ("a:1", "a"),
+            ("[::1]:80", "::1"),
+            ("[::1]", "::1"),
+            ("127.0.0.1", "127.0.0.1"),
+        ] {
+            let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
+            let Parsed::Complete(asked) = parse(request.as_bytes()) else {
+                panic!("{host}");
+            };
+            assert_eq!(asked.host, want);
+        }
+    }
+
+    #[test]
+    fn a_head_that_does_not_end_is_refused() {
+        let endless = format!("GET / HTTP/1.1\r\ncookie: {}", "a".repeat(REQUEST_SIZE_MAX));
+        assert_eq!(parse(endless.as_bytes()), Parsed::TooLarge);
+        let fields = "a: b\r\n".repeat(HEADERS_MAX + 1);
+        let many = format!("GET / HTTP/1.1\r\n{fields}\r\n");
+        assert_eq!(parse(many.as_bytes()), Parsed::TooLarge);
+    }
+
+    #[test]
+    fn a_head_tells_of_the_body_that_it_leaves_out() {
+        let pieces = |part| Response::text("200 OK", "ok\n").into_pieces(part);
+        let (whole, head) = (pieces(Part::Whole), pieces(Part::Head));
+        assert_eq!(whole.len(), 2);
+        assert_eq!(head, whole[..1]);
+        let head = std::str::from_utf8(&head[0]).unwrap();
+        assert!(head.contains("content-length: 3\r\n"), "{head}");
+    }
+}

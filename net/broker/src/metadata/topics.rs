@@ -1,0 +1,253 @@
+//! Metadata (3): brokers, topics, partitions and their leaders; creates a topic by asking for it, if
+//! client and configuration allow that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller::image::{self, Replica, ReplicaState};
+use server::Request;
+use types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
+use wire::messages::metadata::{
+    AUTHORIZED_OPERATIONS_OMITTED, Broker, Partition, Request as Body, RequestTopic, Response,
+    Topic,
+};
+
+use super::cluster::{CLUSTER_OPERATIONS, brokers, controller_id};
+use crate::admin::auto_create;
+use crate::api::{HandlerResult, RequestContext, decode, outcome, respond};
+use crate::config::is_internal;
+use crate::shard::Shard;
+
+/// From this version on a topic that nobody knows by its id has no name.
+const NAMELESS_VERSION: i16 = 12;
+
+/// What a client may do to a topic when nobody forbids anything: a bit per operation.
+///
+/// *Source*: Kafka's `AclEntry.supportedOperations`: read, write, create, delete, alter, describe,
+/// describe configs, alter configs.
+pub(super) const TOPIC_OPERATIONS: i32 =
+    1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
+
+/// Answers brokers and topics.
+pub(crate) async fn metadata(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: Body = decode(request)?;
+    let version = request.version;
+    let include = body.include_topic_authorized_operations;
+    let topics = match asked(&body, version) {
+        None => all_topics(shard, include),
+        Some(asked) => {
+            let creations = if body.allow_auto_topic_creation && shard.config.auto_create_topics {
+                create_missing(shard, asked).await
+            } else {
+                BTreeMap::new()
+            };
+            let mut topics = Vec::with_capacity(asked.len());
+            let mut told = BTreeSet::new();
+            for topic in asked {
+                // Who names a topic twice means it once.
+                if told.insert((&topic.name, topic.topic_id)) {
+                    topics.push(one_topic(shard, topic, include, &creations));
+                }
+            }
+            topics
+        }
+    };
+    let topics: Vec<Topic> = topics
+        .into_iter()
+        .map(|topic| Topic {
+            name: topic
+                .name
+                .or_else(|| (version < NAMELESS_VERSION).then(String::new)),
+            ..topic
+        })
+        .collect();
+    let codes = outcome(topics.iter().map(|topic| topic.error_code));
+    let response = Response {
+        brokers: brokers(shard, session)
+            .filter(|broker| !broker.is_fenced)
+            .map(|broker| Broker {
+                node_id: broker.node.0,
+                host: broker.address.host,
+                port: broker.address.port.into(),
+                rack: broker.rack,
+            })
+            .collect(),
+        cluster_id: Some(shard.cluster_id().to_owned()),
+        controller_id: controller_id(shard),
+        topics,
+        cluster_authorized_operations: if body.include_cluster_authorized_operations {
+            CLUSTER_OPERATIONS
+        } else {
+            AUTHORIZED_OPERATIONS_OMITTED
+        },
+        ..Default::default()
+    };
+    respond(&response, version, codes)
+}
+
+/// The topics asked for; `None` for all: null, or in version 0 an empty list.
+fn asked(body: &Body, version: i16) -> Option<&[RequestTopic]> {
+    let topics = body.topics.as_deref()?;
+    if version == 0 && topics.is_empty() {
+        None
+    } else {
+        Some(topics)
+    }
+}
+
+fn all_topics(shard: &Shard, include_operations: bool) -> Vec<Topic> {
+    shard
+        .image()
+        .topics()
+        .map(|topic| known(shard, topic, include_operations))
+        .collect()
+}
+
+/// Creates the topics that do not exist, and returns the error code for each in case it is still unknown.
+async fn create_missing<'a>(
+    shard: &Shard,
+    asked: &'a [RequestTopic],
+) -> BTreeMap<&'a str, ErrorCode> {
+    let is_missing = |name: &&str| {
+        shard.image().topic_named(name).is_none() && name.parse::<TopicName>().is_ok()
+    };
+    let names = asked.iter().filter_map(|topic| topic.name.as_deref());
+    let missing: BTreeSet<&str> = names.filter(is_missing).collect();
+    let missing = Vec::from_iter(missing);
+    let failures = auto_create::create(shard, &missing).await;
+    let code = |name| {
+        failures
+            .get(name)
+            .map_or(ErrorCode::LeaderNotAvailable, |it| it.0)
+    };
+    missing.into_iter().map(|name| (name, code(name))).collect()
+}
+
+fn one_topic(
+    shard: &Shard,
+    asked: &RequestTopic,
+    include_operations: bool,
+    creations: &BTreeMap<&str, ErrorCode>,
+) -> Topic {
+    let Some(name) = &asked.name else {
+        return by_id(shard, asked.topic_id, include_operations);
+    };
+    if let Some(topic) = shard.image().topic_named(name) {
+        return known(shard, topic, include_operations);
+    }
+    let code = match creations.get(name.as_str()) {
+        Some(&code) => code,
+        None if name.parse::<TopicName>().is_err() => ErrorCode::InvalidTopic,
+        None => ErrorCode::UnknownTopicOrPartition,
+    };
+    Topic {
+        error_code: code.code(),
+        name: Some(name.clone()),
+        topic_authorized_operations: operations(include_operations),
+        ..Default::default()
+    }
+}
+
+fn operations(include: bool) -> i32 {
+    if include {
+        TOPIC_OPERATIONS
+    } else {
+        AUTHORIZED_OPERATIONS_OMITTED
+    }
+}
+
+fn by_id(shard: &Shard, id: TopicId, include_operations: bool) -> Topic {
+    match shard.image().topic(id) {
+        Some(topic) => known(shard, topic, include_operations),
+        None => Topic {
+            error_code: ErrorCode::UnknownTopicId.code(),
+            name: None,
+            topic_id: id,
+            ..Default::default()
+        },
+    }
+}
+
+fn known(shard: &Shard, topic: &image::Topic, include_operations: bool) -> Topic {
+    let partitions = PartitionState::of(shard, topic).map(|told| Partition {
+        error_code: told.error_code,
+        partition_index: told.index,
+        leader_id: told.leader,
+        leader_epoch: told.leader_epoch,
+        replica_nodes: told.replicas,
+        isr_nodes: told.in_sync,
+        offline_replicas: told.offline,
+    });
+    Topic {
+        name: Some(topic.name.as_str().to_owned()),
+        topic_id: topic.id,
+        is_internal: is_internal(topic.name.as_str()),
+        partitions: partitions.collect(),
+        topic_authorized_operations: operations(include_operations),
+        ..Default::default()
+    }
+}
+
+/// The leader of a partition that has none.
+const NOBODY: NodeId = NodeId(-1);
+
+/// What Metadata and DescribeTopicPartitions tell of one partition, as their fields have it.
+pub(super) struct PartitionState {
+    /// 5 if there is no leader.
+    pub(super) error_code: i16,
+    pub(super) index: i32,
+    pub(super) leader: i32,
+    pub(super) leader_epoch: i32,
+    pub(super) replicas: Vec<i32>,
+    pub(super) in_sync: Vec<i32>,
+    /// The replicas that are out of service.
+    pub(super) offline: Vec<i32>,
+    /// The replicas that may lead while none is in sync.
+    pub(super) eligible: Vec<i32>,
+    /// Those that could until they lost data.
+    pub(super) last_known_eligible: Vec<i32>,
+}
+
+impl PartitionState {
+    /// Returns a topic's partitions in their order.
+    ///
+    /// Nobody leads one whose log is out of service here.
+    pub(super) fn of<'a>(
+        shard: &'a Shard,
+        topic: &'a image::Topic,
+    ) -> impl Iterator<Item = Self> + 'a {
+        let partitions = topic.partitions.iter().zip(0..);
+        partitions.map(move |(entry, index)| Self::one(shard, topic, entry, index))
+    }
+
+    fn one(shard: &Shard, topic: &image::Topic, entry: &image::Partition, index: i32) -> Self {
+        let partition = TopicPartition {
+            topic: topic.id,
+            partition: PartitionIndex::new(index).expect("partitions are counted from zero"),
+        };
+        let is_lost = shard.is_out_of_service(partition);
+        let (code, leader) = match entry.leader {
+            Some(leader) if !is_lost || leader != shard.node() => (ErrorCode::None, leader),
+            _ => (ErrorCode::LeaderNotAvailable, NOBODY),
+        };
+        let image = shard.image();
+        let is_offline = |replica: &Replica| {
+            let is_up = image.broker(replica.node).is_some_and(|it| !it.is_fenced);
+            let is_lost = is_lost && replica.node == shard.node();
+            !is_up || replica.is_offline || is_lost
+        };
+        let offline = entry.replicas.iter().filter(|&it| is_offline(it));
+        let in_state = |state| entry.in_state(state).map(|node| node.0).collect();
+        Self {
+            error_code: code.code(),
+            index,
+            leader: leader.0,
+            leader_epoch: entry.leader_epoch.get(),
+            replicas: entry.replicas.iter().map(|it| it.node.0).collect(),
+            in_sync: entry.isr().map(|node| node.0).collect(),
+            offline: offline.map(|it| it.node.0).collect(),
+            eligible: in_state(ReplicaState::Eligible),
+            last_known_eligible: in_state(ReplicaState::LastKnownEligible),
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The Prometheus text format, and the reports that shards make. Each feature declares its own metric families.
+
+mod exposition;
+mod families;
+mod parse;
+mod process;
+mod report;
+
+pub(crate) use exposition::{Exposition, Family, Kind, Samples};
+pub(crate) use families::{ROWS_AT_ONCE, by_shard, families, traffic};
+pub use parse::{Sample, samples};
+#[cfg(test)]
+pub(crate) use process::PROCESS_METRICS;
+pub(crate) use process::{write_disk_metrics, write_process_metrics};
+pub use report::ShardReport;
+pub(crate) use report::{
+    ClusterReport, MemoryReport, NodeReport, PartitionFault, PartitionReport, PoolReport,
+    ReplicaCounts,
+};

@@ -1,0 +1,451 @@
+//! The start of a node that is one of several: it listens for the others, gets into the controller quorum,
+//! and registers its broker.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, iter};
+
+use controller::image::{Endpoint, LEVEL_NEWEST};
+use peer::{Admitted, Identity};
+use runtime::{Either, Listener, LocalQueue, Queue, Resolver, Watch, race};
+use storage::{DataDir, DataDirs, MetadataLog};
+use types::quorum::{LogContent, Membership};
+use types::{Incarnation, NodeId, VoterId};
+use wire::cluster::calls::{self, RegisterBroker};
+
+use super::peer_handler::PeerHandler;
+use super::plan::StartError;
+use super::worker::Worker;
+use crate::controller::{
+    ActiveController, BrokerLifecycle, ControllerDriver, Links, Messages, NodeListener,
+    NodeService, QuorumDriver, Shards, StartMode, begin, initial_metadata, introduce,
+    wanted_voters,
+};
+use crate::replication::{Conditions, Replicas, restored};
+use crate::rpc::{Calls, ClusterSettings, Dialer, registered_address};
+use crate::shard::{Shard, ShardMesh, run_on};
+
+/// So many messages between members of the controller quorum wait; more are lost.
+const MESSAGES_MAX: usize = 1_024;
+
+/// How often it is said that a node waits for others.
+const REMIND_AFTER: Duration = Duration::from_secs(5);
+
+/// How long a node without a cluster waits for the others to vote.
+const FORMING_MAX: Duration = Duration::from_secs(10);
+const FORMING_INTERVAL: Duration = Duration::from_millis(10);
+
+/// So many members may end at a time without being noticed one by one.
+const ENDED_MAX: usize = 64;
+
+/// A node that has got into the quorum.
+pub(super) struct Joined {
+    pub(super) controller: Rc<ControllerDriver>,
+    settings: Arc<ClusterSettings>,
+    dialer: Rc<Dialer>,
+    service: Rc<NodeService>,
+    active: Rc<ActiveController>,
+    broker: Rc<BrokerLifecycle>,
+    addresses: Addresses,
+    /// Whether it had no cluster before this start.
+    is_new: bool,
+    /// Set when the controller has refused the running broker for good.
+    is_rejected: Rc<Watch<bool>>,
+}
+
+/// Where a node is reached, but for other nodes.
+pub(super) struct Addresses {
+    /// By clients: one for each listener.
+    pub(super) advertised: Vec<Endpoint>,
+    /// Its metrics, if it serves them.
+    pub(super) admin: Option<SocketAddr>,
+}
+
+/// What a start found, for the registration.
+pub(super) struct BrokerStart<'a> {
+    pub(super) run_id: [u8; 16],
+    pub(super) data: &'a mut DataDirs,
+    pub(super) conditions: Conditions,
+    /// The newest log of all.
+    pub(super) newest_log: Option<Incarnation>,
+}
+
+/// Hands connections of followers to the shards that they are for.
+struct ToShards(ShardMesh);
+
+impl Shards for ToShards {
+    async fn adopt(&self, admitted: Admitted) {
+        let pending = run_on(
+            &self.0,
+            admitted.shard,
+            Queue::Latency,
+            |shard| async move {
+                if let Ok(connected) = admitted.into_connected() {
+                    shard.service::<Replicas>().serve(connected).await;
+                }
+            },
+        );
+        // A shard that has stopped has closed the connection.
+        let _over = pending.await.await;
+    }
+}
+
+/// The ways between this node and the others.
+struct Transport {
+    dialer: Rc<Dialer>,
+    service: Rc<NodeService>,
+    calls: Rc<Calls>,
+    /// Messages of the quorum, from the others and to them.
+    inbox: Rc<Messages>,
+    outbox: Rc<Messages>,
+}
+
+/// Gets into the controller quorum; waits for the others as long as it takes.
+pub(super) async fn join(
+    node: &Rc<Worker>,
+    settings: &Arc<ClusterSettings>,
+    addresses: Addresses,
+    data: &mut DataDir,
+) -> Result<Joined, StartError> {
+    let shard = &node.shard;
+    let id = VoterId::new(data.node(), data.directory_id().0);
+    let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
+    let is_blank =
+        content.snapshot.membership == Membership::default() && content.entries.is_empty();
+    let transport = listen(shard, settings, (!is_blank).then_some(data.cluster_id().0)).await?;
+    let content = if is_blank {
+        get_in(&transport, data, id, &log).await?
+    } else {
+        content
+    };
+    let controller = take_part(shard, &transport, id, (log, content))?;
+    let lease = shard.config.session_timeout;
+    let dialer = Rc::clone(&transport.dialer);
+    let active = ActiveController::new(Rc::clone(&controller), dialer, &shard.config);
+    transport.service.open(Rc::clone(&active));
+    let calls = Rc::clone(&transport.calls);
+    let member = Rc::clone(&controller);
+    shard.tasks.spawn(Queue::Background, async move {
+        introduce(&calls, id, &member).await;
+    });
+    let quorum = controller.quorum();
+    let entered = async {
+        // It fails only if the node has left the quorum, which is reported below.
+        let _left = reminding(&controller, "the metadata", quorum.catch_up()).await;
+        let vote = await_own_vote(&controller, id);
+        reminding(&controller, "the vote of this node's former disk", vote).await;
+    };
+    if let Either::Left(departure) = race(quorum.left(), entered).await {
+        return Err(departure.into());
+    }
+    let broker = BrokerLifecycle::new(
+        transport.calls,
+        Rc::clone(&transport.service),
+        Rc::clone(&controller),
+        lease,
+    );
+    Ok(Joined {
+        controller,
+        settings: Arc::clone(settings),
+        dialer: transport.dialer,
+        service: transport.service,
+        active,
+        broker: Rc::new(broker),
+        addresses,
+        is_new: is_blank,
+        is_rejected: Rc::new(Watch::new(false)),
+    })
+}
+
+/// Waits until a new disk has the vote of the lost one. Until then the quorum counts this node as down, so it must not
+/// look healthy to whoever is about to stop the next one.
+async fn await_own_vote(controller: &ControllerDriver, own: VoterId) {
+    let is_lost = |it: &quorum::Replica| it.id.node() == own.node() && it.id != own;
+    while controller.status().voters.iter().any(is_lost) {
+        runtime::sleep(FORMING_INTERVAL).await;
+    }
+}
+
+/// Waits for a step of the start, and logs from time to time what holds it up.
+async fn reminding<T>(
+    controller: &ControllerDriver,
+    awaited: &str,
+    step: impl Future<Output = T>,
+) -> T {
+    let mut step = std::pin::pin!(step);
+    loop {
+        if let Ok(done) = runtime::timeout(REMIND_AFTER, &mut step).await {
+            return done;
+        }
+        let status = controller.status();
+        if let Some(leader) = status.leader {
+            tracing::info!(controller = %leader.node(), "waiting for {awaited}");
+        } else if status.voters.is_empty() {
+            tracing::info!("waiting for the controller to connect to this node's cluster.listen");
+        } else {
+            let voters = status.voters.iter().map(|it| it.id.node().to_string());
+            let voters = voters.collect::<Vec<_>>().join(", ");
+            tracing::info!(voters, "waiting until a majority of the voters runs");
+        }
+    }
+}
+
+/// Begins to listen for other nodes.
+async fn listen(
+    shard: &Shard,
+    settings: &Arc<ClusterSettings>,
+    cluster: Option<[u8; 16]>,
+) -> Result<Transport, StartError> {
+    let identity = Identity {
+        node: shard.node(),
+        cluster,
+        shards: shard.mesh.shards(),
+    };
+    let image = shard.shared_image();
+    let dialer = Rc::new(Dialer::new(Arc::clone(settings), identity, image));
+    let service = Rc::new(NodeService::new(Rc::clone(&dialer)));
+    let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
+    let listener = NodeListener::new(
+        Rc::clone(&dialer),
+        Rc::clone(&service),
+        Rc::clone(&inbox),
+        ToShards(shard.mesh.clone()),
+    );
+    let bound = bind(settings).await?;
+    shard.tasks.spawn(Queue::Latency, listener.serve(bound));
+    Ok(Transport {
+        calls: Rc::new(Calls::new(Rc::clone(&dialer))),
+        dialer,
+        service,
+        inbox,
+        outbox,
+    })
+}
+
+/// Finds the cluster of a node that has none, or founds it; returns the log that the node begins with.
+async fn get_in(
+    transport: &Transport,
+    data: &mut DataDir,
+    id: VoterId,
+    log: &MetadataLog,
+) -> Result<LogContent, StartError> {
+    let content = match begin(&transport.calls, &transport.service, id).await {
+        StartMode::Bootstrap => {
+            let content = LogContent::founded_by(id);
+            log.replace(&content).await?;
+            tracing::info!(cluster = %data.cluster_id(), "founded a cluster");
+            content
+        }
+        StartMode::Join(cluster) => {
+            data.join_cluster(storage::Identity(cluster)).await?;
+            tracing::info!(cluster = %data.cluster_id(), "joining a cluster");
+            LogContent::default()
+        }
+    };
+    transport.dialer.set_cluster(data.cluster_id().0);
+    Ok(content)
+}
+
+/// Runs this node's member of the quorum.
+fn take_part(
+    shard: &Shard,
+    transport: &Transport,
+    id: VoterId,
+    log: (MetadataLog, LogContent),
+) -> Result<Rc<ControllerDriver>, StartError> {
+    let tasks = &shard.tasks;
+    let outbox = Rc::clone(&transport.outbox);
+    let quorum = QuorumDriver::open(id, log, initial_metadata(&shard.config), Rc::clone(&outbox))?;
+    quorum.start(tasks, Rc::clone(&transport.inbox));
+    let ended = Rc::new(LocalQueue::new(ENDED_MAX));
+    let links = Links::new(id, Rc::clone(&transport.dialer), Rc::clone(&ended));
+    tasks.spawn(Queue::Latency, Rc::new(links).carry(outbox));
+    let hearing = Rc::clone(&quorum);
+    tasks.spawn(Queue::Latency, async move {
+        hearing.hear_ended(&ended).await;
+    });
+    let controller = Rc::new(ControllerDriver::new(quorum, shard.mesh.clone()));
+    let registry = Rc::downgrade(&controller);
+    (transport.dialer)
+        .use_registry(move |node| registered_address(&registry.upgrade()?.image(), node));
+    Ok(controller)
+}
+
+/// Listens for other nodes on the first address of the configured name that belongs to this machine.
+async fn bind(settings: &ClusterSettings) -> Result<Listener, StartError> {
+    let listen = &settings.listen;
+    let mut failure = StartError::Unresolved {
+        address: listen.to_string(),
+    };
+    let resolver = Resolver::default();
+    let found = resolver.resolve(listen.host(), listen.port()).await;
+    for address in found.unwrap_or_default() {
+        let source = match runtime::bind_retrying(address).await {
+            Ok(listener) => return Ok(listener),
+            Err(source) => source,
+        };
+        let is_taken = source.kind() == io::ErrorKind::AddrInUse;
+        failure = StartError::ListenForNodes { address, source };
+        if is_taken {
+            break;
+        }
+    }
+    Err(failure)
+}
+
+/// Returns where the metrics of a node are; if that is any address of its machine, at this host.
+pub(super) fn admin_endpoint(address: SocketAddr, host: &str) -> Endpoint {
+    Endpoint {
+        listener: "ADMIN".to_owned(),
+        host: match address.ip().to_canonical() {
+            ip if ip.is_unspecified() => host.to_owned(),
+            ip => ip.to_string(),
+        },
+        port: address.port(),
+    }
+}
+
+impl Joined {
+    /// Returns what each shard needs to reach other nodes.
+    pub(super) fn as_seen_by_shards(&self) -> (Arc<ClusterSettings>, Identity) {
+        (Arc::clone(&self.settings), self.dialer.identity())
+    }
+
+    /// Returns a future that ends when the node cannot go on in its cluster, with the reason.
+    pub(super) fn expelled(&self) -> impl Future<Output = StartError> + use<> {
+        let (controller, is_rejected) = (Rc::clone(&self.controller), Rc::clone(&self.is_rejected));
+        async move {
+            match race(controller.quorum().left(), is_rejected.wait_until(|&it| it)).await {
+                Either::Left(departure) => departure.into(),
+                Either::Right(_) => StartError::RegistrationLost,
+            }
+        }
+    }
+
+    /// Registers the broker and keeps it alive; from then on the node carries out its duties.
+    pub(super) async fn register(
+        &self,
+        node: &Rc<Worker>,
+        start: BrokerStart<'_>,
+    ) -> Result<(), StartError> {
+        let shard = &node.shard;
+        shard
+            .tasks
+            .spawn(Queue::Latency, Rc::clone(&self.active).run());
+        let timeout = shard.config.session_timeout;
+        restored::succeed_later_run(&self.controller, start.data, timeout).await?;
+        let message = RegisterBroker {
+            stopped_runs: restored::stopped_runs(start.data).await,
+            recent_logs: restored::recent_logs(&self.controller, start.data).await,
+            ..self.registration(shard.config.rack.clone(), &start)
+        };
+        let registered = self.broker.register(message.clone());
+        reminding(&self.controller, "the broker's registration", registered).await?;
+        start.data.set_registration_id(start.run_id);
+        let recording = restored::record_sole_leaders(Rc::clone(shard), start.data);
+        shard.tasks.spawn(Queue::Background, recording);
+        let again = RegisterBroker {
+            recent_logs: Vec::new(),
+            intact_logs: Vec::new(),
+            lost_logs: Vec::new(),
+            offline_logs: Vec::new(),
+            unsynced_logs: Vec::new(),
+            ..message
+        };
+        let (broker, is_rejected) = (Rc::clone(&self.broker), Rc::clone(&self.is_rejected));
+        shard.tasks.spawn(Queue::Latency, async move {
+            broker.keep_alive(again).await;
+            is_rejected.set(true);
+        });
+        self.service.work_with(Box::new(PeerHandler::of(node)));
+        shard.register(Rc::clone(&self.broker));
+        if self.is_new {
+            self.await_voters().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all nodes vote that are to. A new cluster begins with one voter, and would be lost with it.
+    async fn await_voters(&self) {
+        let listed = self.settings.voter_ids();
+        let deadline = runtime::now().after(FORMING_MAX);
+        loop {
+            let wanted = wanted_voters(&self.controller.image(), &listed);
+            let status = self.controller.status();
+            let has = |members: &[quorum::Replica], node: NodeId| {
+                members.iter().any(|it| it.id.node() == node)
+            };
+            // Once the cluster has formed, a listed node that is no member has been removed.
+            let is_expected = |node| status.voters.len() == 1 || has(&status.observers, node);
+            let missing: Vec<String> = wanted
+                .iter()
+                .filter(|&&node| !has(&status.voters, node) && is_expected(node))
+                .map(ToString::to_string)
+                .collect();
+            if missing.is_empty() {
+                return;
+            }
+            if runtime::now() >= deadline {
+                let nodes = missing.join(", ");
+                tracing::warn!(
+                    nodes,
+                    "nodes of quorum.voters do not vote yet: the cluster cannot go on without those that do"
+                );
+                return;
+            }
+            runtime::sleep(FORMING_INTERVAL).await;
+        }
+    }
+
+    fn registration(&self, rack: Option<String>, start: &BrokerStart<'_>) -> RegisterBroker {
+        let endpoint = |it: &Endpoint| calls::Endpoint {
+            listener: it.listener.clone(),
+            host: it.host.clone(),
+            port: it.port,
+        };
+        let internal = calls::Endpoint {
+            listener: "CLUSTER".to_owned(),
+            host: self.settings.advertised.host().to_owned(),
+            port: self.settings.advertised.port(),
+        };
+        let admin = self.addresses.admin;
+        let admin = admin.map(|address| endpoint(&admin_endpoint(address, &internal.host)));
+        let directories = start.data.all().filter_map(|(_, opened)| opened.ok());
+        let directories: Vec<[u8; 16]> = directories.map(|dir| dir.directory_id().0).collect();
+        let is_as_before = {
+            let image = self.controller.image();
+            let before = image.broker(self.dialer.identity().node);
+            before.is_some_and(|it| {
+                it.directories
+                    .iter()
+                    .map(|it| it.0)
+                    .eq(directories.iter().copied())
+            })
+        };
+        let intact_logs = if is_as_before {
+            Vec::new()
+        } else {
+            start.conditions.intact.clone()
+        };
+        RegisterBroker {
+            run_generation: start.data.first().generation().cast_signed(),
+            run_id: start.run_id,
+            replaces: -1,
+            rack,
+            endpoints: self.addresses.advertised.iter().map(endpoint).collect(),
+            // The first is the one that nodes dial.
+            internal_endpoints: iter::once(internal).chain(admin).collect(),
+            directories,
+            intact_logs,
+            lost_logs: start.conditions.lost.clone(),
+            offline_logs: start.conditions.offline.clone(),
+            unsynced_logs: start.conditions.unsynced.clone(),
+            stopped_runs: Vec::new(),
+            recent_logs: Vec::new(),
+            newest_log: start.newest_log.map_or(-1, |log| log.0.cast_signed()),
+            level_max: i16::try_from(LEVEL_NEWEST).expect("levels are small"),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Starts and stops a node, dispatches requests, serves the mesh, and applies metadata.
+
+mod apply;
+pub mod descriptors;
+mod directories;
+mod dispatch;
+mod join;
+mod mesh;
+mod peer_handler;
+mod plan;
+mod quorum_recovery;
+mod run;
+mod services;
+mod watchdog;
+mod worker;
+
+pub use descriptors::Shares;
+pub use plan::{Milestone, Plan, StartError};
+pub use quorum_recovery::recover_quorum;
+pub use run::{run, run_shard};

@@ -1,0 +1,133 @@
+//! The RPCs from other nodes that need partitions or request handlers.
+
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+
+use bytes::Bytes;
+use server::{DeferredReply, Reply, Request, Response, ResponseBudget, Session};
+use types::{ByteCount, ClientId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use wire::api::ApiKey;
+use wire::cluster::calls::{self, Forward, Forwarded};
+
+use super::worker::Worker;
+use crate::controller::{ControllerDriver, Done, NodeWork, place_message, place_of};
+use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::shard::{execute_on, timestamps_of_all};
+
+/// What a forwarded answer may take.
+const ANSWER_MEMORY: ByteCount = ByteCount::mib(64);
+
+/// The first shard, as long as the node runs: it holds what is asked here.
+pub(super) struct PeerHandler(Weak<Worker>);
+
+impl PeerHandler {
+    pub(super) fn of(worker: &Rc<Worker>) -> Self {
+        Self(Rc::downgrade(worker))
+    }
+}
+
+impl NodeWork for PeerHandler {
+    fn execute(&self, request: Forward) -> Done<Forwarded> {
+        let worker = self.0.upgrade();
+        Box::pin(async move { forwarded(&worker?, request).await })
+    }
+
+    fn read_batches(&self, request: calls::ReadBatches) -> Done<calls::FoundBatches> {
+        let worker = self.0.upgrade();
+        Box::pin(async move { found(&*worker?, &request).await })
+    }
+
+    fn leader_epoch(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
+        let worker = self.0.upgrade()?;
+        let controller = worker.shard.try_service::<ControllerDriver>()?;
+        let known = controller.image();
+        Some(known.partition(partition)?.leader_epoch)
+    }
+
+    fn read_timestamps(&self, request: calls::ReadTimestamps) -> Done<calls::FoundTimestamps> {
+        let worker = self.0.upgrade();
+        Box::pin(async move {
+            let places: Vec<_> = request.offsets.iter().filter_map(place_of).collect();
+            let found = timestamps_of_all(&worker?.shard, &places).await;
+            let found = found
+                .into_iter()
+                .map(|(place, time)| calls::OffsetTimestamp {
+                    record: place_message(place),
+                    timestamp: time.0,
+                });
+            Some(calls::FoundTimestamps {
+                found: found.collect(),
+            })
+        })
+    }
+}
+
+/// Reads committed batches on the shard that has them.
+async fn found(worker: &Worker, request: &calls::ReadBatches) -> Option<calls::FoundBatches> {
+    let shard = &worker.shard;
+    let partition = TopicPartition {
+        topic: request.topic_id,
+        partition: PartitionIndex::new(request.partition)?,
+    };
+    let op = PartitionOp::Batches {
+        from: Offset::new(request.from)?,
+        until: Offset::new(request.until)?,
+    };
+    let owner = shard.router.owner(partition);
+    let pending = execute_on(shard, owner, vec![(partition, op)]).await;
+    let mut op_results = pending.await.ok()?;
+    let Some(Ok(PartitionOpResult::Batches(found))) = op_results.pop() else {
+        return None;
+    };
+    Some(calls::FoundBatches {
+        batches: found.batches,
+        next: found.next.get(),
+        tombstones_removed: found.tombstones_removed.get(),
+    })
+}
+
+/// Carries out a client's request that another node has passed on.
+async fn forwarded(worker: &Rc<Worker>, request: Forward) -> Option<Forwarded> {
+    let shard = &worker.shard;
+    let key = ApiKey::from_wire(request.api_key)?;
+    if !key.api().served.contains(request.api_version) {
+        return None;
+    }
+    let now = runtime::now();
+    let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
+    let session = Rc::new(Session::new(nobody, nobody, now));
+    let request = Request {
+        key,
+        version: request.api_version,
+        client_id: ClientId::sanitised(&request.client_id),
+        body: request.body,
+        received: now,
+        is_only_in_flight: true,
+        budget: ResponseBudget::of(ANSWER_MEMORY),
+    };
+    let response = match worker.handlers.execute_forwarded(&session, request).await? {
+        Reply::Now(response) => response,
+        Reply::Later(answer) => match answer.await {
+            DeferredReply::Response(response) => response,
+            DeferredReply::None | DeferredReply::Close(_) => return None,
+        },
+        Reply::None | Reply::Close(_) => return None,
+    };
+    let revision = shard.try_service::<ControllerDriver>()?.told_revision();
+    Some(Forwarded {
+        revision: i64::try_from(revision).unwrap_or(i64::MAX),
+        body: in_memory(&response)?,
+    })
+}
+
+/// Returns the body of a response that has no records.
+fn in_memory(response: &Response) -> Option<Bytes> {
+    let mut body = Vec::new();
+    for chunk in response.chunks() {
+        match chunk {
+            runtime::Chunk::Memory(bytes) => body.extend_from_slice(bytes),
+            runtime::Chunk::File { .. } => return None,
+        }
+    }
+    Some(body.into())
+}

@@ -1,0 +1,353 @@
+//! One shard with its connections: what serves clients and other shards on one core.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::Queue;
+use server::{IncomingConnection, Served, Server, ServerOptions};
+use storage::{Compactor, Log, Offline, ShardStore, StoreMetrics};
+use types::{ByteCount, ShardId};
+
+use super::dispatch::Handlers;
+use super::services::Services;
+use crate::causes::with_causes;
+use crate::config::{NodeConfig, Pool};
+use crate::metrics::{
+    MemoryReport, PartitionFault, PartitionReport, PoolReport, ReplicaCounts, ShardReport,
+};
+use crate::partition::Partition;
+use crate::replication::{announce_offline, keep_led, keep_repaired};
+use crate::shard::{FaultyPartition, KnownFaults, Shard, ShardRequest, Stores};
+
+/// How long a stopping node waits for clients to take their last answers.
+const FAREWELL: Duration = Duration::from_secs(3);
+
+/// How long requests to a stopping node wait for followers. Then they get an error, well before [`FAREWELL`] ends.
+const REPLICATION_WAIT: Duration = Duration::from_secs(1);
+
+/// A shard and the connections it serves.
+pub(super) struct Worker {
+    pub(super) services: Rc<Services>,
+    pub(super) handlers: Rc<Handlers>,
+    pub(super) shard: Rc<Shard>,
+    server: Server<Handlers>,
+}
+
+fn server_options(config: &NodeConfig) -> ServerOptions {
+    ServerOptions {
+        frame_max: config.frame_size_max,
+        memory_max: config.request_memory_max,
+        idle_timeout: config.connection_idle_max,
+        ..ServerOptions::default()
+    }
+}
+
+impl Worker {
+    /// Makes a shard's connections-to-be.
+    pub(super) fn new(shard: Rc<Shard>) -> Self {
+        let services = Rc::new(Services::register(&shard));
+        let handlers = Rc::new(Handlers::new(Rc::clone(&shard), Rc::clone(&services)));
+        let server = Server::new(Rc::clone(&handlers), server_options(&shard.config));
+        Self {
+            services,
+            handlers,
+            shard,
+            server,
+        }
+    }
+
+    /// Serves one connection to its end, here or where it moves to.
+    pub(super) async fn serve_connection(&self, arrival: Box<IncomingConnection>) {
+        // An error has been logged.
+        if let Ok(Served::Moves { to, incoming }) = self.server.serve(incoming).await {
+            Box::pin(self.hand_over(to, incoming)).await;
+        }
+    }
+
+    /// Gives a connection to another shard, and waits for its end.
+    pub(super) async fn hand_over(&self, to: ShardId, arrival: Box<IncomingConnection>) {
+        let reply = self.shard.mesh.call(to, ShardRequest::Adopt(arrival)).await;
+        // A shard that is gone has closed its connections.
+        let _over = reply.await;
+    }
+
+    /// Deletes what is too old or too much, for ever.
+    pub(super) async fn keep_retention(self: Rc<Self>) {
+        self.shard.ready().await;
+        loop {
+            let interval = runtime::sleep(self.shard.config.retention_interval);
+            runtime::race(interval, until_full(&self.shard)).await;
+            let partitions = self.shard.partitions();
+            for partition in partitions.iter().filter(|it| it.keeps_retention()) {
+                let now = runtime::wall_clock();
+                if let Err(error) = partition.apply_retention(now).await {
+                    let id = partition.id();
+                    let (topic, partition) = (self.shard.topic_name(id.topic), id.partition);
+                    let reason = with_causes(&error);
+                    tracing::warn!(topic, %partition, reason, "retention failed");
+                }
+                runtime::yield_if_due().await;
+            }
+        }
+    }
+
+    /// Compacts the partitions whose topics ask for it, for ever.
+    async fn keep_compacting(self: Rc<Self>) {
+        self.shard.ready().await;
+        let config = &self.shard.config;
+        let limits = config.compaction_limits(self.shard.mesh.shards());
+        let stores = self.shard.stores().expect("open, if ready");
+        let compactors: Vec<Compactor> = stores
+            .each()
+            .map(|store| Compactor::new(store.clone(), limits))
+            .collect();
+        loop {
+            let mut is_idle = true;
+            for compactor in &compactors {
+                // A store that is offline has nothing to compact.
+                let compacted = compactor.run_next(runtime::wall_clock()).await;
+                is_idle &= !matches!(compacted, Ok(Some(_)));
+            }
+            if is_idle {
+                runtime::sleep(config.compaction_interval).await;
+            }
+        }
+    }
+
+    /// Tells all shards of the partitions of each store that fails, or has failed, and of those that
+    /// fail alone; the first shard logs what is wrong.
+    async fn watch_stores(self: Rc<Self>) {
+        self.shard.ready().await;
+        let stores = self.shard.stores().expect("open, if ready");
+        let known = Rc::new(RefCell::new(KnownFaults::default()));
+        for store in stores.each() {
+            let tasks = &self.shard.tasks;
+            let repairing = keep_repaired(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Background, repairing);
+            let inspecting = keep_inspected(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Background, inspecting);
+            let inspecting = inspect_unreadable(Rc::clone(&self.shard), store.clone());
+            tasks.spawn(Queue::Background, inspecting);
+            tasks.spawn(
+                Queue::Background,
+                keep_led(Rc::clone(&self.shard), store.clone()),
+            );
+            let (store, node, known) = (store.clone(), Rc::clone(&self), Rc::clone(&known));
+            self.shard.tasks.spawn(Queue::Background, async move {
+                loop {
+                    let noted = store.faults_changed();
+                    let offline = store.offline();
+                    if offline.is_none_or(|why| why == Offline::Failed) {
+                        announce_offline(&node.shard).await;
+                        node.tell_faults(&known).await;
+                    }
+                    if offline.is_some() {
+                        break;
+                    }
+                    noted.await;
+                }
+            });
+        }
+        for partition in self.shard.partitions() {
+            // What is denied is noted, and told by the tasks above.
+            let _told = partition.log().check_access().await;
+            runtime::yield_if_due().await;
+        }
+    }
+
+    /// Tells the first shard what is newly wrong with partitions and data directories.
+    async fn tell_faults(&self, known: &RefCell<KnownFaults>) {
+        let shard = &self.shard;
+        let faulty = |partition: &Rc<Partition>| {
+            let id = partition.id();
+            Some(FaultyPartition {
+                id,
+                fault: partition.log().fault()?,
+                topic: shard.topic_name(id.topic),
+                directory: partition.log().directory().to_path_buf(),
+            })
+        };
+        let faulty = shard.partitions().iter().filter_map(faulty).collect();
+        let offline = shard.stores().map(Stores::offline).unwrap_or_default();
+        let new = known.borrow_mut().update(faulty, offline);
+        if !new.is_empty() {
+            let pending = shard.run_on(ShardId(0), Queue::Latency, |shard| async move {
+                shard.faults.note(new);
+            });
+            // Shard 0 stops last.
+            let _gone = pending.await.await;
+        }
+    }
+
+    /// Starts what a shard does besides answering.
+    pub(super) fn start_background(self: &Rc<Self>) {
+        let tasks = &self.shard.tasks;
+        tasks.spawn(Queue::Background, Rc::clone(self).keep_retention());
+        tasks.spawn(Queue::Background, Rc::clone(self).watch_stores());
+        let shard = Rc::clone(&self.shard);
+        tasks.spawn(Queue::Background, async move {
+            shard.faults.keep_writing().await;
+        });
+        tasks.spawn(Queue::Background, Rc::clone(self).keep_compacting());
+    }
+
+    /// Ends the connections, then writes everything out and closes the logs; says how that went in each
+    /// data directory.
+    pub(super) async fn stop(&self) -> Vec<Result<(), storage::Error>> {
+        // Members that wait for others would make the farewell as long as it may be.
+        self.services.coordinators.resign();
+        self.shard.stop();
+        let replicas = Rc::clone(&self.services.replicas);
+        let resigning = runtime::spawn(Queue::Latency, async move {
+            runtime::sleep(REPLICATION_WAIT).await;
+            replicas.resign();
+        });
+        self.server.shutdown(FAREWELL).await;
+        drop(resigning);
+        match self.shard.stores() {
+            Some(stores) => stores.close().await,
+            None => Vec::new(),
+        }
+    }
+
+    fn memory(&self, server: &server::Metrics, stores: &[StoreMetrics]) -> MemoryReport {
+        let shard = &self.shard;
+        let sum = |value: fn(&StoreMetrics) -> u64| ByteCount(stores.iter().map(value).sum());
+        let used = |pool| match pool {
+            Pool::Requests => server.memory_held,
+            Pool::Tail => sum(|it| it.tail_memory_bytes),
+            Pool::Indexes => sum(|it| it.index_cache_bytes),
+            Pool::Reads => sum(|it| it.read_buffer_bytes),
+            Pool::FetchSessions => self.services.fetches.sessions.borrow().size(),
+            Pool::Replication => self.services.replicas.memory(),
+            Pool::Producers => Pool::of_producers(sum(|it| it.producers).0),
+            Pool::Compaction => sum(|it| it.compaction.keys_bytes),
+        };
+        MemoryReport {
+            budget: shard.config.memory_max,
+            pools: Pool::ALL.map(|pool| PoolReport {
+                pool,
+                used: used(pool),
+                size: shard.config.pool_size(pool, shard.mesh.shards()),
+            }),
+        }
+    }
+
+    /// Returns what this shard counted.
+    pub(super) fn report(&self) -> ShardReport {
+        let mut partitions = self.shard.partitions();
+        let faults = partitions.iter().filter_map(|partition| {
+            let id = partition.id();
+            Some(PartitionFault {
+                reason: partition.log().fault()?.text.to_string(),
+                topic: self.shard.topic_name(id.topic),
+                partition: id.partition,
+            })
+        });
+        let faults = faults.collect();
+        // Where the others stand may not be known.
+        partitions.retain(|partition| partition.is_in_service());
+        let image = self.shard.image();
+        let partitions = partitions.into_iter().map(|partition| {
+            let id = partition.id();
+            let positions = partition.log().positions();
+            let in_sync_min = self.shard.topic_config(id.topic);
+            let in_sync_min = in_sync_min.map_or(1, |config| config.min_insync_replicas());
+            let entry = image.partition(id);
+            let replicas = entry.map_or_else(ReplicaCounts::default, |entry| ReplicaCounts {
+                count: entry.replicas.len(),
+                in_sync: entry.isr().count(),
+                in_sync_min,
+                leader: entry.leader,
+                preferred: entry.replicas.first().map(|replica| replica.node),
+            });
+            PartitionReport {
+                leads: replicas.leader == Some(self.shard.node()),
+                replicas,
+                traffic: partition.traffic(),
+                topic: self.shard.topic_name(id.topic),
+                topic_id: id.topic,
+                partition: id.partition,
+                start: positions.start,
+                high_watermark: partition.high_watermark(),
+                end: positions.end,
+            }
+        });
+        let (server, stores) = (
+            self.server.metrics(),
+            self.shard.stores().map_or_else(Vec::new, Stores::metrics),
+        );
+        ShardReport {
+            shard: self.shard.id(),
+            ready: self.shard.is_ready(),
+            memory: self.memory(&server, &stores),
+            server,
+            stores,
+            quota_waits: self.services.usage.waits(),
+            stalls: runtime::stalls(),
+            fetch_sessions: self.services.fetches.sessions.borrow().count(),
+            partitions: partitions.collect(),
+            faults,
+            leader_changes: self.services.replicas.leader_changes(),
+        }
+    }
+}
+
+/// The pause between two rounds over all logs of a store.
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// The pause after each log that has files, and again for every [`SEGMENTS_PER_PAUSE`] of its segments. So the cost
+/// does not grow with the number of logs.
+const LOG_PAUSE: Duration = Duration::from_millis(20);
+const SEGMENTS_PER_PAUSE: usize = 100;
+
+/// The pause after the logs that could not be read were inspected. Their readers retry, and fail again.
+const FAULT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Inspects the logs of a store in turn, for ever.
+async fn keep_inspected(shard: Rc<Shard>, store: ShardStore) {
+    while store.offline().is_none() {
+        for log in logs(&shard, &store) {
+            // An error has become the log's fault.
+            let segments = log.inspect_files().await.unwrap_or(1);
+            let pauses = u32::try_from(segments.div_ceil(SEGMENTS_PER_PAUSE)).unwrap_or(u32::MAX);
+            if pauses > 0 {
+                runtime::sleep(LOG_PAUSE * pauses).await;
+            }
+            runtime::yield_if_due().await;
+        }
+        runtime::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// Inspects a log out of turn whenever it cannot be read, for ever.
+async fn inspect_unreadable(shard: Rc<Shard>, store: ShardStore) {
+    while store.offline().is_none() {
+        let noted = store.faults_changed();
+        for log in logs(&shard, &store) {
+            if log.is_unreadable() {
+                let _noted = log.inspect_files().await;
+            }
+        }
+        runtime::sleep(FAULT_PAUSE).await;
+        noted.await;
+    }
+}
+
+/// Waits for a moment, and then until a disk is full: a shorter retention should free it without delay.
+async fn until_full(shard: &Shard) {
+    loop {
+        runtime::sleep(ROUND_PAUSE).await;
+        let stores = shard.stores();
+        if stores.is_some_and(|stores| stores.each().any(ShardStore::is_full)) {
+            return;
+        }
+    }
+}
+
+fn logs(shard: &Shard, store: &ShardStore) -> Vec<Rc<Log>> {
+    let partitions = shard.partitions().into_iter();
+    let logs = partitions.filter_map(|partition| store.log(partition.log().id().incarnation));
+    logs.collect()
+}

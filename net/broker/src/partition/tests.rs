@@ -1,0 +1,206 @@
+//! Roles change while a partition is in use.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use controller::Image;
+use controller::image::{self, Configs, PartitionEpoch, Replica, ReplicaState, Topic};
+use record::{BatchBuilder, Compression, NewRecord};
+use runtime::BlockingWork;
+use runtime::testing::on_uring;
+use storage::{DataDir, FirstSequence, LogId, OpenLog, Replayed, ShardStore, StoreOptions};
+use types::{
+    Incarnation, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TimestampMs, TopicId,
+    TopicPartition,
+};
+
+use super::handle::{Acks, AppendRefused, Partition, PartitionError, PartitionOp};
+use super::role::Role;
+use crate::config::{NodeConfig, TopicConfig};
+
+const NOW: TimestampMs = TimestampMs(1_000);
+
+fn entry(leader: Option<i32>, epoch: i32, nodes: &[i32]) -> image::Partition {
+    let replica = |&node: &i32| Replica {
+        node: NodeId(node),
+        incarnation: Incarnation(1),
+        state: ReplicaState::InSync,
+        is_offline: false,
+        reassignment: None,
+    };
+    image::Partition {
+        leader: leader.map(NodeId),
+        leader_epoch: LeaderEpoch::new(epoch).unwrap(),
+        partition_epoch: PartitionEpoch(epoch),
+        unclean_epoch: None,
+        replicas: nodes.iter().map(replica).collect(),
+    }
+}
+
+fn batch() -> Bytes {
+    let mut batch = BatchBuilder::new(Compression::None);
+    let record = NewRecord {
+        timestamp: NOW,
+        key: None,
+        value: Some(b"value"),
+        headers: &[],
+    };
+    batch.push(&record).unwrap();
+    batch.build().unwrap()
+}
+
+/// Opens the log of a partition that nobody has written to.
+async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
+    let directory = DataDir::open(&path, NodeId(1)).await.unwrap();
+    directory.persist_ends(&Replayed::default()).await.unwrap();
+    let id = LogId {
+        partition: TopicPartition {
+            topic: TopicId([1; 16]),
+            partition: PartitionIndex::new(0).unwrap(),
+        },
+        incarnation: Incarnation(1),
+    };
+    let topic = Topic {
+        id: id.partition.topic,
+        name: "t".parse().unwrap(),
+        created_at: NOW,
+        partitions: Vec::new(),
+        configs: Configs::new(),
+    };
+    let config = TopicConfig::effective(&NodeConfig::default(), &Image::empty(), &topic);
+    let logs = vec![OpenLog {
+        id,
+        config: config.log(),
+        end: None,
+    }];
+    let options = StoreOptions::default();
+    let layout = directory.layout();
+    let store = ShardStore::open(layout, ShardId(0), options, logs, BlockingWork::new()).await;
+    let store = store.unwrap();
+    let log = store.log(id.incarnation).unwrap();
+    let partition = Partition::new(log, Rc::new(config), BlockingWork::new());
+    (directory, store, partition)
+}
+
+#[test]
+fn a_partition_takes_appends_while_its_node_leads() {
+    on_uring("roles", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        let node = NodeId(1);
+        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        assert!(matches!(refused, Err(AppendRefused::NotLeader)));
+
+        for epoch in [0, 3] {
+            partition.follow(&entry(Some(1), epoch, &[1]), node);
+            let placed = partition
+                .append(&batch(), NOW, FirstSequence::Any)
+                .await
+                .unwrap();
+            partition.acknowledged(placed, Acks::InSync).await.unwrap();
+            assert_eq!(partition.high_watermark(), placed.end);
+            assert_eq!(partition.log().latest_epoch().get(), epoch);
+        }
+
+        partition.follow(&entry(Some(2), 4, &[1, 2]), node);
+        assert_eq!(partition.role(), Role::Follower);
+        let refused = partition.append(&batch(), NOW, FirstSequence::Any).await;
+        assert!(matches!(refused, Err(AppendRefused::NotLeader)));
+        let refused = partition.execute(PartitionOp::DeleteBelow(None)).await;
+        assert!(matches!(refused, Err(PartitionError::NotLeader)));
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn what_others_do_not_have_is_not_committed() {
+    on_uring("committed", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        let node = NodeId(1);
+        partition.follow(&entry(Some(1), 0, &[1, 2]), node);
+        let placed = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
+        partition.acknowledged(placed, Acks::Leader).await.unwrap();
+        assert_eq!(partition.high_watermark(), Offset::ZERO);
+
+        // Who waits for the others is told when another node leads.
+        let waiting = partition.acknowledged(placed, Acks::InSync);
+        let elected = async { partition.follow(&entry(Some(2), 1, &[1, 2]), node) };
+        let both: Vec<std::pin::Pin<Box<dyn Future<Output = bool> + '_>>> = vec![
+            Box::pin(async { matches!(waiting.await, Err(AppendRefused::NotLeader)) }),
+            Box::pin(async {
+                elected.await;
+                true
+            }),
+        ];
+        assert_eq!(runtime::join_all(both).await, [true, true]);
+
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_batch_that_was_committed_in_its_epoch_is_acknowledged_after_it() {
+    on_uring("committed-before", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        let node = NodeId(1);
+        partition.follow(&entry(Some(1), 0, &[1, 2]), node);
+        let records = batch();
+        let placed = partition.append(&records, NOW, FirstSequence::Any).await;
+        let placed = placed.unwrap();
+        partition.log().advance_high_watermark(placed.end);
+        partition.follow(&entry(Some(2), 1, &[1, 2]), node);
+        let acknowledged = partition.acknowledged(placed, Acks::InSync).await;
+        assert_eq!(acknowledged.unwrap(), placed);
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
+    on_uring("deposed", |path| async {
+        let (_directory, store, partition) = open(path).await;
+        let node = NodeId(1);
+        partition.follow(&entry(Some(1), 0, &[1, 2]), node);
+        let placed = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
+
+        // By the time that its answer is due, others have led, and committed as much.
+        for (leader, epoch) in [(2, 1), (1, 2)] {
+            partition.follow(&entry(Some(leader), epoch, &[1, 2]), node);
+            partition.log().advance_high_watermark(placed.end);
+            for acks in [Acks::Leader, Acks::InSync] {
+                let answer = partition.acknowledged(placed, acks).await;
+                assert!(matches!(answer, Err(AppendRefused::NotLeader)), "{acks:?}");
+            }
+        }
+        let again = partition
+            .append(&batch(), NOW, FirstSequence::Any)
+            .await
+            .unwrap();
+        partition.log().advance_high_watermark(again.end);
+        partition.acknowledged(again, Acks::InSync).await.unwrap();
+        store.close().await.unwrap();
+    });
+}
+
+#[test]
+fn the_end_is_not_told_before_the_replica_leads() {
+    on_uring("ends", |path| async move {
+        let (_directory, store, partition) = open(path).await;
+        partition.replicate(|| {});
+        assert!(partition.execute(PartitionOp::Start).await.is_ok());
+        let told = partition.execute(PartitionOp::End).await;
+        assert!(
+            matches!(told, Err(PartitionError::NotAvailable)),
+            "{told:?}"
+        );
+        partition.set_role(Role::Leader(LeaderEpoch::ZERO));
+        assert!(partition.execute(PartitionOp::End).await.is_ok());
+        store.close().await.unwrap();
+    });
+}

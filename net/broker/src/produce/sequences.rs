@@ -1,0 +1,68 @@
+//! What becomes of a producer's batches behind one that was refused ([`server::FirstBatches`],
+//! [`server::RejectedBatches`]).
+
+use record::{BatchHeader, Producer};
+use server::Session;
+use storage::FirstSequence;
+use types::{ErrorCode, Monotonic, PartitionIndex, Sequence, TopicPartition};
+use wire::messages::produce::{Partition, PartitionResponse, RequestView};
+use wire::messages::topic::TopicRef;
+
+use crate::api::resolve;
+use crate::shard::Shard;
+
+/// Returns what to ask of a batch if the log does not know its producer. Must see the requests of a connection in
+/// their order, also those for partitions that are not here.
+pub(super) fn first_sequence(
+    session: &Session,
+    topic: &TopicRef<'_>,
+    data: &Partition,
+    received: Monotonic,
+) -> FirstSequence {
+    let header = data
+        .records
+        .as_ref()
+        .and_then(|it| BatchHeader::read(it).ok());
+    let Some(producer) = header.and_then(Producer::of) else {
+        return FirstSequence::Any;
+    };
+    let mut first_batches = session.first_batches();
+    if producer.base_sequence == Sequence::ZERO {
+        first_batches.note(topic, data.index, received);
+    } else if first_batches.is_unresolved(topic, data.index, received) {
+        return FirstSequence::Zero;
+    }
+    FirstSequence::Any
+}
+
+/// Corrects the codes of a response.
+///
+/// Must see the responses of a connection in their order, so it belongs in a [`server::Reply::Later`].
+pub(super) fn explain<'a>(
+    shard: &Shard,
+    session: &Session,
+    view: &RequestView,
+    mut outcomes: impl Iterator<Item = &'a mut PartitionResponse>,
+) {
+    let image = shard.image();
+    let mut refused = session.rejected_batches();
+    let mut first_batches = session.first_batches();
+    for topic in view.topics() {
+        let id = resolve(&image, &topic.topic).map(|topic| topic.id);
+        for (asked, outcome) in topic.partitions.zip(&mut outcomes) {
+            let Some(code) = ErrorCode::from_wire(outcome.error_code) else {
+                continue;
+            };
+            first_batches.record_result(&topic.topic, asked.index, code);
+            if let Ok(topic) = id
+                && let Some(partition) = PartitionIndex::new(asked.index)
+            {
+                let answered = refused.record_result(TopicPartition { topic, partition }, code);
+                if answered != code {
+                    outcome.error_code = answered.code();
+                    outcome.error_message = None;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The condition of the local logs at a start, which decides whether their replicas stay in the ISR.
+
+use controller::Image;
+use replica::{BrokerEpoch, Loss, Recovered, Shutdown, check_recovered_log};
+use types::{Incarnation, NodeId};
+
+use crate::config::{NodeConfig, TopicConfig};
+use crate::shard::Directories;
+
+/// The logs of a node by what became of them, each by its incarnation.
+#[derive(Debug, Default)]
+pub(crate) struct Conditions {
+    pub(crate) intact: Vec<i64>,
+    /// They may lack records.
+    pub(crate) lost: Vec<i64>,
+    /// Their directory is out of service.
+    pub(crate) offline: Vec<i64>,
+    /// They may lack what was not synced before a power failure.
+    pub(crate) unsynced: Vec<i64>,
+}
+
+impl Conditions {
+    /// Judges every log that metadata places on a node.
+    pub(crate) fn of(
+        image: &Image,
+        (node, config): (NodeId, &NodeConfig),
+        directories: &Directories,
+    ) -> Self {
+        let mut conditions = Self::default();
+        for topic in image.topics() {
+            let config = TopicConfig::effective(config, image, topic);
+            let durability = durability(config.durability());
+            for partition in &topic.partitions {
+                let Some(log) = partition.replica(node).map(|it| it.incarnation) else {
+                    continue;
+                };
+                // A log without its folder keeps its end. It need not give way if there is no other replica.
+                let is_damaged = directories.has_twice(log)
+                    || (directories.has_lost(log) && partition.replicas.len() > 1);
+                conditions.judge(log, is_damaged, durability, directories);
+            }
+        }
+        conditions
+    }
+
+    fn judge(
+        &mut self,
+        log: Incarnation,
+        is_damaged: bool,
+        durability: replica::Durability,
+        directories: &Directories,
+    ) {
+        let verdict = match directories.end_of(log) {
+            Some((end, has_lost_power)) => {
+                let recovered = Recovered {
+                    log_end: end.end(),
+                    high_watermark: end.high_watermark(),
+                    is_damaged,
+                    durability,
+                    // The directory remembers the power failure until it was reported; whatever else is lost
+                    // is found again by every start.
+                    has_unreported_loss: false,
+                };
+                // The controller itself recognizes a directory that may be an older copy (`restored.rs`).
+                let shutdown = Shutdown::Unclean {
+                    is_same_boot: !has_lost_power,
+                };
+                check_recovered_log(shutdown, BrokerEpoch(0), Some(&recovered))
+            }
+            None if directories.is_complete => {
+                // It was never begun, or nothing of it outlived a power failure: nobody can tell.
+                if directories.have_lost_power() && durability == replica::Durability::Written {
+                    self.unsynced.push(log.0.cast_signed());
+                }
+                return;
+            }
+            None => {
+                self.offline.push(log.0.cast_signed());
+                return;
+            }
+        };
+        let found = match verdict {
+            Ok(()) => &mut self.intact,
+            Err(Loss::PowerFailure) => &mut self.unsynced,
+            Err(_) => &mut self.lost,
+        };
+        found.push(log.0.cast_signed());
+    }
+}
+
+/// Returns what a replica has done before it acknowledges.
+pub(super) fn durability(of_log: storage::Durability) -> replica::Durability {
+    match of_log {
+        storage::Durability::Group => replica::Durability::Synced,
+        storage::Durability::Os => replica::Durability::Written,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use controller::image::Run;
+    use controller::request::{Mode, NewTopic, Registration};
+    use controller::{Controller, Request, Settings};
+    use types::{TimestampMs, TopicId};
+
+    use super::*;
+    use crate::config::Schema;
+    use crate::shard::Directory;
+
+    /// Returns what is said of a log that no directory knows.
+    fn judged(durability: &str, has_lost_power: bool) -> Conditions {
+        let settings = [format!("durability={durability}")];
+        let config = Arc::new(NodeConfig::parse("", &settings).unwrap());
+        let schema = Box::new(Schema::new(Arc::clone(&config)));
+        let mut controller = Controller::new(Settings::default(), schema, Image::empty());
+        let topic = NewTopic {
+            id: TopicId([1; 16]),
+            name: "t".parse().unwrap(),
+            partition_count: 1,
+            replication_factor: 1,
+            assignments: Vec::new(),
+            configs: Vec::new(),
+        };
+        for request in [
+            Request::RegisterBroker(Registration::new(NodeId(1), Run::default())),
+            Request::CreateTopics {
+                topics: vec![topic],
+                mode: Mode::Commit,
+            },
+        ] {
+            for record in controller.decide(TimestampMs(0), &request).unwrap().records {
+                controller.apply(&record).unwrap();
+            }
+        }
+        let directories = Directories {
+            list: vec![Directory {
+                path: "/data".into(),
+                has_lost_power,
+                // What else it holds does not matter: it does not know the log.
+                found: Err(String::new()),
+            }],
+            is_complete: true,
+        };
+        Conditions::of(controller.image(), (NodeId(1), &config), &directories)
+    }
+
+    #[test]
+    fn a_log_without_a_trace_may_have_been_lost_with_the_power() {
+        assert_eq!(judged("os", true).unsynced.len(), 1);
+        // What was acknowledged would be there.
+        assert_eq!(judged("group", true).unsynced.len(), 0);
+        assert_eq!(judged("os", false).unsynced.len(), 0);
+    }
+}

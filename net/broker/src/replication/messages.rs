@@ -1,0 +1,161 @@
+//! Fetch requests and responses between replicas, and the queue of responses for one follower shard. Decoding
+//! rejects out-of-range values.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
+use replica::{FetchResponse, EpochEnd, Fetch, LeaderMarks, Relation};
+use runtime::{Chunk, Permit, Watch};
+use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use wire::cluster::replication::{
+    DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
+};
+
+/// Stands for no epoch.
+const NO_EPOCH: i32 = -1;
+
+/// A follower's question, and which log asks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FetchRequest {
+    pub(super) id: TopicPartition,
+    pub(super) incarnation: Incarnation,
+    pub(super) fetch: Fetch,
+}
+
+pub(super) fn fetch_message(asked: &FetchRequest) -> PartitionFetch {
+    let FetchRequest {
+        id,
+        incarnation,
+        fetch,
+    } = asked;
+    PartitionFetch {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        incarnation: incarnation.0.cast_signed(),
+        number: fetch.number.cast_signed(),
+        leader_epoch: fetch.leader_epoch.get(),
+        offset: fetch.offset.get(),
+        last_epoch: fetch.last_epoch.map_or(NO_EPOCH, LeaderEpoch::get),
+        persisted_end: fetch.persisted_end.get(),
+        log_start: fetch.log_start.get(),
+        wants_records: fetch.wants_records,
+    }
+}
+
+pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
+    Some(FetchRequest {
+        id: TopicPartition {
+            topic: message.topic_id,
+            partition: PartitionIndex::new(message.partition)?,
+        },
+        incarnation: Incarnation(message.incarnation.cast_unsigned()),
+        fetch: Fetch {
+            number: message.number.cast_unsigned(),
+            leader_epoch: LeaderEpoch::new(message.leader_epoch)?,
+            offset: Offset::new(message.offset)?,
+            last_epoch: LeaderEpoch::new(message.last_epoch),
+            persisted_end: Offset::new(message.persisted_end)?,
+            log_start: Offset::new(message.log_start)?,
+            wants_records: message.wants_records,
+        },
+    })
+}
+
+/// Answers a fetch, but for its records.
+pub(super) fn answer_message(
+    id: TopicPartition,
+    fetch: &Fetch,
+    answer: Option<&FetchResponse>,
+) -> PartitionFetchResponse {
+    let mut message = PartitionFetchResponse {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        number: fetch.number.cast_signed(),
+        leader_epoch: fetch.leader_epoch.get(),
+        relation: REFUSED,
+        ..PartitionFetchResponse::default()
+    };
+    let Some(FetchResponse { relation, leader }) = answer else {
+        return message;
+    };
+    message.relation = match relation {
+        Relation::Matches => MATCHES,
+        Relation::Diverges(theirs) => {
+            message.end_epoch = theirs.epoch.get();
+            message.end_offset = theirs.end.get();
+            DIVERGES
+        }
+        Relation::StartsLater => STARTS_LATER,
+    };
+    message.epoch_start = leader.epoch_start.get();
+    message.high_watermark = leader.high_watermark.get();
+    message.log_start = leader.log_start.get();
+    message.tombstones_removed_to = leader.tombstones_removed_to.get();
+    message
+}
+
+/// Reads an answer; `None` for a refusal, and for what cannot be.
+pub(super) fn read_answer(message: &PartitionFetchResponse) -> Option<FetchResponse> {
+    let relation = match message.relation {
+        MATCHES => Relation::Matches,
+        DIVERGES => Relation::Diverges(EpochEnd {
+            epoch: LeaderEpoch::new(message.end_epoch)?,
+            end: Offset::new(message.end_offset)?,
+        }),
+        STARTS_LATER => Relation::StartsLater,
+        _ => return None,
+    };
+    let leader = LeaderMarks {
+        epoch_start: Offset::new(message.epoch_start)?,
+        high_watermark: Offset::new(message.high_watermark)?,
+        log_start: Offset::new(message.log_start)?,
+        tombstones_removed_to: Offset::new(message.tombstones_removed_to)?,
+    };
+    Some(FetchResponse { relation, leader })
+}
+
+/// An answer, or where to get it.
+#[derive(Debug)]
+pub(super) enum Ready {
+    /// The fetch of this partition that waits can be answered.
+    Parked(TopicPartition),
+    /// With its records.
+    FetchResponse(PartitionFetchResponse, Vec<Chunk>),
+    /// With records from the disk, and the memory for them.
+    Read(PartitionFetchResponse, Vec<Chunk>, Permit),
+}
+
+/// Bounded by the fetches that wait: one for each partition.
+#[derive(Debug)]
+pub(super) struct Mailbox {
+    ready: RefCell<VecDeque<Ready>>,
+    filled: Watch<()>,
+}
+
+impl Mailbox {
+    pub(super) fn new() -> Self {
+        Self {
+            ready: RefCell::default(),
+            filled: Watch::new(()),
+        }
+    }
+
+    pub(super) fn push(&self, ready: Ready) {
+        self.ready.borrow_mut().push_back(ready);
+        self.filled.set(());
+    }
+
+    pub(super) fn try_pop(&self) -> Option<Ready> {
+        self.ready.borrow_mut().pop_front()
+    }
+
+    pub(super) async fn pop(&self) -> Ready {
+        loop {
+            let filled = self.filled.changed();
+            if let Some(ready) = self.try_pop() {
+                return ready;
+            }
+            filled.await;
+        }
+    }
+}

@@ -1,0 +1,670 @@
+//! One replica of a partition that has others: its log, and what leads or follows for it.
+//!
+//! Invariants:
+//! 1. The role changes only while nothing is being done to the log that must come to its end.
+//! 2. The log's high watermark is what the leader or the follower says.
+
+mod leader;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use controller::Image;
+use controller::image::{self, ReplicaState};
+use replica::{
+    Broker, Fetch, FetchResponse, FetchTimeouts, Follower, Leader, LeaderMarks, LogMarks, Proposal,
+    Relation, Step,
+};
+use runtime::{Queue, TaskGroup};
+use storage::{CopyError, Log, ReadError};
+use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
+use wire::cluster::calls::LogEnd;
+
+use super::buffers::Records;
+use super::conditions::durability;
+use super::messages::{FetchRequest, Mailbox};
+use super::truncation;
+use crate::causes::with_causes;
+use crate::partition::{Partition, Role, Stall};
+
+/// The connection tells of a lost leader. This is for an answer that was lost in a leader.
+const FETCH_TIMEOUTS: FetchTimeouts = FetchTimeouts {
+    response: Duration::from_mins(1),
+    initial_backoff: Duration::from_millis(2),
+};
+
+/// Records that wait longer for their log are dropped and fetched again, because other partitions may need their
+/// memory.
+const KEEP_RECORDS_MAX: Duration = Duration::from_secs(2);
+
+/// How long until a log is tried again that took nothing.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// How long until a log is cut again where that failed.
+const RESHAPE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// What a replica wants done by others.
+pub(super) trait Outlet {
+    /// Asks the leader.
+    fn ask(&self, leader: NodeId, asked: FetchRequest);
+
+    /// Asks the controller for other in-sync replicas.
+    fn propose(&self, id: TopicPartition, proposal: &Proposal);
+
+    /// Calls [`ReplicaDriver::drive`] at a time.
+    fn wake_at(&self, id: TopicPartition, at: Monotonic);
+
+    /// Whether the partition has no leader, anywhere.
+    fn note_leaderless(&self, id: TopicPartition, is_leaderless: bool);
+
+    /// The partition has another part now.
+    fn role_changed(&self, partition: &Rc<Partition>);
+}
+
+enum Machine {
+    /// The broker has not registered yet, or the log is not read.
+    Waiting,
+    Leader(Leader),
+    Follower(Follower),
+}
+
+/// A fetch that waits for something to tell.
+struct Parked {
+    fetch: Fetch,
+    mailbox: Rc<Mailbox>,
+    is_ready: bool,
+}
+
+pub(super) struct ReplicaDriver {
+    node: NodeId,
+    partition: Rc<Partition>,
+    image: Rc<RefCell<Image>>,
+    lag_time_max: Duration,
+    outlet: Weak<dyn Outlet>,
+    machine: RefCell<Machine>,
+    /// Whether the epochs of the log are known.
+    is_read: Cell<bool>,
+    /// Whether something is being done to the log that must come to its end.
+    is_busy: Cell<bool>,
+    is_deleting: Rc<Cell<bool>>,
+    parked: RefCell<BTreeMap<NodeId, Parked>>,
+    /// What each follower was told last, and when.
+    told: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
+    /// When this driver is woken, as it asked for.
+    alarm: Cell<Option<Monotonic>>,
+    /// Why a cut failed last.
+    failure: Cell<String>,
+    tasks: TaskGroup,
+}
+
+impl ReplicaDriver {
+    pub(super) fn new(
+        node: NodeId,
+        partition: Rc<Partition>,
+        image: Rc<RefCell<Image>>,
+        lag_time_max: Duration,
+        outlet: Weak<dyn Outlet>,
+    ) -> Rc<Self> {
+        let driver = Rc::new(Self {
+            node,
+            partition,
+            image,
+            lag_time_max,
+            outlet,
+            machine: RefCell::new(Machine::Waiting),
+            is_read: Cell::new(false),
+            is_busy: Cell::new(false),
+            is_deleting: Rc::new(Cell::new(false)),
+            parked: RefCell::default(),
+            told: RefCell::default(),
+            alarm: Cell::new(None),
+            failure: Cell::default(),
+            tasks: TaskGroup::new(),
+        });
+        let appended = Rc::downgrade(&driver);
+        driver.partition.replicate(move || {
+            if let Some(driver) = appended.upgrade() {
+                driver.drive();
+            }
+        });
+        driver
+    }
+
+    /// Begins to take part: the broker has registered.
+    pub(super) fn start(self: &Rc<Self>) {
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            if let Err(error) = driver.log().last_record_epoch().await {
+                let (partition, reason) = (driver.id(), with_causes(&error));
+                tracing::error!(%partition, reason, "a replica cannot take part: its log cannot be read");
+                return;
+            }
+            driver.is_read.set(true);
+            driver.follow();
+            loop {
+                let moved = driver.log().progress().changed();
+                driver.drive();
+                if moved.await.offline.is_some() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Ends what is under way: the replica is gone, or alone.
+    pub(super) fn stop(&self) {
+        self.tasks.cancel_all();
+        self.log().keep_tombstones_from(None);
+    }
+
+    /// Takes no role any more. A change of the log that is under way goes on to its end.
+    pub(super) fn resign(&self) {
+        self.is_read.set(false);
+        self.machine.replace(Machine::Waiting);
+        self.partition.set_role(Role::Follower);
+    }
+
+    pub(super) fn partition(&self) -> &Rc<Partition> {
+        &self.partition
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy.get()
+    }
+
+    fn id(&self) -> TopicPartition {
+        self.partition.id()
+    }
+
+    fn log(&self) -> &Rc<Log> {
+        self.partition.log()
+    }
+
+    fn marks(&self) -> LogMarks {
+        let positions = self.log().positions();
+        let record_epoch = self.log().known_last_record_epoch();
+        let latest = self.log().latest_epoch();
+        LogMarks {
+            start: positions.start,
+            end: positions.end,
+            persisted_end: positions.acknowledged,
+            record_epoch,
+            // A new log says that it has come to the first epoch, though no leader has begun it.
+            reached_epoch: record_epoch.max((latest > LeaderEpoch::ZERO).then_some(latest)),
+            tombstones_removed_to: self.log().tombstones_removed(),
+        }
+    }
+
+    /// Takes the part that committed metadata gives to this node, as soon as it can.
+    pub(super) fn follow(self: &Rc<Self>) {
+        self.settle();
+        self.drive();
+    }
+
+    fn settle(&self) {
+        if !self.is_read.get() || self.is_busy.get() {
+            return; // invariant 1
+        }
+        let now = runtime::now();
+        let (marks, high_watermark) = (self.marks(), self.partition.high_watermark());
+        let machine = self.machine.replace(Machine::Waiting);
+        let mut is_new = false;
+        let mut is_leaderless = false;
+        let next = self.with_state(|partition| {
+            is_leaderless = partition.leader.is_none();
+            let leads = partition.leader == Some(self.node);
+            let epoch = partition.leader_epoch;
+            match machine {
+                Machine::Leader(mut leader) if leads && leader.epoch() == epoch => {
+                    leader.update_metadata(partition, now);
+                    Machine::Leader(leader)
+                }
+                Machine::Follower(mut follower) if !leads => {
+                    follower.update_metadata(partition, now);
+                    Machine::Follower(follower)
+                }
+                _ if leads => {
+                    is_new = true;
+                    self.lead(partition, marks, high_watermark, now)
+                }
+                _ => {
+                    is_new = true;
+                    let follower =
+                        Follower::new(partition, marks, high_watermark, FETCH_TIMEOUTS, now);
+                    Machine::Follower(follower)
+                }
+            }
+        });
+        let role = match &next {
+            Some(Machine::Leader(leader)) => {
+                self.partition.set_known_from(leader.epoch_start().start);
+                Role::Leader(leader.epoch())
+            }
+            _ => Role::Follower,
+        };
+        if let Some(next) = next {
+            *self.machine.borrow_mut() = next;
+        }
+        if let Some(outlet) = self.outlet.upgrade() {
+            outlet.note_leaderless(self.id(), is_leaderless);
+        }
+        if is_new {
+            self.log().keep_tombstones_from(None);
+            self.parked.borrow_mut().clear();
+            self.told.borrow_mut().clear();
+        }
+        if self.partition.role() != role {
+            self.partition.set_role(role);
+            if let Role::Leader(epoch) = role {
+                self.begin_epoch(epoch);
+            }
+            if let Some(outlet) = self.outlet.upgrade() {
+                outlet.role_changed(&self.partition);
+            }
+        }
+    }
+
+    fn lead(
+        &self,
+        partition: &replica::Partition<'_>,
+        marks: LogMarks,
+        high_watermark: Offset,
+        now: Monotonic,
+    ) -> Machine {
+        let (node, lag) = (self.node, self.lag_time_max);
+        if self.partition.role() == Role::Leader(partition.leader_epoch) {
+            let start = self.log().latest_epoch_start();
+            return Machine::Leader(Leader::from_sole_replica(
+                node, partition, marks, start, lag, now,
+            ));
+        }
+        match Leader::new(node, partition, marks, high_watermark, lag, now) {
+            Ok(leader) => Machine::Leader(leader),
+            Err(error) => {
+                let id = self.id();
+                tracing::error!(partition = %id, %error, "this node cannot lead a partition");
+                Machine::Waiting
+            }
+        }
+    }
+
+    /// Writes the start of an epoch to the log, so that it shows a leader without records too.
+    fn begin_epoch(&self, epoch: LeaderEpoch) {
+        let log = Rc::clone(self.log());
+        self.tasks.spawn(Queue::Latency, async move {
+            // A log that fails is told of by its store.
+            let _offline = log.start_epoch(epoch).await;
+        });
+    }
+
+    /// Shows the partition as committed metadata has it; `None` if it is not there any more.
+    fn with_state<T>(&self, take: impl FnOnce(&replica::Partition<'_>) -> T) -> Option<T> {
+        let image = self.image.borrow();
+        let id = self.id();
+        let topic = image.topic(id.topic)?;
+        let entry = topic.partition(id.partition)?;
+        let replica = |it: &image::Replica| {
+            let broker = image.broker(it.node);
+            let epoch = broker.map_or(BrokerEpoch(-1), |broker| broker.epoch);
+            replica::Replica {
+                broker: Broker {
+                    node: it.node,
+                    epoch,
+                },
+                incarnation: it.incarnation,
+                is_in_sync: it.state == ReplicaState::InSync,
+                may_join: !it.is_offline && broker.is_some_and(image::Broker::is_active),
+            }
+        };
+        let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();
+        // It is about to be removed here.
+        let own = entry.replica(self.node)?;
+        Some(take(&replica::Partition {
+            leader: entry.leader,
+            leader_epoch: entry.leader_epoch,
+            partition_epoch: entry.partition_epoch,
+            min_isr: entry.min_isr(image.min_insync_replicas(topic)),
+            durability: durability(self.log().config().durability),
+            unclean_epoch: entry.unclean_epoch,
+            is_electable: own.state >= ReplicaState::LastKnownEligible,
+            replicas: &replicas,
+        }))
+    }
+
+    /// Says how far the log reaches, for an election; `None` while the partition has a leader.
+    pub(super) fn log_end(&self) -> Option<LogEnd> {
+        let id = self.id();
+        let leader_epoch = {
+            let image = self.image.borrow();
+            let partition = image.partition(id).filter(|it| it.leader.is_none())?;
+            partition.leader_epoch
+        };
+        let marks = self.marks();
+        let reached = marks.record_epoch.max(marks.reached_epoch);
+        Some(LogEnd {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            incarnation: self.log().id().incarnation.0.cast_signed(),
+            leader_epoch: leader_epoch.get(),
+            last_epoch: reached.unwrap_or(LeaderEpoch::ZERO).get(),
+            end: marks.persisted_end.get(),
+            is_synced: (self.log().config().durability == storage::Durability::Group).into(),
+        })
+    }
+
+    /// Does what the leader or the follower wants done, after whatever has happened.
+    pub(super) fn drive(&self) {
+        let Some(outlet) = self.outlet.upgrade() else {
+            return;
+        };
+        let (id, now) = (self.id(), runtime::now());
+        let deadline = match &mut *self.machine.borrow_mut() {
+            Machine::Waiting => None,
+            Machine::Leader(leader) => {
+                leader.update_log(self.marks(), now);
+                if let Some(proposal) = leader.poll(now) {
+                    outlet.propose(id, proposal);
+                }
+                self.log().advance_high_watermark(leader.high_watermark());
+                self.partition
+                    .set_enough_in_sync(leader.has_enough_replicas());
+                self.partition.set_low_watermark(leader.low_watermark());
+                self.log()
+                    .keep_tombstones_from(leader.tombstones_needed_from(now));
+                let news = self.ring(leader, now);
+                earliest(leader.deadline(now), news)
+            }
+            Machine::Follower(_) if self.is_busy.get() => None,
+            Machine::Follower(follower) => {
+                follower.update_log(self.marks());
+                self.inherit(follower);
+                self.log().advance_high_watermark(follower.high_watermark());
+                let fetch = follower.poll(now);
+                if let (Some(fetch), Some(leader)) = (fetch, follower.leader()) {
+                    let incarnation = self.log().id().incarnation;
+                    let asked = FetchRequest {
+                        id,
+                        incarnation,
+                        fetch,
+                    };
+                    outlet.ask(leader, asked);
+                }
+                follower.deadline()
+            }
+        };
+        // A later time is found when the earlier one has come.
+        if let Some(deadline) = deadline
+            && self.alarm.get().is_none_or(|known| deadline < known)
+        {
+            self.alarm.set(Some(deadline));
+            outlet.wake_at(id, deadline);
+        }
+    }
+
+    /// The time has come that was asked for.
+    pub(super) fn woken(&self) {
+        self.alarm.set(None);
+        self.drive();
+    }
+
+    /// The leader has answered.
+    pub(super) fn answered(
+        self: &Rc<Self>,
+        fetch: &Fetch,
+        answer: &FetchResponse,
+        records: Records,
+    ) {
+        let FetchResponse { relation, leader } = answer;
+        let ours = match relation {
+            Relation::Diverges(theirs) => {
+                let Some(ours) = self.log().known_epoch_end(theirs.epoch) else {
+                    self.read_epochs(theirs.epoch, *fetch, *answer);
+                    return;
+                };
+                ours.map(|ours| ours.end)
+            }
+            Relation::Matches | Relation::StartsLater => None,
+        };
+        let now = runtime::now();
+        let step = match &mut *self.machine.borrow_mut() {
+            Machine::Follower(follower) => match relation {
+                Relation::Matches => follower.matched(fetch, leader, now),
+                Relation::Diverges(theirs) => {
+                    let ours = ours.unwrap_or_else(|| self.log().positions().end);
+                    match follower.diverged(fetch, leader, *theirs, ours, now) {
+                        Ok(step) => step,
+                        Err(halted) => {
+                            let id = self.id();
+                            tracing::error!(partition = %id, %halted, "a replica has stopped: its leader lacks committed records");
+                            None
+                        }
+                    }
+                }
+                Relation::StartsLater => follower.out_of_range(fetch, leader, now),
+            },
+            Machine::Waiting | Machine::Leader(_) => None,
+        };
+        match step {
+            None => self.drive(),
+            Some(Step::Append) => self.copy(records),
+            Some(step) => self.reshape(step, fetch.leader_epoch),
+        }
+    }
+
+    /// Reads what is needed to compare the logs, and then takes the answer.
+    fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: FetchResponse) {
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            let Err(error) = driver.log().epoch_end(epoch).await else {
+                driver.answered(&fetch, &answer, Records::default());
+                return;
+            };
+            if !driver.cut_off_damage(&error, fetch.leader_epoch).await {
+                // The log is told of, and this replica falls behind.
+                runtime::sleep(RETRY_AFTER).await;
+                driver.refused(&fetch);
+            }
+        });
+    }
+
+    /// Cuts the log before damage within which it diverges from that of the leader of an epoch; returns whether
+    /// it has.
+    ///
+    /// That cannot be repaired, since no other replica has the records. Committed ones may go with them and
+    /// are copied again, so this waits until the replica cannot be elected.
+    async fn cut_off_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
+        let &ReadError::Corrupt { segment, position } = error else {
+            return false;
+        };
+        let Ok(Some(from)) = self.log().start_of_damage(segment, position).await else {
+            return false;
+        };
+        let state = self.state_of(self.node).filter(|&(now, _)| now == epoch);
+        let state = state.map(|(_, state)| state);
+        if state.is_some_and(is_eligible) {
+            self.partition.note_stall(Stall::Follower);
+        }
+        if state != Some(ReplicaState::OutOfSync) || self.is_busy.replace(true) {
+            return false;
+        }
+        // Answers that are under way are for the longer log.
+        self.machine.replace(Machine::Waiting);
+        if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
+            self.tell_failure(&error);
+            runtime::sleep(RETRY_AFTER).await;
+        }
+        self.is_busy.set(false);
+        self.follow();
+        true
+    }
+
+    /// Returns the partition's leader epoch, and what the replica of a node is known to hold.
+    fn state_of(&self, node: NodeId) -> Option<(LeaderEpoch, ReplicaState)> {
+        let image = self.image.borrow();
+        let partition = image.partition(self.id())?;
+        Some((partition.leader_epoch, partition.replica(node)?.state))
+    }
+
+    /// The leader refuses a fetch, or cannot be reached.
+    pub(super) fn refused(&self, fetch: &Fetch) {
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            follower.fetch_failed(fetch, runtime::now());
+        }
+        self.drive();
+    }
+
+    /// Has the log take over what that of its leader has besides records.
+    fn inherit(&self, follower: &mut Follower) {
+        let inherited_state = follower.inherited_state();
+        self.log()
+            .set_tombstones_removed(inherited_state.tombstones_removed_to);
+        if let Some(begun) = inherited_state.epoch {
+            self.log().assign_epoch(begun.epoch, begun.start);
+            follower.update_log(self.marks());
+        }
+        let start = inherited_state.log_start;
+        if start > self.log().positions().start && !self.is_deleting.replace(true) {
+            let (log, outlet, id) = (Rc::clone(self.log()), Weak::clone(&self.outlet), self.id());
+            let is_deleting = Rc::clone(&self.is_deleting);
+            self.tasks.spawn(Queue::Background, async move {
+                let _offline = log.delete_prefix(start).await;
+                is_deleting.set(false);
+                if let Some(outlet) = outlet.upgrade() {
+                    outlet.wake_at(id, runtime::now());
+                }
+            });
+        }
+    }
+
+    /// Copies the leader's records, at once if the log takes them.
+    fn copy(self: &Rc<Self>, records: Records) {
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            self.inherit(follower);
+        }
+        let is_copied = records.bytes.is_empty()
+            || self
+                .log()
+                .copy(&records.bytes, runtime::wall_clock())
+                .is_ok();
+        if is_copied {
+            self.step_completed();
+            return;
+        }
+        self.is_busy.set(true);
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            if driver.copy_later(records).await {
+                driver.is_busy.set(false);
+                driver.step_completed();
+            }
+        });
+    }
+
+    /// Copies records as soon as the log takes them; returns whether there is a log.
+    async fn copy_later(&self, records: Records) -> bool {
+        loop {
+            match self.log().copy(&records.bytes, runtime::wall_clock()) {
+                Ok(_) => return true,
+                Err(CopyError::Busy) => {
+                    let mut room = pin!(self.log().until_writable());
+                    match runtime::timeout(KEEP_RECORDS_MAX, &mut room).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(_)) => return false,
+                        Err(_) => {
+                            drop(records);
+                            return room.await.is_ok();
+                        }
+                    }
+                }
+                Err(CopyError::Offline(_)) => return false,
+                Err(CopyError::Full) => {
+                    // Not kept meanwhile: the leadership may come here, and has to be passed on.
+                    drop(records);
+                    runtime::sleep(RETRY_AFTER).await;
+                    return true;
+                }
+                // The leader's log begins inside a batch, which is copied whole.
+                Err(CopyError::Offset { first, end })
+                    if first < end && self.log().positions().start == end =>
+                {
+                    if self.log().truncate_fully_and_start_at(first).await.is_err() {
+                        return false;
+                    }
+                }
+                Err(error) => {
+                    let (id, reason) = (self.id(), with_causes(&error));
+                    tracing::warn!(partition = %id, reason, "records of the leader cannot be copied");
+                    drop(records);
+                    runtime::sleep(RETRY_AFTER).await;
+                    return true;
+                }
+            }
+        }
+    }
+
+    /// Cuts the log, or begins it anew, for the leader of an epoch.
+    fn reshape(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
+        self.is_busy.set(true);
+        let driver = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            let done = truncation::execute(driver.log(), step).await;
+            driver.is_busy.set(false);
+            match done {
+                Ok(()) => {}
+                Err(storage::Error::Read(error @ ReadError::Corrupt { .. })) => {
+                    if !driver.cut_off_damage(&error, epoch).await {
+                        driver.failed(&error, RETRY_AFTER).await;
+                    }
+                    return;
+                }
+                Err(error) => return driver.failed(&error, RESHAPE_AGAIN_AFTER).await,
+            }
+            driver.step_completed();
+        });
+    }
+
+    /// The log could not be cut: the leader is asked again after a pause, in which the role may change.
+    async fn failed(&self, error: &dyn std::error::Error, pause: Duration) {
+        self.tell_failure(error);
+        self.settle();
+        runtime::sleep(pause).await;
+        if !self.is_busy.get() {
+            self.step_completed();
+        }
+    }
+
+    /// Logs why the log cannot be cut, once for each reason: the attempts may go on for long.
+    fn tell_failure(&self, error: &dyn std::error::Error) {
+        let reason = with_causes(error);
+        if self.failure.replace(reason.clone()) != reason {
+            tracing::error!(partition = %self.id(), reason, "a replica cannot follow its leader");
+        }
+    }
+
+    fn step_completed(&self) {
+        let marks = self.marks();
+        if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
+            follower.step_completed(marks, runtime::now());
+        }
+        self.settle();
+        self.drive();
+    }
+}
+
+/// Returns whether a replica outside the ISR may be elected.
+fn is_eligible(state: ReplicaState) -> bool {
+    matches!(
+        state,
+        ReplicaState::Eligible | ReplicaState::LastKnownEligible
+    )
+}
+
+fn earliest(one: Option<Monotonic>, other: Option<Monotonic>) -> Option<Monotonic> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
+    }
+}

@@ -1,0 +1,27 @@
+//! The state of one core, and the messages between cores. It knows no feature: `node` registers those as services.
+
+mod faults;
+mod messages;
+mod metrics;
+mod operations;
+mod router;
+mod run_on;
+mod state;
+mod stores;
+
+pub(crate) use faults::{FaultyPartition, GATHER_TIME, KnownFaults};
+pub use messages::{
+    AppendAck, AppendPart, Charge, MetadataChange, ReadBudget, ReadPart, ShardMesh, ShardRequest,
+    ShardResponse,
+};
+#[cfg(test)]
+pub(crate) use metrics::SHARD_METRICS;
+pub(crate) use metrics::{
+    write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
+};
+pub(crate) use operations::{execute_each, execute_on, timestamps_of_all};
+pub use router::Router;
+pub(crate) use run_on::{Pending, run_on, spawn_job};
+pub use state::Shard;
+pub(crate) use state::{Opening, TopicConfigs};
+pub(crate) use stores::{Directories, Directory, Stores};

@@ -1,0 +1,460 @@
+//! What one core owns: its partitions, its copy of the metadata, its end of the mesh.
+//!
+//! Invariants:
+//! 1. The partitions are those that the image gives to this shard: after every change of the image
+//!    they are made to agree with it, and nothing else adds or removes one.
+//! 2. A shard serves only when the whole node can (`ready`): every log of every shard is open, the
+//!    broker is registered, and the controller runs.
+
+use std::any::Any;
+use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller::Image;
+use controller::image::Topic;
+use peer::Identity;
+use runtime::{BlockingWork, Queue, Semaphore, TaskGroup, Watch};
+use storage::LogId;
+use types::{Incarnation, NodeId, PartitionIndex, ShardId, TopicId, TopicPartition};
+
+use super::faults::FaultLog;
+use super::messages::{ShardMesh, ShardRequest, ShardResponse};
+use super::router::Router;
+use super::stores::{Directories, Stores};
+use crate::causes::with_causes;
+use crate::config::{NodeConfig, TopicConfig, is_internal};
+use crate::metrics::ShardReport;
+use crate::partition::{Partition, Role};
+use crate::rpc::{ClusterSettings, Dialer};
+
+/// How long a node that is about to stop waits for records to be committed.
+const COMMIT_WAIT: Duration = Duration::from_millis(200);
+
+/// How many logs a shard deletes at a time.
+const REMOVALS_MAX: u64 = 16;
+
+/// What a shard needs to open its logs.
+#[derive(Clone, Debug)]
+pub(crate) struct Opening {
+    /// The data directories.
+    pub(crate) directories: Directories,
+    /// The metadata.
+    pub(crate) image: Image,
+    /// The cluster's id as text.
+    pub(crate) cluster_id: String,
+    /// What the shard needs to reach other nodes, if there are any.
+    pub(crate) cluster: Option<(Arc<ClusterSettings>, Identity)>,
+}
+
+/// One core's share of the node.
+pub struct Shard {
+    /// This shard's end of the mesh.
+    pub(crate) mesh: ShardMesh,
+    /// Which shard owns a partition.
+    pub router: Router,
+    /// The node's configuration.
+    pub(crate) config: Arc<NodeConfig>,
+    /// The state of features, at most one value of each type.
+    services: RefCell<Vec<Rc<dyn Any>>>,
+    /// The node whose controller decides, as far as it is known.
+    pub(crate) controller_node: Cell<Option<NodeId>>,
+    /// The faults of the whole node, on the first shard.
+    pub(crate) faults: FaultLog,
+    /// Tasks that serve other shards.
+    pub(crate) tasks: TaskGroup,
+    pub(crate) blocking_work: BlockingWork,
+    /// Limits how many logs are deleted at a time.
+    removals: Semaphore,
+    image: Rc<RefCell<Image>>,
+    cluster_id: OnceCell<String>,
+    /// How other nodes are reached, if there are any.
+    dialer: OnceCell<Rc<Dialer>>,
+    topic_configs: RefCell<BTreeMap<TopicId, Rc<TopicConfig>>>,
+    pub(crate) table: PartitionTable,
+    /// Partitions of the whole node, as their shards have told.
+    out_of_service: RefCell<BTreeSet<TopicPartition>>,
+    stores: OnceCell<Stores>,
+    ready: Watch<bool>,
+    /// Whether other nodes are about to take over the partitions.
+    hands_over: Cell<bool>,
+    is_stopping: Watch<bool>,
+    /// Set after every change of the metadata.
+    metadata_changed: Watch<()>,
+}
+
+impl Shard {
+    /// Makes a shard without partitions.
+    pub fn new(mesh: ShardMesh, config: Arc<NodeConfig>) -> Self {
+        let router = Router::new(mesh.shards());
+        Self {
+            router,
+            services: RefCell::default(),
+            faults: FaultLog::default(),
+            tasks: TaskGroup::new(),
+            blocking_work: BlockingWork::new(),
+            removals: Semaphore::new(REMOVALS_MAX),
+            controller_node: Cell::new(None),
+            image: Rc::new(RefCell::new(Image::empty())),
+            cluster_id: OnceCell::new(),
+            dialer: OnceCell::new(),
+            topic_configs: RefCell::new(BTreeMap::new()),
+            table: PartitionTable::default(),
+            out_of_service: RefCell::default(),
+            stores: OnceCell::new(),
+            ready: Watch::new(false),
+            hands_over: Cell::new(false),
+            is_stopping: Watch::new(false),
+            metadata_changed: Watch::new(()),
+            mesh,
+            config,
+        }
+    }
+
+    pub(crate) fn id(&self) -> ShardId {
+        self.mesh.id()
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.config.node_id
+    }
+
+    /// Makes a service available to [`Self::service`] on this shard.
+    ///
+    /// *Panics*: if one of its type is registered.
+    pub(crate) fn register<T: 'static>(&self, service: Rc<T>) {
+        assert!(
+            self.try_service::<T>().is_none(),
+            "a service is registered once"
+        );
+        self.services.borrow_mut().push(service);
+    }
+
+    /// Returns this shard's instance of a service that every shard has.
+    ///
+    /// *Panics*: if it is not registered.
+    pub(crate) fn service<T: 'static>(&self) -> Rc<T> {
+        self.try_service()
+            .expect("every shard registers the service at its start")
+    }
+
+    /// Returns a service that runs only on shard 0, or only in a cluster, once it has started.
+    ///
+    /// *Cost*: a linear search of a few entries. Produce, Fetch and OffsetCommit do not use it.
+    pub fn try_service<T: 'static>(&self) -> Option<Rc<T>> {
+        let services = self.services.borrow();
+        services.iter().find_map(|it| Rc::clone(it).downcast().ok())
+    }
+
+    /// Returns the metadata as this shard knows it. Do not hold it across an `await`.
+    pub fn image(&self) -> Ref<'_, Image> {
+        self.image.borrow()
+    }
+
+    /// Returns the metadata for one who needs it later, as it is then.
+    pub(crate) fn shared_image(&self) -> Rc<RefCell<Image>> {
+        Rc::clone(&self.image)
+    }
+
+    /// Returns the stores, once they are open.
+    pub(crate) fn stores(&self) -> Option<&Stores> {
+        self.stores.get()
+    }
+
+    /// Returns the cluster's id as text.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.cluster_id.get().map_or("", String::as_str)
+    }
+
+    /// Finds a partition that this shard owns.
+    pub fn partition(&self, partition: TopicPartition) -> Option<Rc<Partition>> {
+        self.table.get(partition)
+    }
+
+    /// Returns whether a partition that is not here is on other nodes; if not, its topic was deleted.
+    pub(crate) fn is_elsewhere(&self, partition: TopicPartition) -> bool {
+        self.is_clustered() && self.image().partition(partition).is_some()
+    }
+
+    /// Returns the rules of a topic, once this shard is ready.
+    pub(crate) fn topic_config(&self, topic: TopicId) -> Option<Rc<TopicConfig>> {
+        self.topic_configs.borrow().get(&topic).map(Rc::clone)
+    }
+
+    /// Returns the name of a topic; nothing of one that is gone.
+    pub fn topic_name(&self, topic: TopicId) -> String {
+        let image = self.image();
+        let entry = image.topic(topic);
+        entry.map_or_else(String::new, |entry| entry.name.as_str().to_owned())
+    }
+
+    /// Returns every partition that this shard owns.
+    pub fn partitions(&self) -> Vec<Rc<Partition>> {
+        self.table.all()
+    }
+
+    /// Returns whether a partition of the node is out of service, wherever it is.
+    pub(crate) fn is_out_of_service(&self, partition: TopicPartition) -> bool {
+        self.out_of_service.borrow().contains(&partition)
+    }
+
+    /// Notes that partitions of the node are out of service, for ever.
+    pub(crate) fn note_out_of_service(&self, partitions: &[TopicPartition]) {
+        self.out_of_service.borrow_mut().extend(partitions);
+    }
+
+    /// Waits until partitions can be served.
+    pub(crate) async fn ready(&self) {
+        if !self.ready.get() {
+            self.ready.wait_until(|&ready| ready).await;
+        }
+    }
+
+    /// Returns whether partitions can be served.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready.get()
+    }
+
+    /// Asks every shard of the node what it counted; one that is gone is left out.
+    pub(crate) async fn reports(&self) -> Vec<ShardReport> {
+        let mut replies = Vec::new();
+        for peer in self.router.all() {
+            replies.push(self.mesh.call(peer, ShardRequest::Report).await);
+        }
+        let mut reports = Vec::with_capacity(replies.len());
+        for reply in replies {
+            if let Ok(ShardResponse::Report(report)) = reply.await {
+                reports.push(*report);
+            }
+        }
+        reports
+    }
+
+    /// Opens this shard's logs, and returns the image that the caller must apply next.
+    pub(crate) async fn open(&self, opening: Opening) -> Result<Image, storage::Error> {
+        let Opening {
+            directories,
+            image,
+            cluster_id,
+            cluster,
+        } = opening;
+        if let Some((settings, identity)) = cluster {
+            let dialer = Dialer::new(settings, identity, Rc::clone(&self.image));
+            assert!(
+                self.dialer.set(Rc::new(dialer)).is_ok(),
+                "a shard opens once"
+            );
+        }
+        let mut logs = Vec::new();
+        let mut configs = TopicConfigs::new(&self.config, &image);
+        for topic in image.topics() {
+            let config = configs.of(topic);
+            for (partition, incarnation) in self.owned(topic) {
+                let id = LogId {
+                    partition,
+                    incarnation,
+                };
+                logs.push((id, config.log()));
+            }
+        }
+        let options = self.config.store_options();
+        let work = &self.blocking_work;
+        let stores = Stores::open(self.id(), options, &directories, logs, work).await?;
+        let opened = self.stores.set(stores);
+        assert!(opened.is_ok(), "a shard opens once");
+        let known = self.cluster_id.set(cluster_id);
+        assert!(known.is_ok(), "a shard opens once");
+        Ok(image)
+    }
+
+    /// Begins to serve (invariant 2).
+    ///
+    /// *Panics*: before the logs are open.
+    pub(crate) fn set_ready(&self) {
+        assert!(self.stores.get().is_some(), "logs are opened, then served");
+        self.ready.set(true);
+    }
+
+    /// Returns whether this is one node of several.
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.dialer.get().is_some()
+    }
+
+    /// Returns how other nodes are reached, if this is one of several.
+    pub(crate) fn dialer(&self) -> Option<&Rc<Dialer>> {
+        self.dialer.get()
+    }
+
+    /// Waits for the next change of the metadata after this call.
+    pub(crate) fn metadata_changed(&self) -> impl Future<Output = ()> {
+        self.metadata_changed.changed()
+    }
+
+    /// Returns whether other nodes are about to take over the partitions here.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.hands_over.get()
+    }
+
+    /// Begins to hand the partitions over: whoever asks [`Self::hands_over`] takes no more batches for them.
+    ///
+    /// Returns when those that were taken are committed: what only this node has would be lost with its
+    /// leaderships, and its producers would have to send it again.
+    pub(crate) async fn hand_over(&self) {
+        self.hands_over.set(true);
+        let committed = async {
+            for partition in self.partitions() {
+                if partition.has_others() && partition.role() != Role::Follower {
+                    let log = partition.log();
+                    // One that is out of service has nothing to hand over.
+                    let _offline = log.committed_to(log.positions().end).await;
+                }
+            }
+        };
+        if runtime::timeout(COMMIT_WAIT, committed).await.is_err() {
+            tracing::warn!(
+                "some records are not replicated yet, and their producers send them again"
+            );
+        }
+    }
+
+    /// Returns the partitions of a topic that this shard owns, with the incarnations of their logs.
+    pub(crate) fn owned(
+        &self,
+        topic: &Topic,
+    ) -> impl Iterator<Item = (TopicPartition, Incarnation)> {
+        let (router, own, id, node) = (self.router, self.id(), topic.id, self.node());
+        topic
+            .partitions
+            .iter()
+            .zip(0..)
+            .filter_map(move |(entry, index)| {
+                let partition = PartitionIndex::new(index).expect("counted from zero");
+                let partition = TopicPartition {
+                    topic: id,
+                    partition,
+                };
+                let incarnation = entry.replica(node)?.incarnation;
+                (router.owner(partition) == own).then_some((partition, incarnation))
+            })
+    }
+
+    /// Tells the requests of this shard to respond without further waiting: the node stops.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.set(true);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.get()
+    }
+
+    /// Waits until [`Self::stop`] has been called.
+    pub(crate) async fn stopping(&self) {
+        self.is_stopping
+            .wait_until(|&is_stopping| is_stopping)
+            .await;
+    }
+
+    /// Records the controller of a metadata change that has been applied, and wakes those who wait for one.
+    pub(crate) fn note_metadata_applied(&self, controller: Option<NodeId>) {
+        self.controller_node.set(controller);
+        self.metadata_changed.set(());
+    }
+
+    /// Sets the configuration of a topic, or removes that of a deleted topic.
+    pub(crate) fn set_topic_config(&self, topic: TopicId, config: Option<Rc<TopicConfig>>) {
+        let mut configs = self.topic_configs.borrow_mut();
+        match config {
+            Some(config) => configs.insert(topic, config),
+            None => configs.remove(&topic),
+        };
+    }
+
+    /// Forgets the offline partitions of deleted topics.
+    pub(crate) fn forget_out_of_service(&self, deleted: &BTreeSet<TopicId>) {
+        let mut offline = self.out_of_service.borrow_mut();
+        offline.retain(|it| !deleted.contains(&it.topic));
+    }
+
+    /// Deletes the files of a log in the background.
+    pub(crate) fn delete_log(&self, stores: &Stores, id: LogId) {
+        let stores = stores.clone();
+        let turn = self.removals.acquire(1);
+        self.tasks.spawn(Queue::Background, async move {
+            let _turn = turn.await;
+            if let Err(error) = stores.remove_log(id.incarnation).await {
+                let reason = with_causes(&error);
+                tracing::warn!(log = %id, reason, "the files of a deleted log could not be deleted");
+            }
+        });
+    }
+}
+
+/// Works out the configuration of many topics of one image. All that set nothing share one value.
+pub(crate) struct TopicConfigs<'a> {
+    node: &'a NodeConfig,
+    image: &'a Image,
+    plain: Option<Rc<TopicConfig>>,
+}
+
+impl<'a> TopicConfigs<'a> {
+    pub(crate) fn new(node: &'a NodeConfig, image: &'a Image) -> Self {
+        let plain = None;
+        Self { node, image, plain }
+    }
+
+    pub(crate) fn of(&mut self, topic: &Topic) -> Rc<TopicConfig> {
+        let effective = || Rc::new(TopicConfig::effective(self.node, self.image, topic));
+        if topic.configs.is_empty() && !is_internal(topic.name.as_str()) {
+            Rc::clone(self.plain.get_or_insert_with(effective))
+        } else {
+            effective()
+        }
+    }
+}
+
+/// Partitions by their ID. Tests count how many are visited, to find work that grows too fast.
+#[derive(Default)]
+pub(crate) struct PartitionTable {
+    partitions: RefCell<BTreeMap<TopicPartition, Rc<Partition>>>,
+    #[cfg(test)]
+    pub(crate) visits: Cell<usize>,
+}
+
+impl PartitionTable {
+    pub(crate) fn get(&self, id: TopicPartition) -> Option<Rc<Partition>> {
+        #[cfg(test)]
+        self.visits.update(|visits| visits + 1);
+        self.partitions.borrow().get(&id).map(Rc::clone)
+    }
+
+    pub(crate) fn all(&self) -> Vec<Rc<Partition>> {
+        let partitions = self.partitions.borrow();
+        #[cfg(test)]
+        self.visits.update(|visits| visits + partitions.len());
+        partitions.values().map(Rc::clone).collect()
+    }
+
+    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<TopicPartition> {
+        let partition = PartitionIndex::ZERO;
+        let partitions = self.partitions.borrow();
+        let from = partitions.range(TopicPartition { topic, partition }..);
+        let ids = from.map(|(&id, _)| id).take_while(|id| id.topic == topic);
+        let ids: Vec<TopicPartition> = ids.collect();
+        #[cfg(test)]
+        self.visits.update(|visits| visits + ids.len());
+        ids
+    }
+
+    pub(crate) fn insert(&self, partition: Rc<Partition>) {
+        self.partitions
+            .borrow_mut()
+            .insert(partition.id(), partition);
+    }
+
+    pub(crate) fn remove(&self, id: TopicPartition) -> Option<Rc<Partition>> {
+        self.partitions.borrow_mut().remove(&id)
+    }
+}

@@ -1,0 +1,197 @@
+//! `riverrun cluster describe`: brokers, controller, features, log directories.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use client::admin::{DescribedBroker, Feature, LogDirectory, Quorum};
+use client::blocking::{Admin, Cluster};
+use indicatif::HumanBytes;
+use serde_json::{Value, json};
+use types::{ByteCount, NodeId};
+
+use crate::connect::trouble;
+use crate::failure::Failure;
+use crate::moves;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
+
+/// The directories of one broker, or why they are not told.
+type Directories = (NodeId, Result<Vec<LogDirectory>, client::Error>);
+
+/// Whether brokers are kept free of new replicas, of those that say so.
+type Drained = BTreeMap<NodeId, bool>;
+
+pub(crate) fn describe(cluster: &mut Cluster) -> Result<Answer, Failure> {
+    let described = Admin::new(cluster).describe_cluster()?;
+    let quorum = match Admin::new(cluster).quorum() {
+        Ok(quorum) => quorum,
+        // Without a quorum that is told, the controller is the broker that says it is it.
+        Err(client::Error::UnsupportedApi { .. } | client::Error::Refused { .. }) => Quorum {
+            leader: described.controller,
+            ..Quorum::default()
+        },
+        Err(error) => return Err(error.into()),
+    };
+    cluster.refresh(Some(&[]), false)?;
+    let up: Vec<NodeId> = cluster.metadata().brokers.keys().copied().collect();
+    // One that is down may still be listed, while there is no controller.
+    let features = up
+        .iter()
+        .find_map(|&node| Admin::new(cluster).features(node).ok());
+    let features = features.unwrap_or_default();
+    let is_drained = |&node: &NodeId| Some((node, moves::is_drained(cluster, node).ok()?));
+    let drained: Drained = up.iter().filter_map(is_drained).collect();
+    let directories: Vec<Directories> = up
+        .into_iter()
+        .map(|node| (node, Admin::new(cluster).log_directories(node)))
+        .collect();
+
+    let (id, controller) = (&described.id, quorum.leader.map(|node| node.0));
+    let mut text = format!("cluster {id}, controller {}\n", or_dash(controller));
+    write!(text, "\n{}", brokers(&described.brokers, &quorum, &drained))?;
+    write!(text, "\n{}", volumes(&directories))?;
+    if !features.is_empty() {
+        write!(text, "\n{}", levels(&features))?;
+    }
+    let json = json!({
+        "id": id,
+        "controller": controller,
+        "brokers": described.brokers.iter().map(|it| broker(it, &quorum, &drained)).collect::<Vec<_>>(),
+        "log_directories": directories.iter().flat_map(documents).collect::<Vec<_>>(),
+        "features": features.iter().map(feature).collect::<Vec<_>>(),
+    });
+    Ok(Answer { text, json })
+}
+
+/// What the listener of a node is for that other nodes reach it by.
+const CLUSTER_LISTENER: &str = "CLUSTER";
+
+/// What the listener of a node is for that has its metrics.
+const ADMIN_LISTENER: &str = "ADMIN";
+
+/// Returns where a node listens for this; other clusters than those of riverrun may not tell.
+fn address(quorum: &Quorum, node: NodeId, listener: &str) -> Option<String> {
+    let mut listeners = quorum.listeners.get(&node)?.iter();
+    let found = listeners.find(|it| it.name == listener)?;
+    Some(format!("{}:{}", found.host, found.port))
+}
+
+fn brokers(brokers: &[DescribedBroker], quorum: &Quorum, drained: &Drained) -> Table<6> {
+    let mut table = Table::new([
+        ("broker", Side::Right),
+        ("address", Side::Left),
+        ("for nodes", Side::Left),
+        ("admin", Side::Left),
+        ("rack", Side::Left),
+        ("state", Side::Left),
+    ]);
+    for broker in brokers {
+        let state = match broker.is_fenced {
+            true => "fenced",
+            false if drained.get(&broker.node) == Some(&true) => "up, drained",
+            false => "up",
+        };
+        table.row([
+            broker.node.to_string(),
+            format!("{}:{}", broker.host, broker.port),
+            or_dash(address(quorum, broker.node, CLUSTER_LISTENER)),
+            or_dash(address(quorum, broker.node, ADMIN_LISTENER)),
+            or_dash(broker.rack.as_ref()),
+            state.to_owned(),
+        ]);
+    }
+    table
+}
+
+fn volumes(directories: &[Directories]) -> Table<7> {
+    let mut table = Table::new([
+        ("broker", Side::Right),
+        ("log directory", Side::Left),
+        ("logs", Side::Right),
+        ("size", Side::Right),
+        ("free", Side::Right),
+        ("volume", Side::Right),
+        ("state", Side::Left),
+    ]);
+    let human = |size: ByteCount| HumanBytes(size.0).to_string();
+    for (node, directories) in directories {
+        let directories = match directories {
+            Ok(directories) => directories,
+            Err(error) => {
+                let mut row = [const { String::new() }; 7].map(|_| "-".to_owned());
+                row[0] = node.to_string();
+                row[6] = trouble(error);
+                table.row(row);
+                continue;
+            }
+        };
+        for directory in directories {
+            let fault = directory.fault.as_ref();
+            table.row([
+                node.to_string(),
+                directory.path.clone(),
+                directory.log_count.to_string(),
+                human(directory.logs_size),
+                or_dash(directory.free_size.map(human)),
+                or_dash(directory.volume_size.map(human)),
+                fault.map_or_else(|| "in use".to_owned(), ToString::to_string),
+            ]);
+        }
+    }
+    table
+}
+
+fn levels(features: &[Feature]) -> Table<3> {
+    let mut table = Table::new([
+        ("feature", Side::Left),
+        ("in force", Side::Right),
+        ("supported", Side::Left),
+    ]);
+    for feature in features {
+        let supported = feature
+            .supported
+            .map(|(min, max)| format!("{min} to {max}"));
+        table.row([
+            feature.name.clone(),
+            or_dash(feature.level),
+            or_dash(supported),
+        ]);
+    }
+    table
+}
+
+fn broker(broker: &DescribedBroker, quorum: &Quorum, drained: &Drained) -> Value {
+    json!({
+        "id": broker.node.0,
+        "host": broker.host,
+        "port": broker.port,
+        "cluster_address": address(quorum, broker.node, CLUSTER_LISTENER),
+        "admin_address": address(quorum, broker.node, ADMIN_LISTENER),
+        "rack": broker.rack,
+        "fenced": broker.is_fenced,
+        "drained": drained.get(&broker.node),
+    })
+}
+
+fn documents((node, directories): &Directories) -> Vec<Value> {
+    let directory = |directory: &LogDirectory| {
+        json!({
+            "broker": node.0,
+            "path": directory.path,
+            "error": directory.fault.as_ref().map(ToString::to_string),
+            "logs": directory.log_count,
+            "size_bytes": directory.logs_size.0,
+            "free_bytes": directory.free_size.map(|size| size.0),
+            "volume_bytes": directory.volume_size.map(|size| size.0),
+        })
+    };
+    match directories {
+        Ok(directories) => directories.iter().map(directory).collect(),
+        Err(error) => vec![json!({ "broker": node.0, "error": trouble(error) })],
+    }
+}
+
+fn feature(feature: &Feature) -> Value {
+    let (min, max) = feature.supported.unzip();
+    json!({ "name": feature.name, "level": feature.level, "min": min, "max": max })
+}

@@ -1,0 +1,116 @@
+//! `riverrun cluster drain` and `rebalance`: all partitions of a cluster are placed anew.
+
+use std::collections::BTreeSet;
+
+use client::admin::{ConfigChange, Reassignment};
+use client::blocking::{Admin, Cluster};
+use controller::image::DRAINED;
+use serde_json::json;
+use types::NodeId;
+
+use crate::failure::Failure;
+use crate::moves::{brokers_up, carry_out, replicas_of, without_drained};
+use crate::output::Answer;
+use crate::placement::{Placement, Replicas};
+
+/// Moves every replica off a broker, and keeps it free of new ones. Running it again starts only the moves that
+/// are missing, and waits for all of them.
+pub(super) fn drain(
+    cluster: &mut Cluster,
+    broker: NodeId,
+    is_awaited: bool,
+) -> Result<Answer, Failure> {
+    // A broker that cannot be emptied is not marked.
+    without(cluster, broker)?;
+    match set_drained(cluster, broker, Some("true")) {
+        Ok(()) => {}
+        // Kafka has no such configuration, and a broker that was removed gets no partitions anyway.
+        Err(client::Error::Refused { refusal, .. }) if !refusal.is_retriable() => {}
+        Err(error) => return Err(error.into()),
+    }
+    // It may have got partitions until now.
+    let (before, after) = without(cluster, broker)?;
+    let is_related = |it: &Reassignment| it.replicas.contains(&broker);
+    let answer = carry_out(cluster, &before, &after, is_awaited, is_related)?;
+    if is_awaited {
+        let replicas = replicas_of(cluster, None)?;
+        if let Some(((topic, partition), _)) = replicas.iter().find(|it| it.1.contains(&broker)) {
+            return Err(format!(
+                "broker {broker} still has {topic} partition {partition}, because another request changed \
+                 its replicas; run the command again"
+            )
+            .into());
+        }
+    }
+    Ok(answer)
+}
+
+fn is_registered(cluster: &mut Cluster, broker: NodeId) -> Result<bool, Failure> {
+    let described = Admin::new(cluster).describe_cluster()?;
+    Ok(described.brokers.iter().any(|it| it.node == broker))
+}
+
+/// Returns where all replicas are, and where they can be without a broker.
+fn without(cluster: &mut Cluster, broker: NodeId) -> Result<(Replicas, Replicas), Failure> {
+    let before = replicas_of(cluster, None)?;
+    let brokers = brokers_up(cluster)?;
+    if !is_registered(cluster, broker)? && !before.values().flatten().any(|node| *node == broker) {
+        return Err(format!("the cluster has no broker {broker}").into());
+    }
+    let mut others: BTreeSet<NodeId> = before.values().flatten().copied().collect();
+    others.extend(brokers.keys());
+    others.remove(&broker);
+    let mut brokers = without_drained(cluster, brokers)?;
+    brokers.remove(&broker);
+    let available = brokers.len();
+    let mut placement = Placement::new(brokers, before.clone());
+    for (place, nodes) in before.iter().filter(|(_, nodes)| nodes.contains(&broker)) {
+        if !placement.place(place, &others, nodes.len()) {
+            let (topic, partition) = place;
+            let count = nodes.len();
+            return Err(format!(
+                "nothing was moved: {topic} partition {partition} has {count} replicas, and without \
+                 broker {broker} only {available} brokers are available"
+            )
+            .into());
+        }
+    }
+    let after = placement.replicas().clone();
+    Ok((before, after))
+}
+
+/// Lets a broker have replicas again.
+pub(super) fn undo_drain(cluster: &mut Cluster, broker: NodeId) -> Result<Answer, Failure> {
+    if !is_registered(cluster, broker)? {
+        return Err(format!("the cluster has no broker {broker}").into());
+    }
+    set_drained(cluster, broker, None)?;
+    let text = format!(
+        "broker {broker} gets new partitions again\n\
+         to move some there now: riverrun cluster rebalance\n"
+    );
+    let json = json!({ "broker": broker.0, "drained": false });
+    Ok(Answer { text, json })
+}
+
+fn set_drained(
+    cluster: &mut Cluster,
+    broker: NodeId,
+    value: Option<&str>,
+) -> Result<(), client::Error> {
+    let change = ConfigChange {
+        name: DRAINED.to_owned(),
+        value: value.map(str::to_owned),
+    };
+    Admin::new(cluster).alter_broker_configs_at_controller(broker, &[change])
+}
+
+/// Evens out replicas and leaders.
+pub(super) fn rebalance(cluster: &mut Cluster, is_awaited: bool) -> Result<Answer, Failure> {
+    let before = replicas_of(cluster, None)?;
+    let brokers = brokers_up(cluster)?;
+    let brokers = without_drained(cluster, brokers)?;
+    let mut placement = Placement::new(brokers, before.clone());
+    placement.balance();
+    carry_out(cluster, &before, placement.replicas(), is_awaited, |_| true)
+}

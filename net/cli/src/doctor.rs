@@ -1,0 +1,455 @@
+//! `riverrun doctor`: can this machine run a node, and how fast are its disk and its loopback?
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use broker::causes::with_causes;
+use broker::config::NodeConfig;
+use broker::controller::{clocks_differ, own_status};
+use broker::http::unknown_logs_notice;
+use broker::node::descriptors;
+use broker::rpc::{CallError, Calls, ClusterSettings, Dialer};
+use controller::Image;
+use peer::Identity;
+use runtime::{
+    AlignedBuffer, Check, Chunk, File, LaunchOptions, Listener, Mesh, OpenMode, Outcome, Queue,
+};
+use types::{BLOCK_SIZE, ByteCount, NodeId};
+use wire::cluster::calls::NodeStatus;
+
+use crate::args::OutputFormat;
+use crate::config::load;
+use crate::failure::{Failure, OutputFailed};
+use crate::output::Stdout;
+
+/// `riverrun doctor`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Doctor {
+    /// The configuration of a node to check, with its data directories and the other nodes of its cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    pub(crate) config: Option<PathBuf>,
+    /// The data directories to check, separated by commas
+    #[arg(
+        long,
+        value_name = "DIR",
+        value_delimiter = ',',
+        default_value = "./riverrun-data"
+    )]
+    pub(crate) data: Vec<PathBuf>,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
+
+/// How often each thing is measured.
+const SAMPLES: usize = 500;
+
+#[derive(Debug)]
+struct Measured {
+    name: &'static str,
+    /// In which data directory.
+    directory: Option<PathBuf>,
+    /// Sorted.
+    times: Vec<Duration>,
+}
+
+impl Measured {
+    fn new(name: &'static str, directory: Option<&Path>, mut times: Vec<Duration>) -> Self {
+        times.sort_unstable();
+        Self {
+            name,
+            directory: directory.map(Path::to_path_buf),
+            times,
+        }
+    }
+
+    /// The values below which half of the samples lie, and 99 in 100, in microseconds.
+    fn percentiles_us(&self) -> [u128; 2] {
+        [50, 99].map(|percent| {
+            let index = self.times.len().saturating_sub(1) * percent / 100;
+            self.times
+                .get(index)
+                .copied()
+                .unwrap_or_default()
+                .as_micros()
+        })
+    }
+}
+
+/// The machine lacks something; the table said what.
+#[derive(Debug, thiserror::Error)]
+#[error("this machine cannot run a node yet")]
+struct Unfit;
+
+/// Checks and measures what can be, prints it all, and leaves the data directories as they were;
+/// fails if a check failed.
+pub(crate) fn run(command: &Doctor) -> Result<(), Failure> {
+    let config = if let Some(path) = &command.config {
+        load(Some(path), &[])?.config
+    } else {
+        let mut config = NodeConfig::default();
+        config.data_dirs.clone_from(&command.data);
+        config
+    };
+    let mut checks = runtime::preflight();
+    checks.push(open_files(&config)?);
+    let can_start = checks.iter().all(Check::is_ok);
+    let mut visits = Vec::new();
+    let mut usable = Vec::new();
+    for path in &config.data_dirs {
+        let check = match ScratchDirectory::begin(path) {
+            Ok(visit) => {
+                visits.push(visit);
+                runtime::check_data_dir(path)
+            }
+            Err(error) => unmade(path, &error),
+        };
+        if check.is_ok() {
+            usable.push(path.clone());
+            checks.push(owners(path));
+        }
+        checks.push(check);
+        checks.extend(unknown_logs_notice(path).map(|detail| Check {
+            name: "unknown logs",
+            outcome: Outcome::Ok { detail },
+        }));
+    }
+    if can_start {
+        checks.extend(check_nodes(&config)?);
+    }
+    let measured = if can_start {
+        measure(&usable).unwrap_or_else(|error| {
+            checks.push(unmeasured(error.as_ref()));
+            Vec::new()
+        })
+    } else {
+        Vec::new()
+    };
+    let fit = checks.iter().all(Check::is_ok);
+    let mut stdout = Stdout::open()?;
+    match command.output {
+        OutputFormat::Text => print_table(&mut stdout, &checks, &measured)?,
+        OutputFormat::Json => stdout.line(document(&checks, &measured))?,
+    }
+    stdout.flush()?;
+    if fit { Ok(()) } else { Err(Unfit.into()) }
+}
+
+/// Checks the limit for a node on all cores that there are.
+fn open_files(config: &NodeConfig) -> Result<Check, Failure> {
+    let shards = runtime::allowed_cpus()?.len();
+    Ok(descriptors::check(config, shards))
+}
+
+fn unmade(path: &Path, error: &io::Error) -> Check {
+    let what = format!("cannot create {}: {error}", path.display());
+    let fix = "give this user write permission, or choose another data directory";
+    failed("data directory", what, fix)
+}
+
+/// Looks for files that a node started by this user could not use: most often it was started as root once.
+fn owners(path: &Path) -> Check {
+    const NAME: &str = "file ownership";
+    let denied = match runtime::denied_below(path) {
+        Ok(denied) => denied,
+        Err(error) => {
+            let what = format!("cannot read {}: {error}", path.display());
+            return failed(NAME, what, "check dmesg for errors of that disk");
+        }
+    };
+    let Some(first) = denied.first() else {
+        let detail = format!("all files in {} are accessible", path.display());
+        let outcome = Outcome::Ok { detail };
+        return Check {
+            name: NAME,
+            outcome,
+        };
+    };
+    let others = match denied.len() {
+        1 => String::new(),
+        count => format!("; the same applies to {} more", count - 1),
+    };
+    let what = format!("{}{others}", with_causes(first));
+    let fix = format!("as root: chown -R {} {}", first.user, path.display());
+    failed(NAME, what, &fix)
+}
+
+fn unmeasured(error: &dyn std::error::Error) -> Check {
+    let fix = "check dmesg for errors of the disk and the loopback interface";
+    failed("measurements", with_causes(error), fix)
+}
+
+fn failed(name: &'static str, what: String, fix: &str) -> Check {
+    let fix = fix.to_owned();
+    let outcome = Outcome::Failed { what, fix };
+    Check { name, outcome }
+}
+
+fn measure(directories: &[PathBuf]) -> Result<Vec<Measured>, Failure> {
+    let result = Arc::new(Mutex::new(None));
+    let (shared, directories) = (Arc::clone(&result), directories.to_vec());
+    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
+        let (shared, directories) = (Arc::clone(&shared), directories.clone());
+        async move {
+            let measured = measure_here(&directories).await;
+            *shared.lock().expect("nobody panics while holding it") = Some(measured);
+        }
+    })?;
+    let measured = result
+        .lock()
+        .expect("nobody panics while holding it")
+        .take();
+    Ok(measured.expect("the shard has ended")?)
+}
+
+async fn measure_here(directories: &[PathBuf]) -> io::Result<Vec<Measured>> {
+    let mut measured = Vec::new();
+    for directory in directories {
+        let name = format!(
+            "{}doctor-{}",
+            runtime::PROBE_FILE_PREFIX,
+            std::process::id()
+        );
+        let path = directory.join(name);
+        let times = syncs(&path).await;
+        runtime::remove_file(&path).await?;
+        let name = "write and sync 4 KiB";
+        measured.push(Measured::new(name, Some(directory), times?));
+    }
+    let name = "loopback round trip";
+    measured.push(Measured::new(name, None, round_trips().await?));
+    Ok(measured)
+}
+
+/// One block written and synced at a time, over blocks that were written before.
+async fn syncs(path: &Path) -> io::Result<Vec<Duration>> {
+    const BLOCKS: u64 = 256;
+    let block = ByteCount(BLOCK_SIZE).as_usize();
+    let file = File::open(path, OpenMode::Create).await?;
+    let zeros = AlignedBuffer::zeroed(block * ByteCount(BLOCKS).as_usize());
+    file.write_at(zeros, 0).await?;
+    file.sync_data().await?;
+    let mut times = Vec::with_capacity(SAMPLES);
+    for sample in 0..SAMPLES {
+        let position = ByteCount::from(sample).0 % BLOCKS * BLOCK_SIZE;
+        let started = runtime::now();
+        file.write_at_synced(AlignedBuffer::zeroed(block), position)
+            .await?;
+        times.push(runtime::now().since(started));
+    }
+    file.close().await?;
+    Ok(times)
+}
+
+/// One small frame to ourselves and back at a time.
+async fn round_trips() -> io::Result<Vec<Duration>> {
+    let listener = Listener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+    let address = listener.local_addr();
+    let echo = runtime::spawn(Queue::Latency, async move {
+        let accepted = listener.accept().await?;
+        let connection = accepted.into_connection()?;
+        let (mut reader, mut writer) = connection.split();
+        while let Some(bytes) = reader.bytes().await? {
+            writer.queue(Chunk::Memory(bytes));
+            writer.flush().await?;
+        }
+        writer.close().await
+    });
+    let connection = runtime::connect(address).await?;
+    let (mut reader, mut writer) = connection.split();
+    let mut times = Vec::with_capacity(SAMPLES);
+    for _ in 0..SAMPLES {
+        let started = runtime::now();
+        writer.queue(Chunk::Memory(bytes::Bytes::from_static(&[0; 64])));
+        writer.flush().await?;
+        let mut received = 0;
+        while received < 64 {
+            let bytes = reader.bytes().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            received += bytes.len();
+        }
+        times.push(runtime::now().since(started));
+    }
+    writer.close().await?;
+    echo.await?;
+    Ok(times)
+}
+
+fn print_table(
+    stdout: &mut Stdout,
+    checks: &[Check],
+    measured: &[Measured],
+) -> Result<(), OutputFailed> {
+    for check in checks {
+        match &check.outcome {
+            Outcome::Ok { detail } => {
+                stdout.line(format_args!("ok      {:<28}{detail}", check.name))?;
+            }
+            Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
+                stdout.line(format_args!("FAILED  {:<28}{what}", check.name))?;
+                stdout.line(format_args!("        {:<28}fix: {fix}", ""))?;
+            }
+        }
+    }
+    for row in measured {
+        let (name, [p50, p99]) = (row.name, row.percentiles_us());
+        let place = row.directory.as_ref();
+        let place = place.map_or_else(String::new, |path| format!(" in {}", path.display()));
+        stdout.line(format_args!(
+            "        {name:<28}p50 {p50} us, p99 {p99} us{place}"
+        ))?;
+    }
+    Ok(())
+}
+
+fn document(checks: &[Check], measured: &[Measured]) -> serde_json::Value {
+    let checks: Vec<_> = checks
+        .iter()
+        .map(|check| match &check.outcome {
+            Outcome::Ok { detail } => {
+                serde_json::json!({ "name": check.name, "ok": true, "detail": detail })
+            }
+            Outcome::Failed { what, fix } | Outcome::Full { what, fix } => {
+                serde_json::json!({ "name": check.name, "ok": false, "detail": what, "fix": fix })
+            }
+        })
+        .collect();
+    let measured: Vec<_> = measured
+        .iter()
+        .map(|row| {
+            let [p50, p99] = row.percentiles_us();
+            let (name, directory) = (row.name, &row.directory);
+            serde_json::json!({ "name": name, "directory": directory, "p50_us": p50, "p99_us": p99 })
+        })
+        .collect();
+    serde_json::json!({ "checks": checks, "measured": measured })
+}
+
+/// How long a node may take to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Asks every voter that the configuration lists, but for this node.
+fn check_nodes(config: &NodeConfig) -> Result<Vec<Check>, Failure> {
+    let Some(settings) = ClusterSettings::read(config)? else {
+        return Ok(Vec::new());
+    };
+    let (settings, own) = (Arc::new(settings), config.node_id);
+    let heard = Arc::new(Mutex::new(Vec::new()));
+    let shared = Arc::clone(&heard);
+    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
+        let (settings, shared) = (Arc::clone(&settings), Arc::clone(&shared));
+        async move {
+            let checks = ask_all(settings, own).await;
+            *shared.lock().unwrap_or_else(PoisonError::into_inner) = checks;
+        }
+    })?;
+    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(std::mem::take(&mut *heard))
+}
+
+async fn ask_all(settings: Arc<ClusterSettings>, own: NodeId) -> Vec<Check> {
+    let identity = Identity {
+        node: own,
+        cluster: None,
+        shards: 1,
+    };
+    let image = Rc::new(RefCell::new(Image::empty()));
+    let calls = Calls::new(Rc::new(Dialer::new(Arc::clone(&settings), identity, image)));
+    let others = settings.voters.iter().filter(|voter| voter.node != own);
+    let asked = others.map(async |voter| {
+        let answer = calls.ask(voter.node, &own_status(), PATIENCE).await;
+        let place = format!("node {} at {}", voter.node, voter.address);
+        Check {
+            name: "other nodes",
+            outcome: judged(&place, answer),
+        }
+    });
+    runtime::join_all(asked.collect()).await
+}
+
+fn judged(place: &str, answer: Result<NodeStatus, CallError>) -> Outcome {
+    match answer {
+        Ok(NodeStatus { clock, release }) => match clocks_differ(clock) {
+            None => Outcome::Ok {
+                detail: format!("{place} runs release {release}, and its clock is right"),
+            },
+            Some(difference) => Outcome::Failed {
+                what: format!("{place}: {difference}"),
+                fix: "synchronise the clocks of all nodes, with chrony for instance".to_owned(),
+            },
+        },
+        Err(error) => {
+            let fix = match &error {
+                CallError::Unreachable(peer::Error::Io(_)) | CallError::TimedOut => {
+                    "start that node, or open its port in the firewall"
+                }
+                _ => "compare the configurations of both nodes",
+            };
+            Outcome::Failed {
+                what: format!("{place}: {}", with_causes(&error)),
+                fix: fix.to_owned(),
+            }
+        }
+    }
+}
+
+/// A directory that is there as long as this is.
+#[derive(Debug)]
+struct ScratchDirectory {
+    /// What was made, the outermost first.
+    made: Vec<PathBuf>,
+}
+
+impl ScratchDirectory {
+    /// Makes the directory, and those above it, unless they are there.
+    ///
+    /// *Errors*: what cannot be made; what was made until then is removed.
+    pub(crate) fn begin(path: &Path) -> io::Result<Self> {
+        let named = path.ancestors().filter(|it| !it.as_os_str().is_empty());
+        let missing: Vec<&Path> = named.take_while(|it| !it.exists()).collect();
+        let mut visit = Self { made: Vec::new() };
+        for path in missing.into_iter().rev() {
+            match fs::create_dir(path) {
+                Ok(()) => visit.made.push(path.to_path_buf()),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(visit)
+    }
+}
+
+impl Drop for ScratchDirectory {
+    fn drop(&mut self) {
+        for path in self.made.iter().rev() {
+            // A directory that somebody else uses since stays.
+            let _in_use = fs::remove_dir(path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_visit_made_is_removed() {
+        let root = std::env::temp_dir().join(format!("riverrun-visit-{}", std::process::id()));
+        fs::create_dir(&root).unwrap();
+        let deep = root.join("a/b");
+        let visit = ScratchDirectory::begin(&deep).unwrap();
+        assert!(deep.is_dir());
+        drop(ScratchDirectory::begin(&deep).unwrap());
+        assert!(deep.is_dir(), "it was there before");
+        drop(visit);
+        assert!(root.is_dir() && !root.join("a").exists());
+        fs::write(root.join("file"), "").unwrap();
+        assert!(ScratchDirectory::begin(&root.join("file/c")).is_err());
+        fs::remove_dir_all(&root).unwrap();
+    }
+}

@@ -1,0 +1,59 @@
+//! Durations on the command line, read as those of the configuration are.
+
+use std::time::Duration;
+
+use broker::config;
+
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// A duration that cannot be understood.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a duration such as 90s, 15m, 1h30m, 2d, or PT1H30M")]
+pub(crate) struct NoDuration;
+
+/// Reads what was typed.
+///
+/// *Errors*: [`NoDuration`].
+pub(crate) fn parse(text: &str) -> Result<Duration, NoDuration> {
+    config::duration(text).ok_or(NoDuration)
+}
+
+/// Writes a duration, rounded down to its two largest units: `3d 4h`, `12m 5s`, `0s`.
+pub(crate) fn written(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let (days, hours) = (seconds / DAY, seconds % DAY / HOUR);
+    let (minutes, rest) = (seconds % HOUR / MINUTE, seconds % MINUTE);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{rest}s"),
+        (0, 0, _) => format!("{minutes}m {rest}s"),
+        (0, _, _) => format!("{hours}h {minutes}m"),
+        (_, _, _) => format!("{days}d {hours}h"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_duration_has_a_unit() {
+        assert_eq!(parse("1h30m"), Ok(Duration::from_mins(90)));
+        assert_eq!(parse("90"), Err(NoDuration));
+    }
+
+    #[test]
+    fn a_duration_is_written_in_its_two_largest_units() {
+        for (seconds, want) in [
+            (0, "0s"),
+            (59, "59s"),
+            (725, "12m 5s"),
+            (5430, "1h 30m"),
+            (273_700, "3d 4h"),
+        ] {
+            assert_eq!(written(Duration::from_secs(seconds)), want);
+        }
+    }
+}

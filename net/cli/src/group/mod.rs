@@ -1,0 +1,13 @@
+//! `riverrun group`: list, describe, lag, reset and delete.
+
+mod args;
+mod command;
+mod description;
+mod lag;
+mod reset;
+mod state;
+
+pub(crate) use args::Group;
+pub(crate) use command::run;
+pub(crate) use description::describe;
+pub(crate) use lag::lag;

@@ -1,0 +1,307 @@
+//! Moves partitions to other brokers, and watches them move.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use client::admin::{Election, PartitionKey, Reassignment, Targets};
+use client::blocking::{Admin, Cluster};
+use controller::image::DRAINED;
+use serde_json::{Value, json};
+use types::limits::REQUEST_PARTITIONS_MAX;
+use types::{ErrorCode, NodeId};
+
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::output::Answer;
+use crate::placement::Replicas;
+use crate::progress::{Progress, Unit};
+
+/// How often the replicas are read while reassignments start and complete.
+const READS_MAX: usize = 10;
+
+/// Returns the brokers that are up, each with its rack.
+pub(crate) fn brokers_up(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
+    let described = Admin::new(cluster).describe_cluster()?;
+    let up = described.brokers.into_iter().filter(|it| !it.is_fenced);
+    Ok(up.map(|broker| (broker.node, broker.rack)).collect())
+}
+
+/// Returns whether a broker is kept free of new replicas.
+pub(crate) fn is_drained(cluster: &mut Cluster, node: NodeId) -> Result<bool, client::Error> {
+    let value = Admin::new(cluster).broker_config(node, DRAINED)?;
+    Ok(value.is_some_and(|value| value == "true"))
+}
+
+/// Leaves those out that are kept free of new replicas.
+pub(crate) fn without_drained(
+    cluster: &mut Cluster,
+    mut brokers: BTreeMap<NodeId, Option<String>>,
+) -> Result<BTreeMap<NodeId, Option<String>>, Failure> {
+    let nodes: Vec<NodeId> = brokers.keys().copied().collect();
+    for node in nodes {
+        if is_drained(cluster, node)? {
+            brokers.remove(&node);
+        }
+    }
+    Ok(brokers)
+}
+
+/// Returns the replicas of all partitions of these topics; without names of all topics. Of a partition that is
+/// being reassigned, these are the target replicas.
+pub(crate) fn replicas_of(
+    cluster: &mut Cluster,
+    names: Option<&[&str]>,
+) -> Result<Replicas, Failure> {
+    let mut targets = Replicas::new();
+    let mut earlier = current_replicas(cluster, names)?;
+    for _ in 0..READS_MAX {
+        let moves = Admin::new(cluster).reassignments()?;
+        let later = current_replicas(cluster, names)?;
+        if note_targets(&mut targets, &earlier, &moves, &later) {
+            return Ok(targets);
+        }
+        earlier = later;
+    }
+    Err("nothing was moved: the replicas of partitions keep changing; try again".into())
+}
+
+/// Adds the targets that are certain, and returns whether all partitions have one.
+///
+/// Metadata lists the old and the new replicas of a moving partition together. So its list is only a target if
+/// it is the same before and after a moment in which the partition did not move.
+fn note_targets(
+    targets: &mut Replicas,
+    earlier: &Replicas,
+    moves: &[Reassignment],
+    later: &Replicas,
+) -> bool {
+    let unchanged = later
+        .iter()
+        .filter(|(place, nodes)| earlier.get(*place) == Some(nodes));
+    targets.extend(unchanged.map(|(place, nodes)| (place.clone(), nodes.clone())));
+    targets.extend(moves.iter().map(|it| (it.partition.clone(), it.target())));
+    targets.retain(|place, _| later.contains_key(place));
+    // A partition that has only just been created is left out.
+    let mut known = later.keys().filter(|place| earlier.contains_key(*place));
+    known.all(|place| targets.contains_key(place))
+}
+
+/// Returns the brokers that have a replica of each partition now.
+pub(crate) fn current_replicas(
+    cluster: &mut Cluster,
+    names: Option<&[&str]>,
+) -> Result<Replicas, Failure> {
+    cluster.refresh(names, false)?;
+    let topics = cluster.metadata().topics.iter();
+    let mut replicas = Replicas::new();
+    for (name, topic) in
+        topics.filter(|(name, _)| names.is_none_or(|it| it.contains(&name.as_str())))
+    {
+        for partition in &topic.partitions {
+            let place = (name.clone(), partition.index);
+            replicas.insert(place, partition.replicas.clone());
+        }
+    }
+    Ok(replicas)
+}
+
+/// Starts the moves that make `before` into `after`. If `is_awaited`, waits for them, and for earlier moves
+/// that `is_related` selects.
+pub(crate) fn carry_out(
+    cluster: &mut Cluster,
+    before: &Replicas,
+    after: &Replicas,
+    is_awaited: bool,
+    is_related: impl Fn(&Reassignment) -> bool,
+) -> Result<Answer, Failure> {
+    let is_changed =
+        |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| before.get(place) != Some(nodes);
+    let changed: Vec<(&PartitionKey, &Vec<NodeId>)> = after.iter().filter(is_changed).collect();
+    let targets: Targets = changed
+        .iter()
+        .map(|(place, nodes)| ((*place).clone(), Some((*nodes).clone())))
+        .collect();
+    if !targets.is_empty() {
+        order(cluster, &targets)?;
+    }
+    let mut led = 0;
+    let is_ours = |it: &Reassignment| targets.contains_key(&it.partition) || is_related(it);
+    let moves = Admin::new(cluster).reassignments()?;
+    let moving = moves.iter().filter(|it| is_ours(it)).count();
+    if is_awaited {
+        wait_for(cluster, moving, is_ours)?;
+        led = prefer(cluster, after)?;
+    }
+    let done = if is_awaited { "moved" } else { "moving" };
+    let mut text = match changed.len() {
+        0 if moving == 1 => format!("{done} 1 partition of an earlier request\n"),
+        0 if moving > 1 => format!("{done} {moving} partitions of earlier requests\n"),
+        0 if led > 0 => String::new(),
+        0 => "every partition is where it belongs\n".to_owned(),
+        1 => format!("{done} 1 partition\n"),
+        count => format!("{done} {count} partitions\n"),
+    };
+    let mut moves = Vec::new();
+    for (place, nodes) in changed {
+        let (topic, partition) = place;
+        let old = before.get(place).map_or(&[][..], Vec::as_slice);
+        writeln!(
+            text,
+            "  {topic} partition {partition}: {} -> {}",
+            listed(old),
+            listed(nodes)
+        )?;
+        moves.push(json!({
+            "topic": topic,
+            "partition": partition,
+            "from": numbers(old),
+            "to": numbers(nodes),
+        }));
+    }
+    match led {
+        0 => {}
+        1 => text.push_str("1 partition has another leader\n"),
+        count => writeln!(text, "{count} partitions have another leader")?,
+    }
+    let json = json!({ "done": is_awaited, "moves": moves, "leaders_moved": led });
+    Ok(Answer { text, json })
+}
+
+/// Gives up all moves of these partitions.
+pub(crate) fn cancel(cluster: &mut Cluster, places: &Replicas) -> Result<Answer, Failure> {
+    let moves = Admin::new(cluster).reassignments()?;
+    let moving = moves.into_iter().map(|it| it.partition);
+    let targets: Targets = moving
+        .filter(|place| places.contains_key(place))
+        .map(|place| (place, None))
+        .collect();
+    if !targets.is_empty() {
+        order(cluster, &targets)?;
+    }
+    let text = match targets.len() {
+        0 => "nothing was moving\n".to_owned(),
+        1 => "gave up the move of 1 partition\n".to_owned(),
+        count => format!("gave up the moves of {count} partitions\n"),
+    };
+    let cancelled = targets.keys();
+    let cancelled: Vec<Value> = cancelled
+        .map(|(topic, partition)| json!({ "topic": topic, "partition": partition }))
+        .collect();
+    let json = json!({ "cancelled": cancelled });
+    Ok(Answer { text, json })
+}
+
+fn order(cluster: &mut Cluster, targets: &Targets) -> Result<(), Failure> {
+    let results = Admin::new(cluster).reassign(targets)?;
+    // A topic that was deleted meanwhile needs no move.
+    let mut refused = results
+        .iter()
+        .filter_map(|(place, result)| Some((place, result.as_ref().err()?)))
+        .filter(|(_, refusal)| refusal.known() != Some(ErrorCode::UnknownTopicOrPartition));
+    let Some(((topic, partition), refusal)) = refused.next() else {
+        return Ok(());
+    };
+    let more = match refused.count() {
+        0 => String::new(),
+        count => format!(" (and {count} more)"),
+    };
+    Err(format!("{topic} partition {partition}: {refusal}{more}").into())
+}
+
+/// Waits until none of `count` selected moves is in progress any more.
+fn wait_for(
+    cluster: &mut Cluster,
+    count: usize,
+    is_selected: impl Fn(&Reassignment) -> bool,
+) -> Result<(), Failure> {
+    if count == 0 {
+        return Ok(());
+    }
+    let interrupt = Interrupt::listen()?;
+    let total = u64::try_from(count)?;
+    let mut progress = Progress::start(Unit::Partitions, Some(total), cluster.now());
+    let mut done = 0;
+    loop {
+        let moves = Admin::new(cluster).reassignments()?;
+        let moving = moves.iter().filter(|it| is_selected(it));
+        let arrived = total.saturating_sub(u64::try_from(moving.count())?);
+        progress.advance(cluster.now(), arrived.saturating_sub(done));
+        done = arrived.max(done);
+        if arrived == total {
+            return Ok(());
+        }
+        if interrupt.is_asked() {
+            let left = total - arrived;
+            let told = format!("interrupted; the cluster goes on to move {left} partitions");
+            return Err(interrupt.ended(told).into());
+        }
+        cluster.pause();
+    }
+}
+
+/// Makes the first replica of each partition its leader, where it is in sync; returns how many were not.
+fn prefer(cluster: &mut Cluster, replicas: &Replicas) -> Result<usize, Failure> {
+    let names: BTreeSet<&str> = replicas.keys().map(|(topic, _)| topic.as_str()).collect();
+    cluster.refresh(Some(&Vec::from_iter(names)), false)?;
+    let metadata = cluster.metadata();
+    let is_led_by_another = |(place, nodes): &(&PartitionKey, &Vec<NodeId>)| {
+        metadata.leader(&place.0, place.1) != nodes.first().copied()
+    };
+    let led = replicas.iter().filter(is_led_by_another);
+    let places: Vec<PartitionKey> = led.map(|(place, _)| place.clone()).collect();
+    let mut elected = 0;
+    for places in places.chunks(REQUEST_PARTITIONS_MAX) {
+        let results = Admin::new(cluster).elect_leaders(Election::Preferred, Some(places))?;
+        // One that is not in sync does not lead yet: that is no failure of a move.
+        elected += results.values().filter(|result| result.is_ok()).count();
+    }
+    Ok(elected)
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    names.join(",")
+}
+
+fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn nodes(ids: &[i32]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn replicas(ids: &[i32]) -> Replicas {
+        [(("t".to_owned(), 0), nodes(ids))].into()
+    }
+
+    #[test]
+    fn a_moving_partition_counts_with_its_target_replicas() {
+        let moves = [Reassignment {
+            partition: ("t".to_owned(), 0),
+            replicas: nodes(&[4, 2, 1]),
+            adding: nodes(&[4]),
+            removing: nodes(&[1]),
+        }];
+        let (mut targets, both) = (Replicas::new(), replicas(&[4, 2, 1]));
+        assert!(note_targets(&mut targets, &both, &moves, &both));
+        assert_eq!(targets, replicas(&[4, 2]));
+    }
+
+    #[test]
+    fn a_move_that_starts_or_ends_between_the_reads_needs_another_read() {
+        let (both, after) = (replicas(&[4, 2, 1]), replicas(&[4, 2]));
+        let mut targets = Replicas::new();
+        assert!(!note_targets(&mut targets, &replicas(&[1, 2]), &[], &both));
+        assert!(!note_targets(&mut targets, &both, &[], &after));
+        assert!(note_targets(&mut targets, &after, &[], &after));
+        assert_eq!(targets, after);
+    }
+}

@@ -1,0 +1,79 @@
+//! Arguments of `riverrun produce`.
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::args::{Bootstrap, OutputFormat, RecordFormat, Setting};
+
+/// Compression of what is produced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Codec {
+    /// No compression
+    None,
+    /// gzip
+    Gzip,
+    /// snappy
+    Snappy,
+    /// lz4
+    Lz4,
+    /// zstd
+    Zstd,
+}
+
+const PRODUCE_HELP: &str = "\
+Lines: each line is one value, without its newline; an empty line is an empty value. If the last
+line has no newline, `consume` prints it with one.
+
+JSON: each line is an object like those that `consume --format json` prints:
+  {\"key\":\"k\",\"value\":\"v\",\"headers\":[{\"key\":\"h\",\"value\":\"x\"}],\"timestamp\":1767225600000}
+All fields are optional; without a value, the record is a tombstone. `key_base64` and
+`value_base64` hold bytes that are not UTF-8. `topic`, `partition` and `offset` are ignored.
+`timestamp` is in milliseconds, or text: \"2026-01-31T12:00:00Z\". Blank lines are skipped.
+
+A file is checked completely before anything is sent, standard input as it arrives.
+
+Examples:
+  riverrun produce logs --from access.log -z zstd
+  echo 'user7:signed in' | riverrun produce events -K :
+  riverrun consume events -f json --exit | riverrun produce copy -f json";
+
+/// `riverrun produce`
+#[derive(Debug, clap::Args)]
+#[command(after_help = PRODUCE_HELP)]
+pub(crate) struct Produce {
+    /// The topic; created if the broker creates topics automatically
+    pub(crate) topic: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// Read from a file instead of standard input
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from: Option<PathBuf>,
+    /// The format of the input
+    #[arg(short, long, value_enum, default_value = "lines")]
+    pub(crate) format: RecordFormat,
+    /// Split each line into key and value at the first TEXT; a line without TEXT has no key
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) key_separator: Option<String>,
+    /// Write to this partition only [default: chosen by key; without a key, in turn]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
+    pub(crate) partition: Option<i32>,
+    /// Add a header to every record; can be repeated
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE")]
+    pub(crate) headers: Vec<Setting>,
+    /// Compress batches
+    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    pub(super) compression: Codec,
+    /// The format of the result
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
+
+impl Produce {
+    /// Returns whether batches become smaller than their records.
+    pub(super) fn is_compressed(&self) -> bool {
+        self.compression != Codec::None
+    }
+}

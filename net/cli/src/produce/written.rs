@@ -1,0 +1,248 @@
+//! What became of the records so far.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use client::BrokerError;
+use client::producer::Outcome;
+
+/// What was written to one partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) records: u64,
+    /// The offset of the first, as far as the broker told.
+    pub(super) first: Option<i64>,
+    /// The offset of the last, as far as the broker told.
+    pub(super) last: Option<i64>,
+}
+
+/// The first record that was not written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Refused {
+    /// Its number, from 0.
+    pub(super) record: u64,
+    /// Why.
+    pub(super) refusal: BrokerError,
+}
+
+/// What became of the records so far.
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    pub(super) partitions: BTreeMap<i32, Span>,
+    pub(super) records: u64,
+    /// How many records have their outcome, written or not.
+    pub(super) settled: u64,
+    /// The first that was not written.
+    pub(super) refused: Option<Refused>,
+}
+
+impl Written {
+    pub(super) fn count(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Delivered {
+                partition,
+                base_offset,
+                records,
+                ..
+            } => {
+                let count = u64::try_from(records.len()).unwrap_or(u64::MAX);
+                let span = self.partitions.entry(partition).or_default();
+                span.records += count;
+                let last =
+                    base_offset.and_then(|base| base.checked_add_unsigned(count.saturating_sub(1)));
+                span.first = span.first.into_iter().chain(base_offset).min();
+                span.last = span.last.max(last);
+                self.records += count;
+                self.settled += count;
+            }
+            Outcome::Failed {
+                refusal, records, ..
+            } => {
+                self.settled += u64::try_from(records.len()).unwrap_or(u64::MAX);
+                let Some(record) = records.first().map(|first| first.0) else {
+                    return;
+                };
+                if self
+                    .refused
+                    .as_ref()
+                    .is_none_or(|known| record < known.record)
+                {
+                    self.refused = Some(Refused { record, refusal });
+                }
+            }
+        }
+    }
+}
+
+/// How many places with blank lines are remembered: more than there are between the record that is read
+/// and the oldest that has no answer yet, but in odd files.
+const GAPS_MAX: usize = 65_536;
+
+/// Lines that were read, and those among them that are no records.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    /// The number of each record before which lines were passed over, and how many there were up to it.
+    gaps: VecDeque<(u64, u64)>,
+}
+
+impl Lines {
+    /// Notes a line that is no record, in front of a record.
+    pub(super) fn pass(&mut self, record: u64) {
+        let passed = self.gaps.back().map_or(0, |&(_, passed)| passed) + 1;
+        match self.gaps.back_mut() {
+            Some(last) if last.0 == record => last.1 = passed,
+            _ => self.gaps.push_back((record, passed)),
+        }
+        if self.gaps.len() > GAPS_MAX {
+            self.gaps.pop_front();
+        }
+    }
+
+    /// Returns the line of a record; both are counted, the line from 1 and the record from 0.
+    pub(super) fn of(&self, record: u64) -> u64 {
+        let before = self.gaps.partition_point(|&(next, _)| next <= record);
+        let last = before.checked_sub(1).and_then(|last| self.gaps.get(last));
+        record + 1 + last.map_or(0, |&(_, passed)| passed)
+    }
+}
+
+/// Counts of records.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pushed: AtomicU64,
+    written: AtomicU64,
+    settled: AtomicU64,
+}
+
+impl Tally {
+    /// Notes how many were sent, or are about to be.
+    pub(super) fn note_pushed(&self, pushed: u64) {
+        self.pushed.store(pushed, Ordering::Relaxed);
+    }
+
+    /// Notes how many are written, and how many have their outcome.
+    pub(super) fn note(&self, written: u64, settled: u64) {
+        self.written.store(written, Ordering::Relaxed);
+        self.settled.store(settled, Ordering::Relaxed);
+    }
+}
+
+/// What is said of a command that was interrupted.
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [pushed, written, settled] =
+            [&self.pushed, &self.written, &self.settled].map(|it| it.load(Ordering::Relaxed));
+        write!(
+            f,
+            "interrupted; {}",
+            Extent {
+                pushed,
+                written,
+                settled
+            }
+        )
+    }
+}
+
+/// How many records are written, and of how many nobody knows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub(super) pushed: u64,
+    pub(super) written: u64,
+    pub(super) settled: u64,
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.written {
+            1 => f.write_str("1 record written")?,
+            count => write!(f, "{count} records written")?,
+        }
+        match self.pushed.saturating_sub(self.settled) {
+            0 => Ok(()),
+            unknown => write!(f, ", {unknown} not acknowledged"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use client::producer::RecordNumber;
+
+    use super::*;
+
+    fn numbers(range: std::ops::Range<u64>) -> Vec<RecordNumber> {
+        range.map(RecordNumber).collect()
+    }
+
+    fn delivered(base_offset: Option<i64>, range: std::ops::Range<u64>) -> Outcome {
+        Outcome::Delivered {
+            topic: "t".into(),
+            partition: 1,
+            base_offset,
+            records: numbers(range),
+        }
+    }
+
+    fn failed(code: i16, range: std::ops::Range<u64>) -> Outcome {
+        Outcome::Failed {
+            topic: "t".into(),
+            partition: 1,
+            refusal: BrokerError {
+                code,
+                message: None,
+            },
+            records: numbers(range),
+        }
+    }
+
+    #[test]
+    fn records_are_counted_and_their_ends_kept() {
+        let mut written = Written::default();
+        written.count(delivered(Some(10), 0..5));
+        written.count(delivered(None, 5..6));
+        written.count(delivered(Some(16), 6..8));
+        let span = Span {
+            records: 8,
+            first: Some(10),
+            last: Some(17),
+        };
+        assert_eq!(written.partitions, BTreeMap::from([(1, span)]));
+        assert_eq!((written.records, written.settled), (8, 8));
+    }
+
+    #[test]
+    fn the_first_refusal_is_the_one_of_the_lowest_record() {
+        let mut written = Written::default();
+        written.count(failed(10, 7..8));
+        written.count(failed(7, 3..6));
+        written.count(failed(5, 8..9));
+        let refused = written.refused.expect("some were refused");
+        assert_eq!((refused.record, refused.refusal.code), (3, 7));
+        assert_eq!((written.records, written.settled), (0, 5));
+    }
+
+    #[test]
+    fn blank_lines_count_and_are_no_records() {
+        let mut lines = Lines::default();
+        assert_eq!(lines.of(0), 1);
+        // "", a, b, "", "", c
+        for record in [0, 2, 2] {
+            lines.pass(record);
+        }
+        assert_eq!([0, 1, 2].map(|record| lines.of(record)), [2, 3, 6]);
+    }
+
+    #[test]
+    fn what_is_not_acknowledged_is_told_if_there_is_any() {
+        let tally = Tally::default();
+        tally.note_pushed(3);
+        tally.note(1, 2);
+        let told = "interrupted; 1 record written, 1 not acknowledged";
+        assert_eq!(tally.to_string(), told);
+        tally.note(3, 3);
+        assert_eq!(tally.to_string(), "interrupted; 3 records written");
+    }
+}

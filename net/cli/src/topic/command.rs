@@ -1,0 +1,317 @@
+//! `riverrun topic`: what is asked of the cluster, and what is said about the answer.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use broker::config::kafka_text;
+use clap::Subcommand;
+use client::admin::{ConfigChange, ConfigResource, NewTopic};
+use client::blocking::{Admin, Cluster};
+use serde_json::{Value, json};
+use types::NodeId;
+
+use super::description::{describe, extent, known_id, size};
+use super::recovery::recover;
+use crate::args::{Bootstrap, OutputFormat, Setting};
+use crate::config::{changes, document, told, unknown_key};
+use crate::connect::{connect, find_topic, missing};
+use crate::failure::Failure;
+use crate::moves::{self, brokers_up, carry_out, replicas_of, without_drained};
+use crate::output::Answer;
+use crate::placement::Placement;
+
+/// Carries out one action.
+pub(crate) fn run(command: &Topic) -> Result<(), Failure> {
+    let mut cluster = connect(&command.bootstrap)?;
+    let answer = match &command.action {
+        TopicAction::Create {
+            name,
+            partitions,
+            replication,
+            configs,
+        } => {
+            let topic = NewTopic {
+                name: name.clone(),
+                partitions: *partitions,
+                replication: *replication,
+                configs: configs.iter().map(pair).collect(),
+            };
+            create(&mut cluster, topic)?
+        }
+        TopicAction::List => list(&mut cluster)?,
+        TopicAction::Describe { name } => describe(&mut cluster, name)?,
+        TopicAction::Alter {
+            name,
+            configs,
+            unset,
+            partitions,
+        } => {
+            let changes = changes(configs, unset);
+            alter(&mut cluster, name, &changes, *partitions)?
+        }
+        TopicAction::Reassign {
+            name,
+            brokers,
+            replication,
+            cancel,
+            no_wait,
+        } => {
+            find_topic(&mut cluster, name)?;
+            if *cancel {
+                let places = moves::current_replicas(&mut cluster, Some(&[name.as_str()]))?;
+                moves::cancel(&mut cluster, &places)?
+            } else {
+                let brokers: BTreeSet<NodeId> = brokers.iter().copied().map(NodeId).collect();
+                let target = (&brokers, replication.map(usize::from));
+                reassign(&mut cluster, name, target, !no_wait)?
+            }
+        }
+        TopicAction::Recover { name, .. } => recover(&mut cluster, name)?,
+        TopicAction::Delete { name } => delete(&mut cluster, name)?,
+    };
+    Ok(answer.print(command.output)?)
+}
+
+fn pair(setting: &Setting) -> (String, String) {
+    let Setting { key, value } = setting;
+    (key.clone(), kafka_text(key, value))
+}
+
+fn create(cluster: &mut Cluster, topic: NewTopic) -> Result<Answer, Failure> {
+    let name = topic.name.clone();
+    let results = Admin::new(cluster).create_topics(&[topic])?;
+    let result = results.into_iter().next().map(|(_, result)| result);
+    let created = result
+        .ok_or_else(|| format!("the broker's response does not mention {name}"))?
+        .map_err(|refusal| format!("{name}: {refusal}"))?;
+    let size = match (created.partitions, created.replication) {
+        (Some(partitions), Some(replication)) => {
+            format!(" with {}", extent(partitions, replication))
+        }
+        // Brokers say so since version 5 of CreateTopics.
+        _ => String::new(),
+    };
+    Ok(Answer {
+        text: format!("created {name}{size}\n"),
+        json: json!({
+            "name": name,
+            "id": known_id(created.id),
+            "partitions": created.partitions,
+            "replication": created.replication,
+        }),
+    })
+}
+
+fn list(cluster: &mut Cluster) -> Result<Answer, Failure> {
+    cluster.refresh(None, false)?;
+    let topics = &cluster.metadata().topics;
+    let width = topics.keys().map(String::len).max().unwrap_or(0).max(5);
+    let mut text = if topics.is_empty() {
+        "no topics; create one: riverrun topic create NAME\n".to_owned()
+    } else {
+        format!("{:width$}  partitions  replicas\n", "topic")
+    };
+    let mut rows = Vec::new();
+    for (name, topic) in topics {
+        let (partitions, replication) = size(topic);
+        writeln!(text, "{name:width$}  {partitions:>10}  {replication:>8}")?;
+        rows.push(json!({
+            "name": name,
+            "id": known_id(topic.id),
+            "internal": topic.internal,
+            "partitions": partitions,
+            "replication": replication,
+        }));
+    }
+    let json = Value::Array(rows);
+    Ok(Answer { text, json })
+}
+
+fn alter(
+    cluster: &mut Cluster,
+    name: &str,
+    changes: &[ConfigChange],
+    partitions: Option<i32>,
+) -> Result<Answer, Failure> {
+    let resource = ConfigResource::Topic(name.to_owned());
+    let unknown = unknown_key(cluster, &resource, changes);
+    if let Some(unknown) = unknown.map_err(|error| missing(name, error))? {
+        return Err(unknown);
+    }
+    let mut admin = Admin::new(cluster);
+    let mut text = String::new();
+    if !changes.is_empty() {
+        let altered = admin.alter_topic_configs(name, changes);
+        altered.map_err(|error| missing(name, error))?;
+        text.push_str(&told(name, changes));
+    }
+    if let Some(count) = partitions {
+        let widened = admin.create_partitions(name, count);
+        widened.map_err(|error| missing(name, error))?;
+        writeln!(text, "{name}: {count} partitions")?;
+    }
+    let configs = document(changes);
+    let json = json!({ "name": name, "configs": configs, "partitions": partitions });
+    Ok(Answer { text, json })
+}
+
+/// Spreads a topic over these brokers, or over all if none is named.
+fn reassign(
+    cluster: &mut Cluster,
+    name: &str,
+    (chosen, count): (&BTreeSet<NodeId>, Option<usize>),
+    is_awaited: bool,
+) -> Result<Answer, Failure> {
+    let before = replicas_of(cluster, Some(&[name]))?;
+    let mut brokers = brokers_up(cluster)?;
+    if let Some(unknown) = chosen.iter().find(|node| !brokers.contains_key(node)) {
+        return Err(format!("there is no broker {unknown} that is up").into());
+    }
+    let allowed = if chosen.is_empty() {
+        brokers = without_drained(cluster, brokers)?;
+        // Where it is, it may stay, even on a broker that is down.
+        let held = before.values().flatten();
+        held.chain(brokers.keys()).copied().collect()
+    } else {
+        brokers.retain(|node, _| chosen.contains(node));
+        chosen.clone()
+    };
+    let mut placement = Placement::new(brokers, before.clone());
+    for (place, nodes) in &before {
+        let count = count.unwrap_or(nodes.len());
+        if !placement.place(place, &allowed, count) {
+            let has = allowed.len();
+            return Err(
+                format!("{count} replicas need {count} brokers, and there are {has}").into(),
+            );
+        }
+    }
+    if !chosen.is_empty() {
+        placement.balance();
+    }
+    carry_out(cluster, &before, placement.replicas(), is_awaited, |it| {
+        it.partition.0 == name
+    })
+}
+
+fn delete(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+    let results = Admin::new(cluster).delete_topics(&[name])?;
+    for (_, result) in results {
+        result.map_err(|refusal| missing_or(name, refusal))?;
+    }
+    Ok(Answer {
+        text: format!("deleted {name}\n"),
+        json: json!({ "name": name }),
+    })
+}
+
+fn missing_or(name: &str, refusal: client::BrokerError) -> Failure {
+    let subject = name.to_owned();
+    missing(name, client::Error::Refused { subject, refusal })
+}
+
+/// `riverrun topic`
+#[derive(Debug, clap::Args)]
+#[command(arg_required_else_help = true)]
+pub(crate) struct Topic {
+    /// What to do with which topic.
+    #[command(subcommand)]
+    pub(crate) action: TopicAction,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text", global = true)]
+    pub(crate) output: OutputFormat,
+}
+
+/// What may be done with topics.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicAction {
+    /// Create a topic
+    Create {
+        /// Its name
+        name: String,
+        /// The number of partitions [default: set by the broker]
+        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+        partitions: Option<i32>,
+        /// The number of replicas of each partition [default: set by the broker]
+        #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+        replication: Option<i16>,
+        /// A topic configuration; can be repeated
+        #[arg(short, long = "config", value_name = "KEY=VALUE")]
+        configs: Vec<Setting>,
+    },
+    /// List the topics
+    List,
+    /// Show a topic's partitions, offsets and configuration
+    Describe {
+        /// Its name
+        name: String,
+    },
+    /// Change a topic's configuration or partition count
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Alter {
+        /// Its name
+        name: String,
+        /// A topic configuration to set; can be repeated
+        #[arg(short, long = "config", value_name = "KEY=VALUE", group = "change")]
+        configs: Vec<Setting>,
+        /// A topic configuration to reset to its default; can be repeated
+        #[arg(short, long = "unset", value_name = "KEY", group = "change")]
+        unset: Vec<String>,
+        /// The new number of partitions, larger than the current one
+        #[arg(
+            short,
+            long,
+            value_name = "N",
+            group = "change",
+            value_parser = clap::value_parser!(i32).range(1..)
+        )]
+        partitions: Option<i32>,
+    },
+    /// Move a topic's partitions to other brokers, or change the number of their replicas
+    #[command(group = clap::ArgGroup::new("target").required(true).multiple(true))]
+    Reassign {
+        /// Its name
+        name: String,
+        /// The brokers that shall have its partitions, separated by commas
+        #[arg(
+            long,
+            value_name = "ID,...",
+            group = "target",
+            value_delimiter = ',',
+            value_parser = clap::value_parser!(i32).range(0..)
+        )]
+        brokers: Vec<i32>,
+        /// The new number of replicas of each partition
+        #[arg(
+            short,
+            long,
+            value_name = "N",
+            group = "target",
+            value_parser = clap::value_parser!(u16).range(1..)
+        )]
+        replication: Option<u16>,
+        /// Give up the moves that are under way
+        #[arg(long, group = "target", conflicts_with_all = ["brokers", "replication"])]
+        cancel: bool,
+        /// Return as soon as the moves have begun
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Elect leaders for partitions that have none, from replicas that may lack committed records, and give up
+    /// damaged or missing records that no replica has
+    Recover {
+        /// Its name
+        name: String,
+        /// Confirm that records may be lost for good
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
+    /// Delete a topic and its records
+    Delete {
+        /// Its name
+        name: String,
+    },
+}

@@ -1,0 +1,140 @@
+//! `riverrun topic describe`: a topic's partitions, offsets and configuration.
+
+use std::fmt::Write as _;
+
+use client::admin::PartitionKey;
+use client::blocking::{Admin, Cluster};
+use client::metadata;
+use serde_json::{Map, Value, json};
+use types::{LeaderEpoch, NodeId, TopicId};
+
+use crate::connect::{check_faults, find_topic, missing, places_of, reach_leaders};
+use crate::failure::Failure;
+use crate::offsets::known_log_ends;
+use crate::output::Answer;
+use crate::table::or_dash;
+
+/// Returns the partitions of a topic that have a leader.
+fn led_places(cluster: &Cluster, name: &str) -> Vec<PartitionKey> {
+    let mut places = places_of(cluster, name);
+    places.retain(|(topic, index)| cluster.metadata().leader(topic, *index).is_some());
+    places
+}
+
+/// Makes sure that the leaders of a topic can be reached, and returns their partitions; there may be none.
+fn reachable_places(cluster: &mut Cluster, name: &str) -> Result<Vec<PartitionKey>, Failure> {
+    find_topic(cluster, name)?;
+    reach_leaders(cluster, name)?;
+    let places = led_places(cluster, name);
+    if places.is_empty() {
+        let all = places_of(cluster, name);
+        check_faults(cluster, &all)?;
+    }
+    Ok(places)
+}
+
+/// Describes one topic.
+pub(crate) fn describe(cluster: &mut Cluster, name: &str) -> Result<Answer, Failure> {
+    let places = reachable_places(cluster, name)?;
+    let ends = known_log_ends(cluster, &places)?;
+    let configs = Admin::new(cluster).topic_configs(name);
+    let configs = configs.map_err(|error| missing(name, error))?;
+    let topic = cluster.metadata().topics.get(name);
+    let topic = topic.ok_or_else(|| format!("topic {name} no longer exists"))?;
+
+    let (partitions, replication) = size(topic);
+    let mut text = format!("{name}: {}\n", extent(partitions, replication));
+    if let Some(id) = known_id(topic.id) {
+        writeln!(text, "id {id}")?;
+    }
+    writeln!(
+        text,
+        "\npartition  leader  {:12}  {:12}  {:>14}  {:>14}",
+        "replicas", "in sync", "first offset", "next offset"
+    )?;
+    let mut rows = Vec::new();
+    for partition in &topic.partitions {
+        let range = ends.get(&partition.index);
+        let (start, end) = (range.map(|it| it.start.get()), range.map(|it| it.end.get()));
+        writeln!(
+            text,
+            "{:>9}  {:>6}  {:12}  {:12}  {:>14}  {:>14}",
+            partition.index,
+            or_dash(partition.leader),
+            listed(&partition.replicas),
+            listed(&partition.in_sync),
+            or_dash(start),
+            or_dash(end),
+        )?;
+        rows.push(json!({
+            "partition": partition.index,
+            "leader": partition.leader.map(|node| node.0),
+            "leader_epoch": partition.leader_epoch.map(LeaderEpoch::get),
+            "replicas": numbers(&partition.replicas),
+            "in_sync": numbers(&partition.in_sync),
+            "first_offset": start,
+            "next_offset": end,
+        }));
+    }
+
+    let own = configs.iter().filter(|config| config.is_own).count();
+    match own {
+        0 => writeln!(
+            text,
+            "\nevery configuration has its default (all: --output json)"
+        )?,
+        _ => writeln!(text, "\nset for this topic (all: --output json)")?,
+    }
+    let mut all = Map::new();
+    for config in &configs {
+        if config.is_own {
+            let value = config.value.as_deref().unwrap_or("(hidden)");
+            writeln!(text, "  {} = {value}", config.name)?;
+        }
+        let value = json!({ "value": config.value, "own": config.is_own });
+        all.insert(config.name.clone(), value);
+    }
+    let json = json!({
+        "name": name,
+        "id": known_id(topic.id),
+        "internal": topic.internal,
+        "partitions": rows,
+        "configs": Value::Object(all),
+    });
+    Ok(Answer { text, json })
+}
+
+fn numbers(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    names.join(",")
+}
+
+/// Says how large a topic is.
+pub(super) fn extent(partitions: impl Into<i64>, replication: impl Into<i64>) -> String {
+    let (partitions, replication) = (partitions.into(), replication.into());
+    let plural = |count: i64| if count == 1 { "" } else { "s" };
+    format!(
+        "{partitions} partition{}, {replication} replica{} each",
+        plural(partitions),
+        plural(replication)
+    )
+}
+
+/// Writes an id, unless it is that of a broker that knows none.
+pub(super) fn known_id(id: TopicId) -> Option<String> {
+    (!id.is_zero()).then(|| id.to_string())
+}
+
+/// Counts a topic's partitions and the replicas of its first.
+pub(super) fn size(topic: &metadata::Topic) -> (i64, i64) {
+    let replicas = topic
+        .partitions
+        .first()
+        .map_or(0, |first| first.replicas.len());
+    let count = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
+    (count(topic.partitions.len()), count(replicas))
+}

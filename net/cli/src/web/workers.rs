@@ -1,0 +1,138 @@
+//! Threads that take questions and answer them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use broker::causes::with_causes;
+use broker::config::is_kafkas_name;
+use broker::http::{ConsoleQuery, ConsoleRequest};
+use client::admin::{ConfigResource, ConfigSource};
+use client::blocking::{Admin, Cluster, ClusterOptions};
+use serde_json::{Value, json};
+
+use super::{groups, records, topics};
+use crate::cluster::{describe, health, quorum};
+use crate::config::source;
+use crate::failure::Failure;
+
+/// How many questions are answered at a time.
+const THREADS: usize = 2;
+
+/// How many more wait; a browser asks one after the other.
+const WAITING_MAX: usize = 32;
+
+/// How long a broker may take for each part of an answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Starts the threads; returns how they are given questions.
+///
+/// *Errors*: there is no thread to be had.
+pub(crate) fn start() -> std::io::Result<impl Fn(ConsoleRequest) + Send + Sync> {
+    let (sender, receiver): (SyncSender<ConsoleRequest>, _) = sync_channel(WAITING_MAX);
+    let receiver = Arc::new(Mutex::new(receiver));
+    for _ in 0..THREADS {
+        let receiver = Arc::clone(&receiver);
+        let builder = thread::Builder::new().name("console".to_owned());
+        builder.spawn(move || answer_all(&receiver))?;
+    }
+    Ok(move |inquiry| {
+        if let Err(TrySendError::Full(inquiry)) = sender.try_send(inquiry) {
+            // Short enough for the kernel to take it at once. Who has hung up needs no answer.
+            let _hung_up = inquiry.reply.send(Err("too many questions at a time"));
+        }
+    })
+}
+
+fn answer_all(inquiries: &Mutex<Receiver<ConsoleRequest>>) {
+    loop {
+        let next = inquiries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .recv();
+        // The node has ended.
+        let Ok(inquiry) = next else {
+            return;
+        };
+        let answer = answer(inquiry.broker, &inquiry.question);
+        let answer = answer.map_err(|error| with_causes(error.as_ref()));
+        // Who has hung up needs no answer.
+        let _hung_up = inquiry.reply.send(answer.as_ref().map_err(String::as_str));
+    }
+}
+
+/// Connects to a node and answers a question about its cluster.
+fn answer(broker: SocketAddr, question: &ConsoleQuery) -> Result<Value, Failure> {
+    let options = ClusterOptions {
+        client_id: "riverrun-console".to_owned(),
+        connect_timeout: PATIENCE,
+        request_timeout: PATIENCE,
+        topic_timeout: PATIENCE,
+        coordinator_timeout: PATIENCE,
+        failover_timeout: PATIENCE,
+        ..ClusterOptions::default()
+    };
+    let broker = reachable(broker).to_string();
+    find_out(Cluster::connect(&[&broker], options)?, question)
+}
+
+/// Answers a question about a cluster.
+pub(crate) fn find_out(mut cluster: Cluster, question: &ConsoleQuery) -> Result<Value, Failure> {
+    match question {
+        ConsoleQuery::Cluster => {
+            let mut document = describe(&mut cluster)?.json;
+            let health = health::Health::of(&mut cluster)?.answer().json;
+            document["health"] = health;
+            // A broker may serve clients and know no quorum at this time.
+            document["quorum"] = quorum::describe(&mut cluster).map_or(json!(null), |it| it.json);
+            Ok(document)
+        }
+        ConsoleQuery::Configs => non_default_configs(&mut cluster),
+        ConsoleQuery::Topics => topics::list(&mut cluster),
+        ConsoleQuery::Topic { name } => topics::describe(&mut cluster, name),
+        ConsoleQuery::Records {
+            topic,
+            partition,
+            from,
+            count,
+        } => records::read(cluster, topic, *partition, from.as_deref(), *count),
+        ConsoleQuery::Groups => groups::list(&mut cluster),
+        ConsoleQuery::Group { name } => groups::describe(cluster, name),
+    }
+}
+
+/// Returns the address at which this machine reaches a listener of its own.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    let ip = match address.ip() {
+        ip if !ip.to_canonical().is_unspecified() => ip,
+        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    };
+    SocketAddr::new(ip, address.port())
+}
+
+/// Lists what differs from the defaults: for all brokers, then for each.
+fn non_default_configs(cluster: &mut Cluster) -> Result<Value, Failure> {
+    cluster.refresh(Some(&[]), false)?;
+    let brokers: Vec<_> = cluster.metadata().brokers.keys().copied().collect();
+    let mut rows = Vec::new();
+    for &node in &brokers {
+        let configs = Admin::new(cluster).configs(&ConfigResource::Broker(node))?;
+        for config in configs {
+            let is_default =
+                config.source == ConfigSource::Default || config.value == config.default;
+            if !is_default && !is_kafkas_name(&config.name) {
+                rows.push(json!({
+                    "broker": node.0,
+                    "key": config.name,
+                    "value": config.value,
+                    "default": config.default,
+                    "source": source(config.source),
+                }));
+            }
+        }
+    }
+    Ok(json!({ "brokers": brokers.len(), "configs": rows }))
+}
