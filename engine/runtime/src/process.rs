@@ -76,6 +76,17 @@ pub fn process_usage() -> Option<ProcessUsage> {
     })
 }
 
+/// Raises the soft limits on open files and locked memory to the hard limits, and returns the new
+/// limit on open files.
+///
+/// [`crate::launch`] also does this. Child processes inherit the limits.
+pub fn raise_limits() -> u64 {
+    #[cfg(feature = "uring")]
+    return crate::uring::raise_limits();
+    #[cfg(not(feature = "uring"))]
+    u64::MAX
+}
+
 /// Waits for the next signal. Signals are only delivered to shard 0, and each only once.
 pub async fn next_signal() -> Signal {
     dispatch!(next_signal().await)

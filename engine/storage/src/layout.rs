@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use types::{Offset, ShardId};
 
-use crate::journal::Run;
 use crate::log_id::LogId;
+use crate::run::Run;
 
 /// The subdirectory for logs that are missing from the metadata.
 pub const UNKNOWN_LOGS: &str = "unknown";

@@ -24,8 +24,8 @@ use crate::log_core::{EXCLUSIVE_PERMITS, LogCore};
 use crate::log_end::LogEnd;
 use crate::log_id::LogId;
 use crate::metrics::{CompactionMetrics, StoreMetrics};
-use crate::reclaim::with_reserves;
 use crate::recovery;
+use crate::recovery::with_reserves;
 use crate::segment;
 use crate::shared::Shared;
 

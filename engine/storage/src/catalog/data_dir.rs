@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::known_logs::{Disposition, KnownLogs};
 use crate::layout::Layout;
 use crate::log_id::{Identity, LogId};
-use crate::reclaim::{with_reclaim, with_reserves};
 use crate::recovery::{self, Replayed, Shutdown, list_journals};
+use crate::recovery::{with_reclaim, with_reserves};
 
 /// Advice that is appended to messages about logs that were moved to `unknown/`.
 pub const UNKNOWN_LOGS_HINT: &str = "no record is lost and nothing deletes these files; print the \

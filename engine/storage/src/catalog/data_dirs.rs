@@ -19,8 +19,8 @@ use crate::error::Error;
 use crate::known_logs::KnownLogs;
 use crate::layout::Layout;
 use crate::log_id::Identity;
-use crate::reclaim::with_reclaim;
 use crate::recovery::Replayed;
+use crate::recovery::with_reclaim;
 
 /// The data directories of a node, in configuration order.
 #[derive(Debug)]

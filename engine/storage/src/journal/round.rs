@@ -13,12 +13,13 @@ use types::{BLOCK_SIZE, ByteCount, Monotonic};
 
 use super::chunk::{CHUNK_ALIGNMENT, CHUNK_HEADER_SIZE, ChunkHeader};
 use super::draft::{self, Budget, Draft, Left, Staged};
-use super::frame::frame_size;
-use super::pace::RoundPacer;
 use super::ring::{ChunkPosition, Journal, Slot};
 use crate::config::Durability;
+use crate::config::journalled_size_max;
 use crate::error::Offline;
+use crate::frame::frame_size;
 use crate::mutants::{self, Mutant};
+use crate::pace::RoundPacer;
 use crate::shared::Shared;
 
 /// The maximum size of a chunk, unless a single batch is larger.
@@ -26,12 +27,6 @@ const CHUNK_SIZE_MAX: usize = 1024 * 1024;
 
 /// The ring should have twice this much space for each log with frames in the current file.
 const RING_SIZE_PER_LOG: u64 = 64 * 1024;
-
-/// Returns the size of the largest batch that goes through journal files of `file_size` bytes.
-/// Larger batches are written directly to their segment.
-pub(crate) fn journalled_size_max(file_size: ByteCount) -> u64 {
-    file_size.0 / 2
-}
 
 /// Returns the size from which a second sync is cheaper than writing the batches twice (decision
 /// 0031).

@@ -14,9 +14,10 @@ use types::ByteCount;
 use types::limits::CLUSTER_PARTITIONS_MAX;
 
 use crate::error::Error;
-use crate::journal::{Head, HeadError, JOURNAL_VERSION, Run, Sequence, head_size, read_head};
+use crate::journal::{Head, HeadError, JOURNAL_VERSION, head_size, read_head};
 use crate::layout::Layout;
 use crate::log_end::LogEnd;
+use crate::run::{Run, Sequence};
 
 /// The content of the `ends` file.
 #[derive(Clone, Debug)]

@@ -16,6 +16,7 @@
 mod chain;
 mod ends;
 mod files;
+mod reclaim;
 mod redo;
 mod replay;
 
@@ -31,3 +32,4 @@ pub enum Shutdown {
     /// The run was killed, or there was no earlier run.
     Unclean,
 }
+pub(crate) use reclaim::{with_reclaim, with_reserves};

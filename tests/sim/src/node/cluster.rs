@@ -29,8 +29,8 @@ use super::topic::Topic;
 use super::vandal::{self, Harm};
 use super::witness;
 use crate::history::{Durability, Event, Fault};
-use crate::life::Telling;
 use crate::outcome::Outcome;
+use crate::outcome::Telling;
 use crate::rng::Rng;
 
 /// How long the nodes may take to come together for the first time.

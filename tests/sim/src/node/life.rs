@@ -13,8 +13,8 @@ use super::directories;
 use super::script::{self, Directories, Ending, Epoch, Trouble};
 use super::tenant;
 use crate::history::{Event, Fault};
-use crate::life::Telling;
 use crate::outcome::Outcome;
+use crate::outcome::Telling;
 use crate::rng::Rng;
 
 /// How long clients may take to finish what they began, once everything is healthy.

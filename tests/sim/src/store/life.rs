@@ -14,7 +14,7 @@ use super::script::{self, Ending, Epoch, Moment, Setting};
 use super::stores::{self, Stores};
 use super::{upkeep, workload};
 use crate::checkers::Violation;
-use crate::life::Telling;
+use crate::outcome::Telling;
 use crate::outcome::{Outcome, Tally};
 use crate::rng::Rng;
 

@@ -11,10 +11,10 @@ use super::plan::{Plan, Step};
 use super::run::{Checked, HEALING_MAX, Repair, Run};
 use super::state::State;
 use super::workload;
-use crate::life::Telling;
 use crate::node::broker::PORT;
 use crate::node::context::ClientContext;
 use crate::outcome::Outcome;
+use crate::outcome::Telling;
 use crate::rng::Rng;
 
 /// No step is taken while this many faults are in progress.

@@ -1,0 +1,368 @@
+//! CreateTopics (19), DeleteTopics (20), CreatePartitions (37): the controller decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller::request::{CreatedTopic, Mode, NewPartitions, NewTopic, TopicReference};
+use controller::{Reply as Controlled, Request as Control};
+use server::Request;
+use types::{ErrorCode, Monotonic, NodeId, TopicId, TopicName};
+use wire::messages::{create_partitions, create_topics, delete_topics};
+
+use super::configs;
+use crate::api::{HandlerResult, RequestContext, decode, distinct, error_text, outcome, respond};
+use crate::config::OFFSETS_TOPIC;
+use crate::controller::{control_code, control_until, deadline, decide_code, fresh_topic_id};
+use crate::shard::Shard;
+
+/// An item that was not carried out: its code and the reason in words.
+type Failure = (ErrorCode, Option<String>);
+
+fn mode(validate_only: bool) -> Mode {
+    if validate_only {
+        Mode::ValidateOnly
+    } else {
+        Mode::Commit
+    }
+}
+
+/// The results of a request item by item; if the whole failed, that failure for each item.
+fn each<T, E>(
+    whole: Result<Vec<Result<T, E>>, Failure>,
+    count: usize,
+    failure_of: impl Fn(&E) -> Failure,
+) -> Vec<Result<T, Failure>> {
+    match whole {
+        Ok(results) => results
+            .into_iter()
+            .map(|result| result.map_err(|error| failure_of(&error)))
+            .collect(),
+        Err(failure) => (0..count).map(|_| Err(failure.clone())).collect(),
+    }
+}
+
+fn refused(error: &controller::DecideError) -> Failure {
+    (decide_code(error), Some(error_text(error)))
+}
+
+/// Carries out a request and picks the one kind of reply that answers it.
+async fn execute<T>(
+    shard: &Shard,
+    request: Control,
+    deadline: Monotonic,
+    pick: impl Fn(Controlled) -> Option<T>,
+) -> Result<T, Failure> {
+    match control_until(&shard.mesh, request, deadline).await {
+        Ok(reply) => pick(reply).ok_or((ErrorCode::UnknownServerError, None)),
+        Err(error) => Err((control_code(&error), Some(error_text(&error)))),
+    }
+}
+
+/// Returns what is named more than once.
+fn repeated<T: Ord + Copy>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    names.filter(|&name| !seen.insert(name)).collect()
+}
+
+/// Refuses an item that is named more than once.
+fn once<T: Ord>(repeated: &BTreeSet<T>, name: &T) -> Result<(), Failure> {
+    if repeated.contains(name) {
+        let text = "appears more than once in the request".to_owned();
+        return Err((ErrorCode::InvalidRequest, Some(text)));
+    }
+    Ok(())
+}
+
+/// Refuses what would take their offsets from all groups.
+fn spare_offsets(topic: Option<&str>, reason: &str) -> Result<(), Failure> {
+    if topic == Some(OFFSETS_TOPIC) {
+        let text = format!("{OFFSETS_TOPIC} {reason}");
+        return Err((ErrorCode::InvalidTopic, Some(text)));
+    }
+    Ok(())
+}
+
+pub(crate) async fn create_topics(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: create_topics::Request = decode(request)?;
+    let response = create(shard, &body, deadline(request, body.timeout_ms)).await;
+    let codes = outcome(response.topics.iter().map(|topic| topic.error_code));
+    respond(&response, request.version, codes)
+}
+
+/// Has this node's controller create topics.
+pub(super) async fn create(
+    shard: &Shard,
+    body: &create_topics::Request,
+    deadline: Monotonic,
+) -> create_topics::Response {
+    // Bad names never reach the controller: its nouns are parsed.
+    let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
+    let parse = |topic: &create_topics::Topic| {
+        once(&twice, &topic.name.as_str())?;
+        new_topic(topic)
+    };
+    let parsed: Vec<Result<NewTopic, Failure>> = body.topics.iter().map(parse).collect();
+    let topics: Vec<NewTopic> = parsed
+        .iter()
+        .filter_map(|topic| topic.as_ref().ok())
+        .cloned()
+        .collect();
+    let count = topics.len();
+    let control = Control::CreateTopics {
+        topics,
+        mode: mode(body.validate_only),
+    };
+    let pick = |reply| match reply {
+        Controlled::CreateTopics(results) => Some(results),
+        _ => None,
+    };
+    let whole = execute(shard, control, deadline, pick).await;
+    let mut results = each(whole, count, refused).into_iter();
+    let topics: Vec<create_topics::TopicResult> = body
+        .topics
+        .iter()
+        .zip(parsed)
+        .map(|(topic, parsed)| {
+            let result = parsed.and_then(|topic| {
+                let result = results.next().expect("one result per parsed topic");
+                result.map(|created| (created, topic.configs))
+            });
+            created(shard, &topic.name, result)
+        })
+        .collect();
+    create_topics::Response {
+        topics: distinct(topics, |topic| topic.name.clone()),
+        ..Default::default()
+    }
+}
+
+fn new_topic(topic: &create_topics::Topic) -> Result<NewTopic, Failure> {
+    let name = parse_name(&topic.name)?;
+    let nodes = |ids: &[i32]| ids.iter().map(|&id| NodeId(id)).collect();
+    // Of a config that is given twice, the last counts.
+    let mut configs = BTreeMap::new();
+    for config in &topic.configs {
+        let value = config.value.clone().ok_or_else(|| {
+            (
+                ErrorCode::InvalidConfig,
+                Some(format!("config '{}' has no value", config.name)),
+            )
+        })?;
+        configs.insert(config.name.clone(), value);
+    }
+    Ok(NewTopic {
+        id: fresh_topic_id(),
+        name,
+        partition_count: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        assignments: topic
+            .assignments
+            .iter()
+            .map(|assignment| (assignment.partition_index, nodes(&assignment.broker_ids)))
+            .collect(),
+        configs: configs.into_iter().collect(),
+    })
+}
+
+fn parse_name(name: &str) -> Result<TopicName, Failure> {
+    name.parse().map_err(|error: types::InvalidTopicName| {
+        (ErrorCode::InvalidTopic, Some(error_text(&error)))
+    })
+}
+
+fn created(
+    shard: &Shard,
+    name: &str,
+    result: Result<(CreatedTopic, Vec<(String, String)>), Failure>,
+) -> create_topics::TopicResult {
+    let name = name.to_owned();
+    match result {
+        Ok((created, set)) => create_topics::TopicResult {
+            name,
+            topic_id: created.id,
+            num_partitions: i32::try_from(created.partition_count).unwrap_or(i32::MAX),
+            replication_factor: i16::try_from(created.replication_factor).unwrap_or(i16::MAX),
+            configs: Some(configs::of_created_topic(shard, &set.into_iter().collect())),
+            ..Default::default()
+        },
+        Err((code, error_message)) => create_topics::TopicResult {
+            name,
+            error_code: code.code(),
+            error_message,
+            configs: Some(Vec::new()),
+            ..Default::default()
+        },
+    }
+}
+
+pub(crate) async fn delete_topics(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: delete_topics::Request = decode(request)?;
+    let deadline = deadline(request, body.timeout_ms);
+    let asked = to_delete(body);
+    let twice = repeated(asked.iter().map(key));
+    let parse = |topic: &delete_topics::Topic| {
+        let reference = reference(topic)?;
+        once(&twice, &key(topic))?;
+        let image = shard.image();
+        let name = match &reference {
+            TopicReference::Name(name) => Some(name.as_str()),
+            TopicReference::Id(id) => image.topic(*id).map(|topic| topic.name.as_str()),
+        };
+        spare_offsets(
+            name,
+            "contains the offsets of all groups; delete groups instead",
+        )?;
+        Ok(reference)
+    };
+    let parsed: Vec<Result<TopicReference, Failure>> = asked.iter().map(parse).collect();
+    let references: Vec<TopicReference> = parsed
+        .iter()
+        .filter_map(|reference| reference.as_ref().ok())
+        .cloned()
+        .collect();
+    let count = references.len();
+    let pick = |reply| match reply {
+        Controlled::DeleteTopics(results) => Some(results),
+        _ => None,
+    };
+    let whole = execute(shard, Control::DeleteTopics(references), deadline, pick).await;
+    let mut results = each(whole, count, refused).into_iter();
+    let responses: Vec<delete_topics::TopicResult> = asked
+        .into_iter()
+        .zip(parsed)
+        .map(|(asked, parsed)| {
+            let result = parsed.and_then(|_| results.next().expect("one result per reference"));
+            match result {
+                Ok(deleted) => delete_topics::TopicResult {
+                    name: Some(deleted.name.as_str().to_owned()),
+                    topic_id: deleted.id,
+                    ..Default::default()
+                },
+                Err((code, error_message)) => delete_topics::TopicResult {
+                    name: asked.name,
+                    topic_id: asked.topic_id,
+                    error_code: code.code(),
+                    error_message,
+                },
+            }
+        })
+        .collect();
+    let responses = distinct(responses, |topic| (topic.name.clone(), topic.topic_id));
+    let codes = outcome(responses.iter().map(|topic| topic.error_code));
+    let response = delete_topics::Response {
+        responses,
+        ..Default::default()
+    };
+    respond(&response, request.version, codes)
+}
+
+/// Returns the topics of a request of any version.
+fn to_delete(body: delete_topics::Request) -> Vec<delete_topics::Topic> {
+    if body.topic_names.is_empty() {
+        return body.topics;
+    }
+    let named = |name| delete_topics::Topic {
+        name: Some(name),
+        ..Default::default()
+    };
+    body.topic_names.into_iter().map(named).collect()
+}
+
+/// By what a topic is named in a request.
+fn key(topic: &delete_topics::Topic) -> (Option<&str>, TopicId) {
+    (topic.name.as_deref(), topic.topic_id)
+}
+
+fn reference(topic: &delete_topics::Topic) -> Result<TopicReference, Failure> {
+    let refuse = |text: &str| Err((ErrorCode::InvalidRequest, Some(text.to_owned())));
+    match (&topic.name, topic.topic_id) {
+        (None, TopicId::ZERO) => refuse("the topic has neither a name nor an ID"),
+        (None, id) => Ok(TopicReference::Id(id)),
+        // A name that no topic can have is a topic that nobody has.
+        (Some(name), TopicId::ZERO) => name
+            .parse()
+            .map(TopicReference::Name)
+            .map_err(|_| (ErrorCode::UnknownTopicOrPartition, None)),
+        (Some(_), _) => refuse("the topic has both a name and an ID"),
+    }
+}
+
+/// Adds partitions to topics.
+pub(crate) async fn create_partitions(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: create_partitions::Request = decode(request)?;
+    let twice = repeated(body.topics.iter().map(|topic| topic.name.as_str()));
+    let parse = |topic: &create_partitions::Topic| {
+        once(&twice, &topic.name.as_str())?;
+        spare_offsets(
+            Some(&topic.name),
+            "cannot get more partitions: their number determines where each group's offsets are",
+        )?;
+        more_partitions(topic)
+    };
+    let parsed: Vec<Result<NewPartitions, Failure>> = body.topics.iter().map(parse).collect();
+    let topics: Vec<NewPartitions> = parsed
+        .iter()
+        .filter_map(|topic| topic.as_ref().ok())
+        .cloned()
+        .collect();
+    let count = topics.len();
+    let pick = |reply| match reply {
+        Controlled::CreatePartitions(results) => Some(results),
+        _ => None,
+    };
+    let control = Control::CreatePartitions {
+        topics,
+        mode: mode(body.validate_only),
+    };
+    let whole = execute(shard, control, deadline(request, body.timeout_ms), pick).await;
+    let mut results = each(whole, count, refused).into_iter();
+    let results: Vec<create_partitions::TopicResult> = body
+        .topics
+        .iter()
+        .zip(parsed)
+        .map(|(topic, parsed)| {
+            let result = parsed.and_then(|_| results.next().expect("one result per parsed topic"));
+            let (code, error_message) = result.err().unwrap_or((ErrorCode::None, None));
+            create_partitions::TopicResult {
+                name: topic.name.clone(),
+                error_code: code.code(),
+                error_message,
+            }
+        })
+        .collect();
+    let results = distinct(results, |topic| topic.name.clone());
+    let codes = outcome(results.iter().map(|topic| topic.error_code));
+    let response = create_partitions::Response {
+        results,
+        ..Default::default()
+    };
+    respond(&response, request.version, codes)
+}
+
+fn more_partitions(topic: &create_partitions::Topic) -> Result<NewPartitions, Failure> {
+    let nodes = |assignment: &create_partitions::Assignment| {
+        assignment.broker_ids.iter().map(|&id| NodeId(id)).collect()
+    };
+    Ok(NewPartitions {
+        topic: topic
+            .name
+            .parse()
+            .map_err(|_| (ErrorCode::UnknownTopicOrPartition, None))?,
+        partition_count: topic.count,
+        assignments: topic
+            .assignments
+            .as_ref()
+            .map(|assignments| assignments.iter().map(nodes).collect()),
+    })
+}

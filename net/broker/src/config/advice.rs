@@ -1,0 +1,204 @@
+//! What to write instead of a key that there is not: Kafka's keys, keys of topics, other units.
+
+use super::kafka_names::{self, Fact, NO_ENCRYPTION};
+use super::key::{Key, nearest};
+use super::kind::{Kind, Unit};
+use super::{node, topic_keys};
+
+/// Words at the end of a key that say its unit, and the unit as a value has it.
+const UNITS: &[(&str, &str)] = &[
+    ("ms", "ms"),
+    ("seconds", "s"),
+    ("secs", "s"),
+    ("minutes", "m"),
+    ("hours", "h"),
+    ("days", "d"),
+    ("bytes", "B"),
+    ("kb", "kB"),
+    ("mb", "MB"),
+    ("gb", "GB"),
+    ("kib", "KiB"),
+    ("mib", "MiB"),
+    ("gib", "GiB"),
+];
+
+/// Beginnings of Kafka's keys that have no equivalent, and why.
+const WITHOUT: &[(&str, &str)] = &[
+    ("zookeeper.", "there is no ZooKeeper"),
+    ("controller.", "each node is a broker and a controller"),
+    (
+        "metadata.log.",
+        "the first data directory stores the metadata",
+    ),
+    ("ssl.", "there is no TLS yet"),
+    ("sasl.", "there is no SASL yet"),
+    ("security.", "there is no TLS and no SASL yet"),
+    ("listener.name.", "there is no TLS and no SASL yet"),
+    ("transaction", "there are no transactions yet"),
+    ("replica.", "followers get records as soon as there are any"),
+    (
+        "num.replica.fetchers",
+        "each shard of a follower has a connection to each shard of a leader",
+    ),
+    (
+        "leader.imbalance.per.broker.percentage",
+        "every preferred replica becomes the leader again",
+    ),
+    (
+        "num.recovery.threads.per.data.dir",
+        "each shard recovers its own logs",
+    ),
+    (
+        "log.flush.",
+        "`durability` determines when records are synced",
+    ),
+    (
+        "log.cleaner.io.",
+        "`log.cleaner.io.max.bytes.per.second` limits compaction",
+    ),
+    (
+        "log.message.format.version",
+        "every client version is supported at the same time",
+    ),
+    (
+        "inter.broker.protocol.version",
+        "every client version is supported at the same time",
+    ),
+    (
+        "socket.send.buffer.bytes",
+        "the kernel sets the size of socket buffers",
+    ),
+    (
+        "socket.receive.buffer.bytes",
+        "the kernel sets the size of socket buffers",
+    ),
+    (
+        "queued.max.",
+        "`request.memory.max.bytes` limits the memory of requests",
+    ),
+    ("metric", "`admin.listen` serves metrics"),
+    ("kafka.metrics.", "`admin.listen` serves metrics"),
+    (
+        "group.consumer.",
+        "consumer groups use the classic protocol",
+    ),
+    ("group.share.", "there are no share groups"),
+    ("group.streams.", "consumer groups use the classic protocol"),
+    ("share.coordinator.", "there are no share groups"),
+];
+
+/// Says what to write instead of `name`, set to `typed`; `None`: nothing is known of it.
+pub(super) fn instead(name: &str, typed: &str) -> Option<String> {
+    if let Some(row) = kafka_names::find(name) {
+        return match row.fact {
+            Fact::Key(key) | Fact::Listener(key) => Some(set(key, typed)),
+            _ => no_effect(name).map(|why| format!("remove it: {why}")),
+        };
+    }
+    if let Some(row) = topic_keys::find(name).filter(|row| node::find(row.key.name).is_some()) {
+        return Some(set(row.key.name, typed));
+    }
+    if let Some((key, unit)) = in_another_unit(name) {
+        return Some(set(key.name, &with_unit(typed, unit)));
+    }
+    no_effect(name).map(|why| format!("remove it: {why}"))
+}
+
+/// Says why one of Kafka's keys changes nothing here; `None`: nothing is known of it, or it has an equivalent.
+pub(super) fn no_effect(name: &str) -> Option<String> {
+    let of_kafka = || match kafka_names::find(name)?.fact {
+        Fact::Shards => Some("each core runs one thread for everything; `cores` sets their number"),
+        Fact::Protocols => Some(NO_ENCRYPTION),
+        Fact::Fixed { why, .. } => Some(why),
+        Fact::Key(_) | Fact::Listener(_) => None,
+    };
+    let of_topics = || {
+        let row = topic_keys::rows().find(|row| [row.name, row.key.name].contains(&name))?;
+        let why = row.key.doc.strip_prefix("No effect: ");
+        why.or(Some("it is set for a topic, while the node runs"))
+    };
+    let by_beginning = || {
+        let row = WITHOUT.iter().find(|(start, _)| name.starts_with(start));
+        row.map(|&(_, why)| why)
+    };
+    let why = of_kafka().or_else(of_topics).or_else(by_beginning)?;
+    let why = why.trim_end_matches('.');
+    let (first, rest) = why.split_at(why.chars().next().map_or(0, char::len_utf8));
+    Some(format!("{}{rest}", first.to_lowercase()))
+}
+
+/// Returns a number with its unit. A negative one says the same in every unit.
+pub(super) fn with_unit(typed: &str, unit: &str) -> String {
+    let number = typed.trim().parse::<f64>();
+    let unit = if number.is_ok_and(|it| it >= 0.0) {
+        unit
+    } else {
+        ""
+    };
+    format!("{typed}{unit}")
+}
+
+/// Returns the place of a unit among all: smaller ones come first.
+pub(super) fn rank(unit: &str) -> usize {
+    let known = UNITS.iter().position(|&(_, it)| it == unit);
+    known.unwrap_or(UNITS.len())
+}
+
+/// Says how to set a key to what was typed, if the key takes it.
+fn set(key: &'static str, typed: &str) -> String {
+    let row = node::find(key).expect("the table names keys");
+    let Ok(value) = row.read(typed) else {
+        return format!("use {key}");
+    };
+    match row.kind {
+        Kind::Integer { .. } | Kind::Boolean => format!("use {key} = {value}"),
+        _ => format!("use {key} = {value:?}"),
+    }
+}
+
+/// Returns the unit that a word names, perhaps in the singular.
+fn unit_of(word: &str) -> Option<&'static str> {
+    let is_it =
+        |known: &str| known == word || known.len() > 2 && known.strip_suffix('s') == Some(word);
+    let found = UNITS.iter().find(|(known, _)| is_it(known));
+    found.map(|&(_, unit)| unit)
+}
+
+/// Finds the key that says the same in another unit, and the unit that `name` has.
+pub(super) fn in_another_unit(name: &str) -> Option<(&'static Key, &'static str)> {
+    let (stem, word) = name.rsplit_once('.')?;
+    let unit = unit_of(word)?;
+    let is_the_same = |key: &&Key| {
+        let split = key.name.rsplit_once('.');
+        let has_unit = split.is_some_and(|(known, word)| known == stem && unit_of(word).is_some());
+        has_unit && measures(key, unit)
+    };
+    node::keys().find(is_the_same).map(|key| (key, unit))
+}
+
+/// Returns whether a key counts what a unit does: bytes, or time.
+fn measures(key: &Key, unit: &str) -> bool {
+    let is_size = unit.ends_with('B');
+    match key.unit {
+        Unit::None => false,
+        Unit::Bytes => is_size,
+        Unit::Milliseconds | Unit::Minutes => !is_size,
+    }
+}
+
+/// Returns the key that is spelt most like `name`, unless the two end in different units.
+pub(super) fn nearest_key(name: &str) -> Option<&'static str> {
+    let last = |name: &str| {
+        name.rsplit('.')
+            .next()
+            .map(str::to_owned)
+            .unwrap_or_default()
+    };
+    let wanted = last(name);
+    let fits = |known: &&str| {
+        let is_shorter = name.matches('.').count() < known.matches('.').count();
+        let word = last(known);
+        is_shorter || unit_of(&word).is_none() || strsim::levenshtein(&word, &wanted) <= 1
+    };
+    nearest(name, node::keys().map(|key| key.name).filter(fits))
+}

@@ -1,0 +1,326 @@
+//! Kinds of values: a text goes in, a checked value or the reason of its refusal comes out.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use controller::ConfigRefusal;
+
+use super::address::{Address, AddressUse, InvalidAddress};
+use super::listeners::{self, InvalidListeners, ListenerAddress};
+use super::paths::{self, InvalidPaths};
+use super::voters::{self, InvalidVoters, Voter};
+
+/// What a number counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    /// Nothing that needs a name.
+    None,
+    Bytes,
+    Milliseconds,
+    Minutes,
+}
+
+impl Unit {
+    /// Returns the unit's name for people; nothing for [`Unit::None`].
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Bytes => Some("bytes"),
+            Self::Milliseconds => Some("milliseconds"),
+            Self::Minutes => Some("minutes"),
+        }
+    }
+}
+
+/// A kind of value, with its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A whole number in `[min, max]`, both included.
+    Integer {
+        /// The least.
+        min: i64,
+        /// The most.
+        max: i64,
+    },
+    /// A whole number in `[min, max]`, or this one.
+    IntegerOr {
+        /// The one outside.
+        other: i64,
+        /// The least.
+        min: i64,
+        /// The most.
+        max: i64,
+    },
+    /// A number from 0 to 1.
+    Fraction,
+    /// `true` or `false`.
+    Boolean,
+    /// The switch of something that is not there: `false`.
+    Off {
+        /// What is not there.
+        missing: &'static str,
+    },
+    /// One of these words.
+    Choice(&'static [&'static str]),
+    /// Any of these words, with commas between them, each kept once; or none.
+    List(&'static [&'static str]),
+    /// Replicas as `partition:broker`, with commas between them; or `*` for all; or none.
+    Replicas,
+    /// `host:port`, for this use.
+    Address(AddressUse),
+    /// `host:port`, or `name://host:port` with commas between them, for this use.
+    Listeners(AddressUse),
+    /// Paths with commas between them, at least one, none of them twice.
+    Paths {
+        /// The most.
+        count_max: usize,
+    },
+    /// `id@host:port` with commas between them, at least one, no node twice.
+    Voters,
+    /// Any text but an empty one.
+    Text,
+}
+
+/// Why a text is no value of a kind.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidValue {
+    /// As the controller has it too.
+    #[error(transparent)]
+    Config(#[from] ConfigRefusal),
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    /// It is no list of listeners.
+    #[error(transparent)]
+    Listeners(#[from] InvalidListeners),
+    /// It is no list of paths.
+    #[error(transparent)]
+    Paths(#[from] InvalidPaths),
+    /// It is no list of voters.
+    #[error(transparent)]
+    Voters(#[from] InvalidVoters),
+}
+
+/// A checked value.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    /// Of [`Kind::Integer`] and [`Kind::IntegerOr`].
+    Integer(i64),
+    /// Of [`Kind::Fraction`].
+    Fraction(f64),
+    /// Of [`Kind::Boolean`] and [`Kind::Off`].
+    Boolean(bool),
+    /// Of [`Kind::Choice`].
+    Choice(&'static str),
+    /// Of [`Kind::List`], in the order given.
+    List(Vec<&'static str>),
+    /// Of [`Kind::Address`].
+    Address(Address),
+    /// Of [`Kind::Listeners`], in their order.
+    Listeners(Vec<ListenerAddress>),
+    /// Of [`Kind::Paths`], in their order.
+    Paths(Vec<PathBuf>),
+    /// Of [`Kind::Voters`], in their order.
+    Voters(Vec<Voter>),
+    /// Of [`Kind::Text`] and [`Kind::Replicas`].
+    Text(String),
+}
+
+/// Writes the text that is kept of a value, and told: Kafka's, where the kind is Kafka's.
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Integer(number) => number.fmt(f),
+            // With a decimal point always, as Java has it.
+            Self::Fraction(number) => write!(f, "{number:?}"),
+            Self::Boolean(value) => value.fmt(f),
+            Self::Choice(word) => f.write_str(word),
+            Self::List(words) => f.write_str(&words.join(",")),
+            Self::Address(address) => address.fmt(f),
+            Self::Listeners(listeners) => f.write_str(&with_commas(listeners)),
+            Self::Paths(paths) => {
+                let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+                f.write_str(&paths.join(","))
+            }
+            Self::Voters(voters) => f.write_str(&with_commas(voters)),
+            Self::Text(text) => f.write_str(text),
+        }
+    }
+}
+
+fn with_commas(items: &[impl ToString]) -> String {
+    let items: Vec<_> = items.iter().map(ToString::to_string).collect();
+    items.join(",")
+}
+
+impl Kind {
+    /// Checks a text as Kafka does, which ignores blanks around it.
+    pub(crate) fn parse(self, text: &str) -> Result<Value, InvalidValue> {
+        let text = text.trim();
+        match self {
+            Self::Integer { min, max } => Ok(Value::Integer(self.integer(text, min, max)?)),
+            Self::IntegerOr { other, min, max } => match self.integer(text, min, max) {
+                Err(ConfigRefusal::OutOfRange { value, .. }) if value == other => {
+                    Ok(Value::Integer(value))
+                }
+                checked => Ok(Value::Integer(checked?)),
+            },
+            Self::Fraction => {
+                let number = text.parse().ok();
+                let number = number.filter(|number| (0.0..=1.0).contains(number));
+                Ok(Value::Fraction(number.ok_or(ConfigRefusal::NotAFraction)?))
+            }
+            Self::Boolean => Ok(Value::Boolean(boolean(text)?)),
+            Self::Off { missing } if boolean(text)? => {
+                Err(ConfigRefusal::Unsupported { missing }.into())
+            }
+            Self::Off { .. } => Ok(Value::Boolean(false)),
+            Self::Choice(allowed) => Ok(Value::Choice(word(text, allowed)?)),
+            Self::List(allowed) => Ok(Value::List(list(text, allowed)?)),
+            Self::Replicas => Ok(Value::Text(replicas(text)?)),
+            Self::Address(purpose) => Ok(Value::Address(Address::parse(text, purpose)?)),
+            Self::Listeners(purpose) => Ok(Value::Listeners(listeners::parse(text, purpose)?)),
+            Self::Paths { count_max } => Ok(Value::Paths(paths::parse(text, count_max)?)),
+            Self::Voters => Ok(Value::Voters(voters::parse(text)?)),
+            Self::Text if text.is_empty() => Err(ConfigRefusal::Empty.into()),
+            Self::Text => Ok(Value::Text(text.to_owned())),
+        }
+    }
+
+    fn integer(self, text: &str, min: i64, max: i64) -> Result<i64, ConfigRefusal> {
+        let bits = if self.is_wide() { 64 } else { 32 };
+        let number = text.parse::<i64>();
+        let value = number.map_err(|_| ConfigRefusal::NotANumber { bits })?;
+        if (min..=max).contains(&value) {
+            Ok(value)
+        } else {
+            Err(ConfigRefusal::OutOfRange { value, min, max })
+        }
+    }
+
+    /// Returns whether a number of this kind may need more than 32 bits.
+    pub(super) fn is_wide(self) -> bool {
+        matches!(self, Self::Integer { max, .. } if max > i64::from(i32::MAX))
+    }
+
+    /// Returns what is allowed, for people.
+    pub(crate) fn range(self) -> String {
+        match self {
+            Self::Integer {
+                min: i64::MIN,
+                max: i64::MAX,
+            } => "any whole number".to_owned(),
+            Self::Integer { min, max: i64::MAX } => format!("{min} or more"),
+            Self::Integer { min, max } => format!("{min} to {max}"),
+            Self::IntegerOr { other, min, max } => format!("{min} to {max}, or {other}"),
+            Self::Fraction => "0 to 1".to_owned(),
+            Self::Boolean => "true, false".to_owned(),
+            Self::Off { .. } => "false".to_owned(),
+            Self::Choice(allowed) => allowed.join(", "),
+            Self::List(allowed) => format!("a list of: {}; or empty", allowed.join(", ")),
+            Self::Replicas => "a list of partition:broker; or *; or empty".to_owned(),
+            Self::Address(_) => "host:port".to_owned(),
+            Self::Listeners(_) => {
+                "host:port; or several name://host:port, separated by commas".to_owned()
+            }
+            Self::Paths { count_max } => {
+                format!("1 to {count_max} paths, separated by commas")
+            }
+            Self::Voters => "id@host:port, separated by commas".to_owned(),
+            Self::Text => "any text".to_owned(),
+        }
+    }
+}
+
+fn boolean(text: &str) -> Result<bool, ConfigRefusal> {
+    let text = text.to_ascii_lowercase();
+    text.parse().map_err(|_| ConfigRefusal::NotABoolean)
+}
+
+fn word(text: &str, allowed: &'static [&'static str]) -> Result<&'static str, ConfigRefusal> {
+    let word = allowed.iter().copied().find(|&word| word == text);
+    word.ok_or(ConfigRefusal::NotOneOf { allowed })
+}
+
+fn list(text: &str, allowed: &'static [&'static str]) -> Result<Vec<&'static str>, ConfigRefusal> {
+    let mut words = Vec::new();
+    let items = text.split(',').map(str::trim);
+    for item in items.filter(|_| !text.is_empty()) {
+        if item.is_empty() {
+            return Err(ConfigRefusal::Empty);
+        }
+        let word = word(item, allowed)?;
+        if !words.contains(&word) {
+            words.push(word);
+        }
+    }
+    Ok(words)
+}
+
+fn replicas(text: &str) -> Result<String, ConfigRefusal> {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let is_replica = |item: &&str| {
+        let (partition, broker) = item.split_once(':').unwrap_or_default();
+        is_number(partition) && is_number(broker)
+    };
+    // Kafka's reader drops what is empty at the end.
+    let text = text.trim_end_matches([',', ' ']);
+    let items: Vec<&str> = text.split(',').map(str::trim).collect();
+    if text.is_empty() || text == "*" || items.iter().all(is_replica) {
+        Ok(items.join(","))
+    } else {
+        Err(ConfigRefusal::NotReplicas)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    const SMALL: Kind = Kind::Integer { min: -1, max: 7 };
+
+    fn refused(refusal: ConfigRefusal) -> Result<Value, InvalidValue> {
+        Err(InvalidValue::Config(refusal))
+    }
+
+    #[test]
+    fn numbers_are_read_as_kafka_reads_them() {
+        for (text, want) in [("-1", -1), ("7", 7), (" 5 ", 5), ("+5", 5)] {
+            assert_eq!(SMALL.parse(text), Ok(Value::Integer(want)));
+        }
+        let out_of_range = |value| {
+            let (min, max) = (-1, 7);
+            refused(ConfigRefusal::OutOfRange { value, min, max })
+        };
+        assert_eq!(SMALL.parse("-2"), out_of_range(-2));
+        assert_eq!(SMALL.parse("8"), out_of_range(8));
+        for text in ["", "x", "1.5", "5s", "9223372036854775808"] {
+            let not_a_number = ConfigRefusal::NotANumber { bits: 32 };
+            assert_eq!(SMALL.parse(text), refused(not_a_number));
+        }
+    }
+
+    #[test]
+    fn words_are_exact() {
+        let kind = Kind::Choice(&["gzip", "zstd"]);
+        assert_eq!(kind.parse("zstd"), Ok(Value::Choice("zstd")));
+        let allowed: &[&str] = &["gzip", "zstd"];
+        let not_one_of = ConfigRefusal::NotOneOf { allowed };
+        assert_eq!(kind.parse("GZIP"), refused(not_one_of));
+        assert_eq!(Kind::Text.parse(" "), refused(ConfigRefusal::Empty));
+    }
+
+    #[test]
+    fn lists_hold_each_word_once_and_may_be_empty() {
+        let kind = Kind::List(&["delete", "keep"]);
+        assert_eq!(kind.parse(""), Ok(Value::List(vec![])));
+        let both = Ok(Value::List(vec!["delete", "keep"]));
+        assert_eq!(kind.parse(" delete , keep,delete"), both);
+        assert_eq!(kind.parse("keep,"), refused(ConfigRefusal::Empty));
+        let allowed: &[&str] = &["delete", "keep"];
+        assert_eq!(
+            kind.parse("x"),
+            refused(ConfigRefusal::NotOneOf { allowed })
+        );
+    }
+}

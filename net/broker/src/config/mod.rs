@@ -1,0 +1,57 @@
+//! Configuration: one table of keys, from which everything else follows.
+//!
+//! A row gives a key its name, kind, range, unit, default and text. Reading the file, `--set`,
+//! `config explain`, docs/config.md and the answers to DescribeConfigs all look at the same rows.
+//! Where a key means what one of Kafka's means, it has Kafka's name.
+
+mod address;
+mod advice;
+mod broker_keys;
+mod describe;
+mod document;
+mod engine;
+mod file;
+mod kafka_names;
+mod kept_keys;
+mod key;
+mod kind;
+mod layers;
+mod listeners;
+mod memory;
+mod node;
+mod paths;
+mod properties;
+mod quantity;
+#[cfg(test)]
+mod reference_doc;
+mod schema;
+mod server_properties;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod topic;
+mod topic_keys;
+mod typed;
+mod voters;
+
+pub use address::{Address, AddressUse, InvalidAddress};
+pub(crate) use broker_keys::leader_rate;
+pub(crate) use describe::{
+    ConfigEntry, describe_all_brokers, describe_broker, describe_loggers, describe_topic,
+};
+pub use document::{explain, explain_all};
+pub use file::{Ignored, Location, NodeConfigError, NotText};
+pub use kafka_names::is_kafkas_name;
+pub use key::UnknownKey;
+pub use kind::{InvalidValue, Unit};
+pub use listeners::{InvalidListeners, ListenerAddress};
+pub(crate) use memory::Pool;
+pub use node::{ConsoleUse, LogFormat, NodeConfig};
+pub use paths::InvalidPaths;
+pub use quantity::duration;
+pub(crate) use schema::Schema;
+pub use sources::{ConfigText, VARIABLE_PREFIX};
+pub use topic::OFFSETS_TOPIC;
+pub(crate) use topic::{TopicConfig, is_internal};
+pub use typed::kafka_text;
+pub use voters::{InvalidVoters, Voter};

@@ -1,0 +1,182 @@
+//! Drives the controller on the first shard: one decision at a time, each committed before it counts.
+//!
+//! ```text
+//! request ─► decide ─► propose ─► committed ─► apply here ─► apply on every shard ─► reply
+//! ```
+//!
+//! Invariants:
+//! 1. Nothing is applied that is not committed, and nothing is answered that is not applied everywhere.
+//! 2. Every shard applies the same records in the same order.
+
+use std::cell::Ref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller::{Image, Record, Reply, Request};
+use quorum::{Change, ProposeError, Status};
+use runtime::{Queue, Semaphore, TaskGroup, Watch};
+use storage::join_records;
+use types::{NodeId, ShardId, TopicId};
+
+use super::error::ControlError;
+use super::quorum::QuorumDriver;
+use super::state::Metadata;
+use crate::shard::{MetadataChange, ShardMesh, ShardRequest};
+
+/// How long a request that has no deadline of its own waits for the controller.
+pub(crate) const CONTROLLER_WAIT: Duration = Duration::from_secs(10);
+
+/// The controller of this node.
+pub struct ControllerDriver {
+    quorum: Rc<QuorumDriver<Metadata>>,
+    mesh: ShardMesh,
+    /// One decision at a time.
+    turn: Semaphore,
+    /// The last entry that every shard has applied; nothing once a shard is gone.
+    told: Watch<Option<u64>>,
+    /// How many records every shard has applied.
+    told_revision: Watch<u64>,
+}
+
+impl ControllerDriver {
+    pub(crate) fn new(quorum: Rc<QuorumDriver<Metadata>>, mesh: ShardMesh) -> Self {
+        Self {
+            quorum,
+            mesh,
+            turn: Semaphore::new(1),
+            told: Watch::new(Some(0)),
+            told_revision: Watch::new(0),
+        }
+    }
+
+    pub(crate) fn quorum(&self) -> &Rc<QuorumDriver<Metadata>> {
+        &self.quorum
+    }
+
+    /// Returns a copy of the image, for all shards to open their logs with.
+    pub(crate) fn opening_image(&self) -> Image {
+        let image = self.quorum.state().opening_image();
+        self.told_revision.set(image.revision());
+        image
+    }
+
+    /// Returns the metadata as far as it is committed, which shards may not know yet. Do not hold it across
+    /// an `await`.
+    pub fn image(&self) -> Ref<'_, Image> {
+        self.quorum.state().image()
+    }
+
+    /// Returns how many records every shard has applied.
+    pub(crate) fn told_revision(&self) -> u64 {
+        self.told_revision.get()
+    }
+
+    /// Waits until every shard has applied so many records.
+    pub(super) async fn wait_for_revision(&self, revision: u64) {
+        let is_told = |&told: &u64| told >= revision;
+        self.told_revision.wait_until(is_told).await;
+    }
+
+    /// Returns the node whose controller decides, as far as it is known.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.quorum.leader()
+    }
+
+    /// Waits until another node than `former` is known to be the controller.
+    pub(super) async fn replaced(&self, former: NodeId) {
+        let is_another = |leader: &Option<NodeId>| leader.is_some_and(|it| it != former);
+        self.quorum.state().leader().wait_until(is_another).await;
+    }
+
+    /// Returns whether this node's controller decides.
+    pub fn leads(&self) -> bool {
+        self.quorum.leads().get()
+    }
+
+    /// Waits until the metadata here contains everything that was committed before this start.
+    pub(crate) async fn catch_up(&self) -> Result<(), ControlError> {
+        Ok(self.quorum.catch_up().await?)
+    }
+
+    pub(super) async fn wait_to_lead(&self) {
+        self.quorum.leads().wait_until(|&leads| leads).await;
+    }
+
+    /// Waits until the quorum may have gone on without this node.
+    pub(crate) async fn forgotten(&self) {
+        self.quorum.forgotten().await;
+    }
+
+    /// Proposes a change of the members of the quorum.
+    pub(super) fn change_members(&self, changes: &[Change]) -> Result<(), ProposeError> {
+        self.quorum.change(changes)
+    }
+
+    pub fn status(&self) -> Status {
+        self.quorum.status()
+    }
+
+    /// Tells every shard from now on what is committed behind the
+    /// [`ControllerDriver::opening_image`].
+    pub(crate) fn start(self: &Rc<Self>, tasks: &TaskGroup) {
+        let driver = Rc::clone(self);
+        tasks.spawn(Queue::Latency, async move {
+            loop {
+                let news = driver.quorum.state().news().await;
+                let (index, revision) = (news.index, news.revision);
+                let is_told = driver.tell_every_shard(news).await;
+                driver.told.set(is_told.then_some(index));
+                driver.told_revision.set(revision);
+                if !is_told {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Returns whether all of them are there.
+    async fn tell_every_shard(&self, news: Arc<MetadataChange>) -> bool {
+        let mut replies = Vec::with_capacity(usize::from(self.mesh.shards()));
+        for shard in 0..self.mesh.shards() {
+            let request = ShardRequest::Apply(Arc::clone(&news));
+            replies.push(self.mesh.call(ShardId(shard), request).await);
+        }
+        let mut is_told = true;
+        for reply in replies {
+            is_told &= reply.await.is_ok();
+        }
+        is_told
+    }
+
+    pub(crate) async fn execute(&self, request: &Request) -> Result<Reply, ControlError> {
+        let _turn = self.turn.acquire(1).await;
+        let (data, reply) = loop {
+            self.quorum.settle().await?;
+            let revision = self.quorum.state().revision();
+            let decision = self.quorum.state().decide(request)?;
+            if decision.records.is_empty() {
+                return Ok(decision.reply);
+            }
+            let data = join_records(decision.records.iter().map(Record::encode));
+            self.quorum.preallocate(&data).await?;
+            // Another leader may have decided something meanwhile.
+            if self.quorum.state().revision() == revision {
+                break (data, decision.reply);
+            }
+        };
+        let index = self.quorum.propose(data).await?;
+        let is_told = |told: &Option<u64>| told.is_none_or(|told| told >= index);
+        let told = self.told.wait_until(is_told).await;
+        told.map(|_| reply).ok_or(ControlError::Stopping) // invariant 1
+    }
+}
+
+/// Draws a random topic id.
+pub(crate) fn fresh_topic_id() -> TopicId {
+    loop {
+        if let Some(id) = TopicId::from_random(runtime::random_bytes()) {
+            return id;
+        }
+    }
+}

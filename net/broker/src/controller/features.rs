@@ -1,0 +1,196 @@
+//! The features of this broker, and UpdateFeatures (57).
+//!
+//! A feature of Kafka is advertised if what its level promises to clients is kept. Each stands at the one
+//! level there is. A cluster also has [`LEVEL_FEATURE`], its metadata level, which an operator raises after an
+//! upgrade.
+
+use std::collections::BTreeMap;
+
+use controller::image::{LEVEL_CLUSTER, LEVEL_FEATURE, LEVEL_NEWEST};
+use controller::request::Mode;
+use server::Request;
+use types::{ErrorCode, Monotonic};
+use wire::messages::api_versions::{FinalizedFeature, SupportedFeature};
+use wire::messages::update_features as update;
+
+use super::client::{control_until, quorum_status};
+use super::error::{ControlError, control_code};
+use super::forwarding::deadline;
+use crate::api::{HandlerResult, RequestContext, decode, error_text, outcome, respond};
+use crate::shard::Shard;
+
+/// Results are told feature by feature below this version.
+const WHOLE_VERSION: i16 = 2;
+
+/// A feature at its one level.
+struct Feature {
+    name: &'static str,
+    level: i16,
+}
+
+/// What this broker does as Kafka does it.
+///
+/// The metadata version is by what tools tell releases apart, and 30 is the level of Kafka 4.3, whose
+/// requests are those served here. The levels of groups, transactions, streams and share groups
+/// promise what is not served.
+const FEATURES: &[Feature] = &[Feature {
+    name: "metadata.version",
+    level: 30,
+}];
+
+/// A single node never needs a higher metadata level, so only clusters have the feature.
+fn has_level_feature(shard: &Shard) -> bool {
+    !shard.config.quorum_voters.is_empty()
+}
+
+/// Returns what this broker can do.
+pub(crate) fn supported(shard: &Shard) -> Vec<SupportedFeature> {
+    let supported = FEATURES.iter().map(|feature| SupportedFeature {
+        name: feature.name.to_owned(),
+        min_version: feature.level,
+        max_version: feature.level,
+    });
+    let level = has_level_feature(shard).then(|| SupportedFeature {
+        name: LEVEL_FEATURE.to_owned(),
+        min_version: LEVEL_CLUSTER.cast_signed(),
+        max_version: LEVEL_NEWEST.cast_signed(),
+    });
+    supported.chain(level).collect()
+}
+
+/// Returns what is in force.
+pub(crate) fn finalized(shard: &Shard) -> Vec<FinalizedFeature> {
+    let level =
+        has_level_feature(shard).then(|| (LEVEL_FEATURE, shard.image().level().cast_signed()));
+    let features = FEATURES.iter().map(|it| (it.name, it.level)).chain(level);
+    let finalized = features.map(|(name, level)| FinalizedFeature {
+        name: name.to_owned(),
+        max_version_level: level,
+        min_version_level: level,
+    });
+    finalized.collect()
+}
+
+/// Raises the metadata level. Other features only accept their present level; one error fails all updates.
+pub(crate) async fn update_features(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: update::Request = decode(request)?;
+    let response = match update_all(shard, &body, deadline(request, body.timeout_ms)).await {
+        Err((code, reason)) => update::Response {
+            error_code: code.code(),
+            error_message: Some(reason),
+            ..Default::default()
+        },
+        Ok(()) => update::Response {
+            results: each_in_force(body.feature_updates, request.version),
+            ..Default::default()
+        },
+    };
+    let codes = outcome([response.error_code]);
+    respond(&response, request.version, codes)
+}
+
+type Failure = (ErrorCode, String);
+
+async fn update_all(
+    shard: &Shard,
+    body: &update::Request,
+    deadline: Monotonic,
+) -> Result<(), Failure> {
+    // Of a feature that comes twice, Kafka takes the last word.
+    let updates = body.feature_updates.iter();
+    let wanted: BTreeMap<&str, &update::Update> = updates
+        .map(|update| (update.feature.as_str(), update))
+        .collect();
+    for update in wanted.values() {
+        check(shard, update).map_err(|reason| invalid(update, &reason))?;
+    }
+    let Some(update) = wanted.get(LEVEL_FEATURE) else {
+        return Ok(());
+    };
+    check_voters(shard)
+        .await
+        .map_err(|reason| invalid(update, &reason))?;
+    let raise = controller::Request::UpdateFeatures {
+        level: update.max_version_level,
+        mode: if body.validate_only {
+            Mode::ValidateOnly
+        } else {
+            Mode::Commit
+        },
+    };
+    match control_until(&shard.mesh, raise, deadline).await {
+        Ok(_) => Ok(()),
+        Err(ControlError::Refused(refusal)) => Err(invalid(update, &error_text(&refusal))),
+        Err(error) => Err((control_code(&error), error_text(&error))),
+    }
+}
+
+fn invalid(update: &update::Update, reason: &str) -> Failure {
+    let (level, feature) = (update.max_version_level, &update.feature);
+    let text = format!(
+        "The update failed for all features since the following feature had an error: \
+         Invalid update version {level} for feature {feature}. {reason}"
+    );
+    (ErrorCode::InvalidUpdateVersion, text)
+}
+
+/// Checks that every voter is registered: only a registration says which levels a node can read.
+async fn check_voters(shard: &Shard) -> Result<(), String> {
+    let Some(status) = quorum_status(&shard.mesh).await else {
+        return Err(error_text(&ControlError::Stopping));
+    };
+    let image = shard.image();
+    let mut voters = status.voters.iter().map(|voter| voter.id.node());
+    match voters.find(|&node| image.broker(node).is_none()) {
+        Some(node) => Err(format!("Voter {node} is not registered.")),
+        None => Ok(()),
+    }
+}
+
+fn each_in_force(updates: Vec<update::Update>, version: i16) -> Vec<update::FeatureResult> {
+    let told = if version < WHOLE_VERSION {
+        usize::MAX
+    } else {
+        0
+    };
+    let result = |update: update::Update| update::FeatureResult {
+        feature: update.feature,
+        error_code: ErrorCode::None.code(),
+        error_message: Some(ErrorCode::None.name().to_owned()),
+    };
+    updates.into_iter().take(told).map(result).collect()
+}
+
+/// *Source*: the order of Kafka's checks, in `FeatureControlManager`.
+fn check(shard: &Shard, update: &update::Update) -> Result<(), String> {
+    let kinds = [
+        update::UPGRADE,
+        update::DOWNGRADE_SAFE,
+        update::DOWNGRADE_UNSAFE,
+    ];
+    if !kinds.contains(&update.upgrade_type) {
+        return Err("The controller does not support the given upgrade type.".to_owned());
+    }
+    let level = update.max_version_level;
+    if level < 0 {
+        return Err("A feature version cannot be less than 0.".to_owned());
+    }
+    let (name, node) = (&update.feature, shard.node());
+    if name == LEVEL_FEATURE && has_level_feature(shard) {
+        return Ok(());
+    }
+    match FEATURES.iter().find(|feature| feature.name == name) {
+        Some(feature) if feature.level == level => Ok(()),
+        Some(Feature { level, .. }) => Err(format!(
+            "Local controller {node} only supports versions {level}-{level}"
+        )),
+        None if level == 0 => Err(format!("Feature {name} not found.")),
+        None => Err(format!(
+            "Local controller {node} does not support this feature."
+        )),
+    }
+}

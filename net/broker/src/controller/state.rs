@@ -1,0 +1,167 @@
+//! The metadata as far as it is committed: the state of the controller quorum, and what shards are told of
+//! it.
+
+use std::cell::{Ref, RefCell};
+use std::sync::Arc;
+
+use controller::image::MIN_INSYNC_REPLICAS;
+use controller::{Controller, DecideError, Decision, Image, Record, Request, Settings};
+use runtime::Watch;
+use storage::split_records;
+use types::NodeId;
+use types::quorum::{EntryId, Snapshot};
+
+use super::quorum::State;
+use crate::config::{NodeConfig, Schema};
+use crate::mutants::{self, Mutant};
+use crate::shard::MetadataChange;
+
+/// Why the metadata log is not understood.
+#[derive(Debug, thiserror::Error)]
+pub enum MetadataError {
+    #[error("the metadata snapshot cannot be read")]
+    Snapshot(#[from] controller::snapshot::SnapshotError),
+    #[error("entry {index} of the metadata log is not made of records")]
+    Entry { index: u64 },
+    #[error("a record in entry {index} of the metadata log cannot be read")]
+    Record {
+        index: u64,
+        #[source]
+        source: controller::record::DecodeError,
+    },
+    /// It does not follow from those before it.
+    #[error("a record in entry {index} of the metadata log cannot be applied")]
+    Apply {
+        index: u64,
+        #[source]
+        source: controller::ApplyError,
+    },
+}
+
+/// The state of the quorum on the first shard.
+pub(crate) struct Metadata {
+    controller: RefCell<Controller>,
+    /// What no shard was told of.
+    news: RefCell<MetadataChange>,
+    has_news: Watch<bool>,
+    leader: Watch<Option<NodeId>>,
+}
+
+impl Metadata {
+    pub(crate) fn new(controller: Controller) -> Self {
+        Self {
+            controller: RefCell::new(controller),
+            news: RefCell::default(),
+            has_news: Watch::new(false),
+            leader: Watch::new(None),
+        }
+    }
+
+    /// Returns a copy of the image for shards that know nothing yet; they are told what comes after it.
+    pub(crate) fn opening_image(&self) -> Image {
+        let mut news = self.news.borrow_mut();
+        news.image = None;
+        news.records.clear();
+        self.controller.borrow().image().clone()
+    }
+
+    /// The node whose controller decides, as far as it is known.
+    pub(crate) fn leader(&self) -> &Watch<Option<NodeId>> {
+        &self.leader
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.image().revision()
+    }
+
+    pub(crate) fn image(&self) -> Ref<'_, Image> {
+        Ref::map(self.controller.borrow(), Controller::image)
+    }
+
+    pub(crate) fn decide(&self, request: &Request) -> Result<Decision, DecideError> {
+        let controller = self.controller.borrow();
+        controller.decide(runtime::wall_clock(), request)
+    }
+
+    /// Waits for something that the shards do not know, and returns it.
+    pub(crate) async fn news(&self) -> Arc<MetadataChange> {
+        self.has_news.wait_until(|&has_news| has_news).await;
+        self.has_news.set(false);
+        let mut news = self.news.borrow_mut();
+        let (leader, index) = (news.leader, news.index);
+        let next = MetadataChange {
+            leader,
+            index,
+            ..MetadataChange::default()
+        };
+        let news = std::mem::replace(&mut *news, next);
+        let revision = self.revision();
+        Arc::new(MetadataChange { revision, ..news })
+    }
+}
+
+impl State for Metadata {
+    type Error = MetadataError;
+
+    fn apply(&self, id: EntryId, data: &[u8]) -> Result<(), MetadataError> {
+        let index = id.index;
+        let mut news = self.news.borrow_mut();
+        for bytes in split_records(data).ok_or(MetadataError::Entry { index })? {
+            let record =
+                Record::decode(bytes).map_err(|source| MetadataError::Record { index, source })?;
+            let applied = self.controller.borrow_mut().apply(&record);
+            applied.map_err(|source| MetadataError::Apply { index, source })?;
+            news.records.push(record);
+        }
+        news.index = index;
+        // A leader's first entry says nothing.
+        if !data.is_empty() {
+            self.has_news.set(true);
+        }
+        Ok(())
+    }
+
+    fn restore(&self, snapshot: &Snapshot) -> Result<(), MetadataError> {
+        // A quorum begins without a state.
+        let image = if snapshot.state.is_empty() {
+            Image::empty()
+        } else {
+            controller::snapshot::decode(&snapshot.state)?
+        };
+        self.controller.borrow_mut().restore(image.clone());
+        let mut news = self.news.borrow_mut();
+        news.image = Some(image);
+        news.records.clear();
+        news.index = snapshot.last.index;
+        self.has_news.set(true);
+        Ok(())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        controller::snapshot::encode(self.controller.borrow().image())
+    }
+
+    fn follow(&self, leader: Option<NodeId>) {
+        self.news.borrow_mut().leader = leader;
+        self.leader.set(leader);
+        self.has_news.set(true);
+    }
+}
+
+/// Makes the state of the controller quorum before anything of it is read.
+pub(crate) fn initial_metadata(config: &Arc<NodeConfig>) -> Metadata {
+    // A node without a cluster reads the value in its file directly.
+    let commits_min_isr =
+        !config.quorum_voters.is_empty() && !mutants::is_on(Mutant::MinIsrShownNotEnforced);
+    let min_isr = config
+        .given(MIN_INSYNC_REPLICAS)
+        .filter(|_| commits_min_isr);
+    let settings = Settings {
+        default_partitions: config.num_partitions,
+        default_replicas: config.default_replication_factor,
+        default_min_insync_replicas: min_isr.and_then(|it| it.parse().ok()),
+        ..Settings::default()
+    };
+    let schema = Box::new(Schema::new(Arc::clone(config)));
+    Metadata::new(Controller::new(settings, schema, Image::empty()))
+}

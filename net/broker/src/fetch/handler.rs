@@ -1,0 +1,364 @@
+//! Fetch (1): plans which partitions and how many bytes, gathers chunks from their owners, waits for
+//! data if there is too little.
+//!
+//! ```text
+//! request ─► session ─► plan ─► read at every owner ─► enough, an error, or time is up? ─► answer
+//!                                  ▲                        │ no
+//!                                  └── wait for any owner ◄─┘
+//! ```
+//!
+//! No record passes through here: what crosses cores is shared memory and ranges of files.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::Chunk;
+use server::{
+    DeferredReply, Outcome, Refusal, Reply, Request, Reservation, Response, ResponseBudget,
+};
+use types::limits::{CLUSTER_PARTITIONS_MAX, TOPIC_NAME_LENGTH_MAX};
+use types::{ByteCount, ErrorCode, Monotonic};
+use wire::frame::Part;
+use wire::messages::fetch::{PartitionHead, RequestView, ResponseHead, ResponseWriter};
+use wire::messages::leader::NodeEndpoint;
+use wire::messages::topic::TopicRef as WireTopicRef;
+
+use super::read::{Gathered, ReadSource, Reading, is_unknown};
+use super::session::{Opening, PartitionRef, Plan, SentMarks, Sessions, TopicRef, Want};
+use super::wait::{self, Deadline, Waits};
+use crate::api::{HandlerResult, Leaders, RequestContext, is_elsewhere, throttle_ms};
+use crate::config::Pool;
+use crate::partition::PartitionData;
+use crate::shard::Shard;
+
+/// The first version of the response that says where leaders are (KIP-951).
+const NAMES_LEADERS_FROM: i16 = 16;
+
+/// From this version on topics are named by id.
+const TOPIC_ID_VERSION: i16 = 13;
+
+/// From this version on a consumer may read from a replica that does not lead (KIP-392).
+const ANY_REPLICA_VERSION: i16 = 11;
+
+/// The most that one answer carries, whatever a client asks for.
+const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
+
+/// How long a fetch that wants more than one byte lets them gather: each look reads all that is there, and
+/// records may come one by one.
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The memory for one partition while a fetch is planned, read, waited for and written.
+const PARTITION_WORK_SIZE: usize = 400;
+
+/// The fetch state of one shard.
+pub(crate) struct FetchManager {
+    /// The fetch sessions of this shard's connections.
+    pub(crate) sessions: RefCell<Sessions>,
+    /// Fetches of other shards that wait for data here.
+    pub(crate) waits: Rc<Waits>,
+}
+
+impl FetchManager {
+    pub(crate) fn new(shard: &Shard) -> Self {
+        let shards = shard.mesh.shards();
+        let count_max = shard.config.fetch_sessions_max / usize::from(shards);
+        let size_max = shard.config.pool_size(Pool::FetchSessions, shards);
+        Self {
+            sessions: RefCell::new(Sessions::new(count_max, size_max)),
+            waits: Rc::default(),
+        }
+    }
+}
+
+/// Serves one request.
+pub(crate) fn fetch(
+    context: &RequestContext<'_>,
+    manager: &Rc<FetchManager>,
+    request: Request,
+) -> HandlerResult {
+    let view = RequestView::parse(request.body, request.version).map_err(Refusal::Malformed)?;
+    let Some(entries) = entry_count(&view) else {
+        return Err(Refusal::NoResponse(ErrorCode::InvalidRequest));
+    };
+    let (shard, session) = (Rc::clone(context.shard), Rc::clone(context.session));
+    let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
+    let deadline = deadline(&view, request.received);
+    let room = request.budget;
+    // The plan is made when the fetch has its turn, so that a connection has one at a time.
+    Ok(Reply::later(async move {
+        let context = RequestContext {
+            shard: &shard,
+            session: &session,
+            meter,
+        };
+        let in_session = manager.sessions.borrow().partition_count(view.session_id());
+        let work = ByteCount::from((entries + in_session) * PARTITION_WORK_SIZE);
+        let _work = room.for_work(work).await;
+        let plan = match plan(&manager, &view) {
+            Ok(plan) => plan,
+            Err(code) => return DeferredReply::Response(session_error(view.version(), code)),
+        };
+        let (gathered, _memory) =
+            gather(&context, &manager.waits, &view, &plan, &room, deadline).await;
+        DeferredReply::Response(respond(&context, &manager, &view, &plan, gathered).await)
+    }))
+}
+
+/// Counts the partitions that a request names or forgets; `None` if either are more than a cluster has.
+fn entry_count(view: &RequestView) -> Option<usize> {
+    // Names are compared for each partition, so one that no topic can have counts by its length.
+    let weight = |topic: &WireTopicRef<'_>| match topic {
+        WireTopicRef::Name(name) => name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1),
+        WireTopicRef::Id(_) => 1,
+    };
+    let named: usize = view
+        .topics()
+        .map(|it| it.partitions.len() * weight(&it.topic))
+        .sum();
+    let forgotten: usize = view
+        .forgotten()
+        .map(|it| it.partitions.count() * weight(&it.topic))
+        .sum();
+    (named.max(forgotten) <= CLUSTER_PARTITIONS_MAX).then_some(named + forgotten)
+}
+
+fn plan(manager: &FetchManager, view: &RequestView) -> Result<Plan, ErrorCode> {
+    let candidate = i32::from_be_bytes(runtime::random_bytes()) & i32::MAX;
+    let mut sessions = manager.sessions.borrow_mut();
+    sessions.open(opening(view), candidate, runtime::now())
+}
+
+fn opening(view: &RequestView) -> Opening {
+    let mut wants = Vec::new();
+    for topic in view.topics() {
+        let name = TopicRef::of(&topic.topic);
+        for partition in topic.partitions {
+            let named = PartitionRef {
+                topic: name.clone(),
+                partition: partition.partition,
+            };
+            let want = Want {
+                fetch_offset: partition.fetch_offset,
+                bytes_max: partition.partition_max_bytes,
+                current_leader_epoch: partition.current_leader_epoch,
+                last_fetched_epoch: partition.last_fetched_epoch,
+            };
+            wants.push((named, want));
+        }
+    }
+    let mut forgotten = Vec::new();
+    for topic in view.forgotten() {
+        let name = TopicRef::of(&topic.topic);
+        for partition in topic.partitions {
+            forgotten.push(PartitionRef {
+                topic: name.clone(),
+                partition,
+            });
+        }
+    }
+    Opening {
+        id: view.session_id(),
+        epoch: view.session_epoch(),
+        uses_ids: view.version() >= TOPIC_ID_VERSION,
+        wants,
+        forgotten,
+    }
+}
+
+fn deadline(view: &RequestView, received: Monotonic) -> Deadline {
+    let wait_ms = u64::try_from(view.max_wait_ms()).unwrap_or(0);
+    Deadline::new(received, Duration::from_millis(wait_ms))
+}
+
+/// Reads until there is enough, something failed, or time is up. Also returns the memory for the response.
+async fn gather(
+    context: &RequestContext<'_>,
+    waits: &Waits,
+    view: &RequestView,
+    plan: &Plan,
+    room: &ResponseBudget,
+    deadline: Deadline,
+) -> (Gathered, Reservation) {
+    let RequestContext {
+        shard, ref meter, ..
+    } = *context;
+    let allowed = meter.fetch_size_max().unwrap_or(RESPONSE_SIZE_MAX);
+    let size_max = u64::try_from(view.max_bytes())
+        .unwrap_or(0)
+        .min(RESPONSE_SIZE_MAX.min(allowed).0);
+    let size_min = u64::try_from(view.min_bytes()).unwrap_or(0).min(size_max);
+    // Whatever the limit, the first batch is sent (KIP-74).
+    let source = if view.version() < ANY_REPLICA_VERSION {
+        ReadSource::Leader
+    } else {
+        ReadSource::AnyReplica
+    };
+    let size_max = ByteCount(size_max.max(1));
+    let reading = Reading::plan(shard, &plan.wants, source, view.rack_id(), size_max);
+    loop {
+        let (gathered, memory) = reading.gather_within(shard, room).await;
+        let enough = gathered.size.0 >= size_min || gathered.has_error || reading.is_empty();
+        if enough || deadline.has_passed(room) || shard.is_stopping() {
+            return (gathered, memory);
+        }
+        let positions = reading.positions(&gathered);
+        drop((gathered, memory));
+        let looked = runtime::now();
+        wait::for_data(shard, waits, positions, room, deadline).await;
+        if size_min > 1 {
+            let next = looked.after(LOOK_INTERVAL);
+            runtime::sleep_until(next.min(deadline.requested)).await;
+        }
+    }
+}
+
+/// Charges what was found and makes the answer.
+async fn respond(
+    context: &RequestContext<'_>,
+    manager: &FetchManager,
+    view: &RequestView,
+    plan: &Plan,
+    gathered: Gathered,
+) -> Response {
+    let meter = &context.meter;
+    let wait = meter.fetched(gathered.size).await;
+    let wait = wait.max(meter.time().await);
+    build_response(context, manager, view, plan, gathered, wait)
+}
+
+/// Writes the answer; an incremental one leaves out what the client knows already.
+fn build_response(
+    context: &RequestContext<'_>,
+    manager: &FetchManager,
+    view: &RequestView,
+    plan: &Plan,
+    gathered: Gathered,
+    wait: Duration,
+) -> Response {
+    let RequestContext { shard, session, .. } = *context;
+    let read_committed = view.isolation_level() == 1;
+    let mut result = Outcome::Served;
+    let mut told = Vec::with_capacity(gathered.portions.len());
+    let mut sessions = manager.sessions.borrow_mut();
+    let image = shard.image();
+    let mut leaders = Leaders::new(&image);
+    let portions = gathered.portions.into_iter().zip(gathered.nearer);
+    for ((partition, _), (outcome, nearer)) in plan.wants.iter().zip(portions) {
+        let (mut head, mut chunks) = head(partition, outcome, read_committed);
+        if let Some(node) = nearer.filter(|_| head.error_code == 0) {
+            head.preferred_read_replica = node.0;
+            chunks.clear();
+        }
+        if is_elsewhere(head.error_code) && view.version() >= NAMES_LEADERS_FROM {
+            head.current_leader = leaders.of(&partition.topic.on_wire(), partition.partition);
+        }
+        let news = if head.error_code != 0 {
+            if result == Outcome::Served {
+                result = Outcome::Failed(head.error_code);
+            }
+            sessions.tell_error(plan.id, partition);
+            true
+        } else {
+            let marks = SentMarks {
+                high_watermark: head.high_watermark,
+                log_start: head.log_start_offset,
+            };
+            sessions.tell(plan.id, partition, marks, !chunks.is_empty())
+        };
+        if news || !plan.incremental || nearer.is_some() {
+            told.push((&partition.topic, head, chunks));
+        }
+    }
+    let head = ResponseHead {
+        throttle_time_ms: throttle_ms(wait),
+        session_id: plan.id,
+        ..ResponseHead::default()
+    };
+    let endpoints = leaders.endpoints(shard, session);
+    let chunks =
+        write(view.version(), head, told, &endpoints).expect("the view's version is served");
+    Response::new(chunks).with_outcome(result)
+}
+
+fn head(
+    partition: &PartitionRef,
+    outcome: Result<PartitionData, ErrorCode>,
+    read_committed: bool,
+) -> (PartitionHead, Vec<Chunk>) {
+    let index = partition.partition;
+    match outcome {
+        Ok(portion) => {
+            let high_watermark = portion.high_watermark.get();
+            let head = PartitionHead {
+                index,
+                high_watermark,
+                // Without transactions everything below the high watermark is stable.
+                last_stable_offset: high_watermark,
+                log_start_offset: portion.log_start.get(),
+                aborted_transactions: read_committed.then(Vec::new),
+                ..PartitionHead::default()
+            };
+            (head, portion.chunks)
+        }
+        Err(code) => {
+            let head = PartitionHead {
+                index,
+                error_code: code.code(),
+                // Kafka has a list where metadata refuses, and null where reading fails.
+                aborted_transactions: is_unknown(code).then(Vec::new),
+                ..PartitionHead::default()
+            };
+            (head, Vec::new())
+        }
+    }
+}
+
+type Entry<'a> = (&'a TopicRef, PartitionHead, Vec<Chunk>);
+
+/// Writes topics as runs of neighbouring partitions.
+fn write(
+    version: i16,
+    head: ResponseHead,
+    told: Vec<Entry<'_>>,
+    endpoints: &[NodeEndpoint],
+) -> Result<Vec<Chunk>, wire::Unencodable> {
+    let topic_count = told.chunk_by(|one, next| one.0 == next.0).count();
+    let sizes: Vec<usize> = told
+        .chunk_by(|one, next| one.0 == next.0)
+        .map(<[Entry<'_>]>::len)
+        .collect();
+    let mut writer = ResponseWriter::new(version, head, topic_count)?;
+    let mut rest = told.into_iter();
+    for count in sizes {
+        let mut run = rest.by_ref().take(count).peekable();
+        let Some((topic, ..)) = run.peek() else {
+            continue;
+        };
+        writer.topic(&topic.on_wire(), count)?;
+        for (_, head, chunks) in run {
+            let payloads = chunks.into_iter().map(|chunk| {
+                let size = chunk.size().as_usize();
+                (chunk, size)
+            });
+            writer.partition(&head, payloads.collect())?;
+        }
+    }
+    let parts = writer.finish(endpoints)?;
+    Ok(parts
+        .into_iter()
+        .map(|part| match part {
+            Part::Bytes(bytes) => Chunk::Memory(bytes),
+            Part::Payload(chunk, _) => chunk,
+        })
+        .collect())
+}
+
+fn session_error(version: i16, code: ErrorCode) -> Response {
+    let head = ResponseHead {
+        error_code: code.code(),
+        ..ResponseHead::default()
+    };
+    let chunks = write(version, head, Vec::new(), &[]).expect("the view's version is served");
+    Response::new(chunks).with_outcome(Outcome::Failed(code.code()))
+}

@@ -1,0 +1,314 @@
+//! ListOffsets (2), OffsetForLeaderEpoch (23), DeleteRecords (21): places in logs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use server::Request;
+use types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use wire::messages::topic::TopicRef;
+use wire::messages::{delete_records, list_offsets, offset_for_leader_epoch};
+
+use crate::api::{
+    Budget, HandlerResult, Planned, RequestContext, check_leader, decode, execute_all, outcome,
+    resolve, respond,
+};
+use crate::config::is_internal;
+use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::shard::Shard;
+
+/// What an answer says where there is no offset, time or epoch.
+const NONE: i64 = -1;
+
+/// ListOffsets tells leader epochs from this version on.
+const LEADER_EPOCH_VERSION: i16 = 4;
+
+/// DeleteRecords: everything up to the high watermark.
+const TO_HIGH_WATERMARK: i64 = -1;
+
+/// Finds a partition that this node leads by its name, and checks the epoch that the client names.
+fn locate(
+    shard: &Shard,
+    topic: &str,
+    partition: i32,
+    claimed_epoch: i32,
+) -> Result<TopicPartition, ErrorCode> {
+    let image = shard.image();
+    let topic = resolve(&image, &TopicRef::Name(topic.into()))?;
+    let index = PartitionIndex::new(partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let entry = topic
+        .partition(index)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    check_leader(entry, shard.node(), claimed_epoch)?;
+    Ok(TopicPartition {
+        topic: topic.id,
+        partition: index,
+    })
+}
+
+/// Refuses partitions that the request has named before, but for a few: each entry may cost a read or a sync.
+fn refuse_repeats(planned: &mut [Planned]) {
+    let (mut seen, mut repeats) = (BTreeSet::new(), Budget::for_repeats());
+    for entry in planned {
+        if entry.is_ok_and(|(partition, _)| !seen.insert(partition) && !repeats.take()) {
+            *entry = Err(ErrorCode::InvalidRequest);
+        }
+    }
+}
+
+/// Answers the offsets of times.
+pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let shard = context.shard;
+    let body: list_offsets::Request = decode(request)?;
+    let mut planned = Vec::new();
+    for topic in &body.topics {
+        for asked in &topic.partitions {
+            planned.push(plan_time(shard, &topic.name, asked, request.version));
+        }
+    }
+    refuse_repeats(&mut planned);
+    let mut op_results = execute_all(shard, planned).await.into_iter();
+    let mut codes = Vec::new();
+    let topics = body
+        .topics
+        .into_iter()
+        .map(|topic| list_offsets::TopicResponse {
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|asked| {
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let mut found = time_found(asked, &op_result);
+                    if request.version < LEADER_EPOCH_VERSION {
+                        found.leader_epoch = -1;
+                    }
+                    codes.push(found.error_code);
+                    found
+                })
+                .collect(),
+            name: topic.name,
+        })
+        .collect();
+    let response = list_offsets::Response {
+        topics,
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+/// Returns the first version that knows a time by its name; times below zero are names.
+///
+/// *Source*: KIP-734, KIP-405, KIP-1005, KIP-1023.
+fn first_version(timestamp: i64) -> Option<i16> {
+    match timestamp {
+        list_offsets::LATEST | list_offsets::EARLIEST => Some(0),
+        list_offsets::MAX_TIMESTAMP => Some(7),
+        list_offsets::EARLIEST_LOCAL => Some(8),
+        list_offsets::LATEST_TIERED => Some(9),
+        list_offsets::EARLIEST_PENDING_UPLOAD => Some(11),
+        timestamp => (timestamp >= 0).then_some(0),
+    }
+}
+
+fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, version: i16) -> Planned {
+    if first_version(asked.timestamp).is_none_or(|first| version < first) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let partition = locate(
+        shard,
+        topic,
+        asked.partition_index,
+        asked.current_leader_epoch,
+    )?;
+    let op = match asked.timestamp {
+        list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp,
+        list_offsets::LATEST => PartitionOp::End,
+        // Without tiered storage the local start is the start.
+        timestamp if timestamp < 0 => PartitionOp::Start,
+        timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp)),
+    };
+    Ok((partition, op))
+}
+
+fn time_found(
+    asked: &list_offsets::Partition,
+    op_result: &Result<PartitionOpResult, ErrorCode>,
+) -> list_offsets::PartitionResponse {
+    let mut response = list_offsets::PartitionResponse {
+        partition_index: asked.partition_index,
+        ..Default::default()
+    };
+    match op_result {
+        // Nothing is tiered, and nothing waits to be.
+        Ok(PartitionOpResult::Offset { .. })
+            if matches!(
+                asked.timestamp,
+                list_offsets::LATEST_TIERED | list_offsets::EARLIEST_PENDING_UPLOAD
+            ) => {}
+        Ok(PartitionOpResult::Offset { offset, epoch }) => {
+            response.offset = offset.get();
+            response.leader_epoch = epoch.get();
+        }
+        Ok(PartitionOpResult::At(Some(found))) => {
+            response.timestamp = found.timestamp.0;
+            response.offset = found.offset.get();
+            response.leader_epoch = found.leader_epoch.get();
+        }
+        Ok(PartitionOpResult::At(None)) => {}
+        Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
+        Err(code) => response.error_code = code.code(),
+    }
+    response
+}
+
+/// Answers where leader epochs ended.
+pub(crate) async fn offset_for_leader_epoch(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: offset_for_leader_epoch::Request = decode(request)?;
+    let mut planned = Vec::new();
+    for topic in &body.topics {
+        for asked in &topic.partitions {
+            planned.push(plan_epoch(shard, &topic.topic, asked));
+        }
+    }
+    refuse_repeats(&mut planned);
+    let mut op_results = execute_all(shard, planned).await.into_iter();
+    let mut codes = Vec::new();
+    let topics = body
+        .topics
+        .into_iter()
+        .map(|topic| offset_for_leader_epoch::TopicResult {
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|asked| {
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let found = epoch_found(asked.partition, &op_result);
+                    codes.push(found.error_code);
+                    found
+                })
+                .collect(),
+            topic: topic.topic,
+        })
+        .collect();
+    let response = offset_for_leader_epoch::Response {
+        topics,
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+fn plan_epoch(shard: &Shard, topic: &str, asked: &offset_for_leader_epoch::Partition) -> Planned {
+    let partition = locate(shard, topic, asked.partition, asked.current_leader_epoch)?;
+    let epoch = LeaderEpoch::new(asked.leader_epoch).ok_or(ErrorCode::None)?;
+    Ok((partition, PartitionOp::EpochEnd(epoch)))
+}
+
+fn epoch_found(
+    partition: i32,
+    op_result: &Result<PartitionOpResult, ErrorCode>,
+) -> offset_for_leader_epoch::EpochEndOffset {
+    let mut response = offset_for_leader_epoch::EpochEndOffset {
+        partition,
+        ..Default::default()
+    };
+    match op_result {
+        Ok(PartitionOpResult::EpochEnd(Some(found))) => {
+            response.leader_epoch = found.epoch.get();
+            response.end_offset = found.end.get();
+        }
+        Ok(PartitionOpResult::EpochEnd(None)) => {}
+        Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
+        // A negative epoch is no error: nothing is known of it.
+        Err(code) => response.error_code = code.code(),
+    }
+    response
+}
+
+/// Deletes the records below given offsets.
+pub(crate) async fn delete_records(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: delete_records::Request = decode(request)?;
+    let mut planned = Vec::new();
+    for topic in &body.topics {
+        for asked in &topic.partitions {
+            planned.push(plan_deletion(shard, &topic.name, asked));
+        }
+    }
+    refuse_repeats(&mut planned);
+    let timeout = Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0));
+    let deadline = request.received.after(timeout);
+    let deleted = execute_all(shard, planned.clone()).await;
+    let confirm =
+        |(planned, deleted): (Planned, Result<PartitionOpResult, ErrorCode>)| match deleted? {
+            PartitionOpResult::Start(start) => {
+                Ok((planned?.0, PartitionOp::DeletedByAll { start, deadline }))
+            }
+            _ => Err(ErrorCode::UnknownServerError),
+        };
+    let confirming = planned.into_iter().zip(deleted).map(confirm).collect();
+    let mut op_results = execute_all(shard, confirming).await.into_iter();
+    let mut codes = Vec::new();
+    let topics = body
+        .topics
+        .into_iter()
+        .map(|topic| delete_records::TopicResult {
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|asked| {
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let (low_watermark, error_code) = match op_result {
+                        Ok(PartitionOpResult::Start(start)) => {
+                            (start.get(), ErrorCode::None.code())
+                        }
+                        Ok(_) => (NONE, ErrorCode::UnknownServerError.code()),
+                        Err(code) => (NONE, code.code()),
+                    };
+                    codes.push(error_code);
+                    delete_records::PartitionResult {
+                        partition_index: asked.partition_index,
+                        low_watermark,
+                        error_code,
+                    }
+                })
+                .collect(),
+            name: topic.name,
+        })
+        .collect();
+    let response = delete_records::Response {
+        topics,
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) -> Planned {
+    if asked.offset == delete_records::ONLY_LOST_RECORDS {
+        // Any replica of any topic may have lost records.
+        let image = shard.image();
+        let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
+        let partition = PartitionIndex::new(asked.partition_index);
+        let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        return Ok((TopicPartition { topic, partition }, PartitionOp::AcceptLoss));
+    }
+    let partition = locate(shard, topic, asked.partition_index, -1)?;
+    if is_internal(topic) {
+        // The beginning may hold the only record of an offset.
+        return Err(ErrorCode::InvalidTopic);
+    }
+    let config = shard.topic_config(partition.topic);
+    if !config.is_some_and(|config| config.takes_deletions()) {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    let below = match asked.offset {
+        TO_HIGH_WATERMARK => None,
+        offset => Some(Offset::new(offset).ok_or(ErrorCode::OffsetOutOfRange)?),
+    };
+    Ok((partition, PartitionOp::DeleteBelow(below)))
+}

@@ -1,0 +1,159 @@
+//! The coordinators of one shard, each at a partition of `__consumer_offsets`.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::Image;
+use coordinator::{GroupError, List, Listed, Request, Response, Settings, TopicsDeleted};
+use runtime::Receiver;
+use types::PartitionIndex;
+
+use super::driver::CoordinatorDriver;
+use super::lag::Committed;
+use crate::config::{NodeConfig, OFFSETS_TOPIC};
+use crate::partition::{Partition, Role};
+
+/// The coordinators of one shard, by the partition that is their log.
+#[derive(Default)]
+pub(crate) struct Coordinators(RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>);
+
+impl Coordinators {
+    /// Coordinates the groups of a partition of `__consumer_offsets` exactly while this node leads it: from
+    /// when its log is read.
+    pub(crate) fn follow(
+        &self,
+        partition: &Rc<Partition>,
+        image: &Rc<RefCell<Image>>,
+        config: &NodeConfig,
+    ) {
+        let id = partition.id();
+        let is_of_groups = {
+            let image = image.borrow();
+            let topic = image.topic(id.topic);
+            topic.is_some_and(|topic| topic.name.as_str() == OFFSETS_TOPIC)
+        };
+        if !is_of_groups {
+            return;
+        }
+        let role = partition.role();
+        let is_current = |driver: &Rc<CoordinatorDriver>| driver.leads(partition, role);
+        if self.0.borrow().get(&id.partition).is_some_and(is_current) {
+            return;
+        }
+        self.resign_at(id.partition);
+        if matches!(role, Role::Leader(_)) {
+            let (partition, image) = (Rc::clone(partition), Rc::clone(image));
+            let driver = CoordinatorDriver::start(partition, image, settings(config));
+            self.0.borrow_mut().insert(id.partition, driver);
+        }
+    }
+
+    /// Stops the coordinator of a partition that is gone here, if there is one.
+    pub(crate) fn forget(&self, partition: &Rc<Partition>) {
+        let index = partition.id().partition;
+        let is_of = |driver: &Rc<CoordinatorDriver>| driver.is_of(partition);
+        if self.0.borrow().get(&index).is_some_and(is_of) {
+            self.resign_at(index);
+        }
+    }
+
+    fn resign_at(&self, partition: PartitionIndex) {
+        let driver = self.0.borrow_mut().remove(&partition);
+        if let Some(driver) = driver {
+            driver.resign();
+        }
+    }
+
+    /// Stops all of them: whoever waits is told to look for another coordinator.
+    pub(crate) fn resign(&self) {
+        for driver in std::mem::take(&mut *self.0.borrow_mut()).into_values() {
+            driver.resign();
+        }
+    }
+
+    /// Asks the coordinator of a partition, in the order of the calls; the answer may come much later.
+    ///
+    /// *Errors*: that coordinator is not here, or has not read its log yet.
+    pub(super) fn submit(
+        &self,
+        partition: PartitionIndex,
+        request: Request,
+    ) -> Result<Receiver<Response>, GroupError> {
+        let drivers = self.0.borrow();
+        let driver = drivers.get(&partition).ok_or(GroupError::NotCoordinator)?;
+        driver.submit(request)
+    }
+
+    /// Lists the groups of all coordinators here. Where there is none, since its log cannot be read,
+    /// there are no groups to be told of.
+    ///
+    /// *Errors*: a coordinator has not read its log yet.
+    ///
+    /// *Source*: Kafka's `GroupCoordinatorService.listGroups`.
+    pub(crate) async fn list(&self, list: &List) -> Result<Vec<Listed>, GroupError> {
+        let mut all = Vec::new();
+        for driver in self.drivers() {
+            match listed(&driver, list).await {
+                Ok(listed) => all.extend(listed),
+                Err(GroupError::NotCoordinator) => {}
+                Err(error) => return Err(error),
+            }
+            runtime::yield_if_due().await;
+        }
+        Ok(all)
+    }
+
+    /// Returns what the groups of all coordinators here have committed.
+    ///
+    /// *Cost*: linear in the offsets; others have their turn meanwhile.
+    pub(crate) async fn committed(&self) -> Vec<Committed> {
+        let mut all = Vec::new();
+        for driver in self.drivers() {
+            driver.committed(&mut all).await;
+        }
+        all
+    }
+
+    fn drivers(&self) -> Vec<Rc<CoordinatorDriver>> {
+        self.0.borrow().values().map(Rc::clone).collect()
+    }
+
+    /// Lets every coordinator forget the offsets of topics that are gone.
+    pub(crate) fn forget_topics(&self, deleted: &TopicsDeleted) {
+        for driver in self.0.borrow().values() {
+            driver.forget_topics(deleted.clone());
+        }
+    }
+}
+
+/// Lists the groups of one coordinator.
+async fn listed(driver: &Rc<CoordinatorDriver>, list: &List) -> Result<Vec<Listed>, GroupError> {
+    match driver.submit(Request::List(list.clone()))?.await {
+        Ok(Response::List(listed)) => listed,
+        // It has resigned meanwhile.
+        Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
+    }
+}
+
+fn settings(config: &NodeConfig) -> Settings {
+    let minutes = u64::from(config.offsets_retention_minutes);
+    let defaults = Settings::default();
+    Settings {
+        group_max_size: config.group_size_max,
+        group_min_session_timeout: config.group_session_min,
+        group_max_session_timeout: config.group_session_max,
+        group_initial_rebalance_delay: config.group_initial_delay,
+        offset_metadata_max_bytes: config.offset_metadata_max,
+        offsets_retention: Duration::from_mins(minutes),
+        offsets_retention_check_interval: config.offsets_retention_interval,
+        groups_max: config.groups_max,
+        offsets_max: config.group_offsets_max,
+        members_bytes_max: config.group_members_memory_max,
+        group_members_bytes_max: defaults
+            .group_members_bytes_max
+            .min(config.group_members_memory_max),
+        ..defaults
+    }
+}

@@ -1,0 +1,41 @@
+//! The metrics page: the families of every feature, in a fixed order.
+
+use server::AcceptorMetrics;
+
+use crate::api::{write_connection_metrics, write_quota_metrics, write_request_metrics};
+use crate::controller::write_controller_metrics;
+use crate::fetch::write_fetch_metrics;
+use crate::groups::{GroupLag, write_group_metrics};
+use crate::metrics::{
+    Exposition, NodeReport, ShardReport, write_disk_metrics, write_process_metrics,
+};
+use crate::replication::write_replication_metrics;
+use crate::shard::{
+    write_log_metrics, write_partition_metrics, write_shard_metrics, write_store_metrics,
+};
+
+/// Renders the page.
+///
+/// *Cost*: linear in the partitions and the lags; others have their turn meanwhile.
+pub(super) async fn render(
+    node: &NodeReport,
+    reports: &[ShardReport],
+    lags: &[GroupLag],
+    acceptor: AcceptorMetrics,
+) -> String {
+    let mut page = Exposition::default();
+    write_process_metrics(&mut page, node, reports);
+    write_controller_metrics(&mut page, node);
+    write_disk_metrics(&mut page, node);
+    write_shard_metrics(&mut page, reports);
+    write_connection_metrics(&mut page, reports, acceptor);
+    write_fetch_metrics(&mut page, reports);
+    write_request_metrics(&mut page, reports);
+    write_quota_metrics(&mut page, reports);
+    write_store_metrics(&mut page, reports);
+    write_partition_metrics(&mut page, reports);
+    write_replication_metrics(&mut page, reports);
+    write_log_metrics(&mut page, reports).await;
+    write_group_metrics(&mut page, lags).await;
+    page.finish()
+}

@@ -1,0 +1,318 @@
+//! What is behind each path.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::net::{IpAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use controller::Image;
+use controller::image::{Broker, Partition, Reassignment, ReplicaState};
+use runtime::Watch;
+use server::Acceptor;
+use types::NodeId;
+
+use super::console::{ConsoleQuery, ConsoleRequest, Reply, live_document, static_file};
+use super::kafka_metrics::render_as_kafka;
+use super::metrics::render;
+use super::protocol::{HttpRequest, Part, Response};
+use crate::config::ConsoleUse;
+use crate::controller::ControllerDriver;
+use crate::groups::LagMonitor;
+use crate::metrics::{ClusterReport, NodeReport, ShardReport};
+use crate::shard::Shard;
+
+const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const UNAVAILABLE: &str = "503 Service Unavailable";
+
+/// How many partitions are named that something is wrong with; the others are counted.
+const PARTITIONS_NAMED_MAX: usize = 100;
+
+/// What becomes of a request.
+pub(crate) enum Page {
+    /// The answer is there.
+    Here(Response),
+    /// Clients of the cluster can find it out.
+    Elsewhere(ConsoleQuery),
+}
+
+/// Hands a console request to a thread that is not a shard.
+pub(crate) type ServeConsole = Box<dyn Fn(ConsoleRequest)>;
+
+/// The pages of a node.
+pub(crate) struct Pages {
+    shard: Rc<Shard>,
+    acceptor: Rc<Acceptor>,
+    serve_console: ServeConsole,
+    log_lines_lost: Arc<AtomicU64>,
+    is_stopping: Rc<Watch<bool>>,
+    lags: LagMonitor,
+}
+
+impl Pages {
+    /// Makes the pages.
+    pub(crate) fn new(
+        shard: Rc<Shard>,
+        acceptor: Rc<Acceptor>,
+        serve_console: ServeConsole,
+        log_lines_lost: Arc<AtomicU64>,
+        is_stopping: Rc<Watch<bool>>,
+    ) -> Self {
+        Self {
+            shard,
+            acceptor,
+            serve_console,
+            log_lines_lost,
+            is_stopping,
+            lags: LagMonitor::default(),
+        }
+    }
+
+    /// Answers a request, or says what to ask the cluster for it.
+    pub(crate) async fn page(&self, asked: &HttpRequest, peer: IpAddr) -> Page {
+        let path = asked.path.as_str();
+        if let Some(file) = static_file(path) {
+            return Page::Here(match self.refuses_console(asked, peer) {
+                Some(refusal) => refusal,
+                None => file,
+            });
+        }
+        if path.starts_with("/api/") {
+            if let Some(refusal) = self.refuses_console(asked, peer) {
+                return Page::Here(refusal);
+            }
+            if path == "/api/live" {
+                let reports = self.shard.reports().await;
+                let document = live_document(&self.report().await, &reports, &self.shard);
+                return Page::Here(Response::json("200 OK", &document));
+            }
+            if let Some(question) = ConsoleQuery::parse(path, &asked.query) {
+                return Page::Elsewhere(question);
+            }
+        }
+        Page::Here(self.page_for_machines(path).await)
+    }
+
+    /// Returns the answer to those who may not use the console. Pages of other servers are not to read it through a
+    /// browser on this machine: they know it by another name.
+    fn refuses_console(&self, asked: &HttpRequest, peer: IpAddr) -> Option<Response> {
+        let host = asked.host.as_str();
+        let is_local = peer.to_canonical().is_loopback()
+            && (host.is_empty()
+                || host.eq_ignore_ascii_case("localhost")
+                || host.parse::<IpAddr>().is_ok());
+        let is_allowed = match self.shard.config.admin_console {
+            ConsoleUse::Nobody => false,
+            ConsoleUse::Local => is_local,
+            ConsoleUse::All => true,
+        };
+        (!is_allowed).then(|| {
+            let text =
+                "the console is not served to you: see admin.console in the node's configuration\n";
+            Response::text("403 Forbidden", text)
+        })
+    }
+
+    /// Has the command line find out something about the cluster.
+    pub(crate) fn serve_console(&self, question: ConsoleQuery, stream: TcpStream, part: Part) {
+        let inquiry = ConsoleRequest {
+            question,
+            broker: self.acceptor.local_addrs()[0],
+            reply: Reply { stream, part },
+        };
+        (self.serve_console)(inquiry);
+    }
+
+    async fn page_for_machines(&self, path: &str) -> Response {
+        match path {
+            "/metrics" => Response {
+                status: "200 OK",
+                content_type: METRICS,
+                body: self.metrics().await.into(),
+            },
+            "/metrics/kafka" => Response {
+                status: "200 OK",
+                content_type: METRICS,
+                body: self.metrics_of_kafka().await.into(),
+            },
+            "/healthz" => self.health().await,
+            "/readyz" => self.readiness().await,
+            _ => Response::text(
+                "404 Not Found",
+                "available pages: /, /metrics, /metrics/kafka, /healthz, /readyz\n",
+            ),
+        }
+    }
+
+    async fn metrics(&self) -> String {
+        let shard = &self.shard;
+        let reports = shard.reports().await;
+        let lags = self.lags.measure(shard, &reports).await;
+        let node = self.report().await;
+        render(&node, &reports, &lags, self.acceptor.metrics()).await
+    }
+
+    /// The same facts under the names that dashboards for Kafka look for.
+    async fn metrics_of_kafka(&self) -> String {
+        let shard = &self.shard;
+        let reports = shard.reports().await;
+        let lags = self.lags.measure(shard, &reports).await;
+        render_as_kafka(&self.report().await, &reports, &lags).await
+    }
+
+    async fn report(&self) -> NodeReport {
+        let shard = &self.shard;
+        let mut disks = Vec::new();
+        for path in &shard.config.data_dirs {
+            if let Ok(space) = runtime::disk_space(path).await {
+                disks.push((path.clone(), space));
+            }
+        }
+        NodeReport {
+            memory_bytes: runtime::resident_memory().map_or(0, |memory| memory.0),
+            usage: runtime::offload(runtime::process_usage).await,
+            log_lines_lost: self.log_lines_lost.load(Ordering::Relaxed),
+            disks,
+            cluster: self.cluster(),
+        }
+    }
+
+    fn cluster(&self) -> ClusterReport {
+        let shard = &self.shard;
+        let image = shard.image();
+        let brokers_down = image.brokers().filter(|(_, it)| it.is_fenced).count();
+        let partitions = image.topics().flat_map(|topic| &topic.partitions);
+        ClusterReport {
+            controls: shard
+                .try_service::<ControllerDriver>()
+                .is_some_and(|it| it.leads()),
+            brokers_up: image.brokers().count() - brokers_down,
+            brokers_down,
+            partitions_without_leader: partitions.filter(|it| it.leader.is_none()).count(),
+        }
+    }
+
+    /// Answers whether everything is in service: for alerts.
+    async fn health(&self) -> Response {
+        let problems = problems(&self.shard.reports().await);
+        if problems.is_empty() {
+            Response::text("200 OK", format!("ok\n{}", self.unknown_logs().await))
+        } else {
+            Response::text(UNAVAILABLE, problems)
+        }
+    }
+
+    /// Tells of logs that were set aside: the node is well without them, its users may not be.
+    async fn unknown_logs(&self) -> String {
+        let directories = self.shard.config.data_dirs.clone();
+        let notices = move || {
+            let notices = directories
+                .iter()
+                .filter_map(|path| unknown_logs_notice(path));
+            notices.map(|notice| notice + "\n").collect()
+        };
+        runtime::offload(notices).await
+    }
+
+    /// Responds whether clients are served, if only for some partitions, and the next node may be restarted.
+    async fn readiness(&self) -> Response {
+        let shard = &self.shard;
+        let reports = shard.reports().await;
+        let is_ready = shard.is_ready() && reports.iter().all(|it| it.ready);
+        if self.is_stopping.get() {
+            Response::text(UNAVAILABLE, "stopping\n")
+        } else if !is_ready {
+            Response::text(UNAVAILABLE, "starting\n")
+        } else if let Some(obstacle) = self.obstacle_in_cluster() {
+            Response::text(UNAVAILABLE, format!("{obstacle}\n{}", problems(&reports)))
+        } else {
+            Response::text("200 OK", format!("ready\n{}", problems(&reports)))
+        }
+    }
+
+    fn obstacle_in_cluster(&self) -> Option<String> {
+        let shard = &self.shard;
+        let controller = shard
+            .try_service::<ControllerDriver>()
+            .filter(|_| shard.is_clustered())?;
+        let (staleness, timeout) = (
+            controller.quorum().staleness(),
+            shard.config.session_timeout,
+        );
+        readiness_obstacle(&shard.image(), shard.node(), staleness, timeout)
+    }
+}
+
+/// Names every data directory that is out of service, with the first reason that a shard has, and the
+/// partitions that cannot be read or written, or not all of them.
+fn problems(reports: &[ShardReport]) -> String {
+    let mut reasons = BTreeMap::new();
+    for store in reports.iter().flat_map(|report| &report.stores) {
+        if let Some(reason) = &store.offline {
+            reasons.entry(&store.directory).or_insert(reason);
+        }
+    }
+    let line = |(directory, reason): (&PathBuf, &String)| {
+        format!("offline: {}: {reason}\n", directory.display())
+    };
+    let mut text: String = reasons.into_iter().map(line).collect();
+    let faults = reports.iter().flat_map(|report| &report.faults);
+    let mut unnamed = 0;
+    for (index, fault) in faults.enumerate() {
+        if index < PARTITIONS_NAMED_MAX {
+            writeln!(text, "{fault}").expect("a string takes what is written");
+        } else {
+            unnamed += 1;
+        }
+    }
+    if unnamed > 0 {
+        writeln!(text, "and {unnamed} more partitions").expect("a string takes what is written");
+    }
+    text
+}
+
+/// Returns why a node that has started is not ready; `None` if it is.
+///
+/// `staleness` is the time since the node last had everything that the controller had committed.
+fn readiness_obstacle(
+    image: &Image,
+    node: NodeId,
+    staleness: Duration,
+    session_timeout: Duration,
+) -> Option<String> {
+    if staleness > session_timeout {
+        let seconds = staleness.as_secs();
+        return Some(format!("no metadata from the controller for {seconds} s"));
+    }
+    if !image.broker(node).is_some_and(Broker::is_active) {
+        return Some("the controller has fenced this broker".to_owned());
+    }
+    let partitions = image.topics().flat_map(|topic| &topic.partitions);
+    let lagging = partitions.filter(|it| is_missed(it, node)).count();
+    (lagging > 0).then(|| format!("replicas that are not in sync: {lagging}"))
+}
+
+/// Returns whether a partition has less redundancy than usual because of this node. No replica can catch up without a
+/// leader, and one that a reassignment adds was never counted on.
+fn is_missed(partition: &Partition, node: NodeId) -> bool {
+    let replica = partition.replica(node);
+    partition.leader.is_some()
+        && replica.is_some_and(|it| {
+            it.state != ReplicaState::InSync && it.reassignment != Some(Reassignment::Adding)
+        })
+}
+
+/// Says how many logs a data directory keeps so, and what to do with them; `None` if there are none.
+pub fn unknown_logs_notice(data_dir: &Path) -> Option<String> {
+    let directory = data_dir.join(storage::UNKNOWN_LOGS);
+    // Where it cannot be read there is nothing that could be told of it.
+    let count = std::fs::read_dir(&directory).ok()?.count();
+    let place = directory.display();
+    let how = storage::UNKNOWN_LOGS_HINT;
+    (count > 0).then(|| {
+        format!("{count} logs of partitions missing from the metadata are in {place}: {how}")
+    })
+}

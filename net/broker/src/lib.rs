@@ -1,0 +1,24 @@
+//! The broker: request handlers, the drivers of the state machines in `replication/`, and the node that runs them.
+//!
+//! Each feature folder has its handlers, its driver, its error codes and its metrics. A module imports only from
+//! modules in lower rows of the layer table in ARCHITECTURE.md, which `cargo tidy` checks.
+
+mod admin;
+mod api;
+pub mod causes;
+pub mod config;
+pub mod controller;
+mod fetch;
+mod groups;
+pub mod http;
+mod metadata;
+pub mod metrics;
+pub mod mutants;
+pub mod node;
+pub mod partition;
+mod produce;
+mod replication;
+pub mod rpc;
+mod security;
+pub mod shard;
+mod transactions;

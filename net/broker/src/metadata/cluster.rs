@@ -1,0 +1,259 @@
+//! ApiVersions (18), DescribeCluster (60), DescribeQuorum (55).
+
+use controller::image::Endpoint;
+use quorum::{Replica, Status, TICK};
+use server::{ClientSoftware, Outcome, Request, Session};
+use types::{ErrorCode, NodeId};
+use wire::messages::describe_cluster::{self, ENDPOINT_BROKERS, ENDPOINT_CONTROLLERS};
+use wire::messages::{api_versions, describe_quorum};
+
+use crate::api::{Address, HandlerResult, RequestContext, address, decode, outcome, respond};
+use crate::controller::{features, members, quorum_status};
+use crate::shard::Shard;
+
+/// The first version of ApiVersions in which a client says what it is made of.
+const SOFTWARE_VERSION: i16 = 3;
+
+/// The longest name or version of client software that is believed.
+const SOFTWARE_LENGTH_MAX: usize = 255;
+
+/// What a client may do to the cluster when nobody forbids anything: a bit per operation.
+///
+/// *Source*: Kafka's `AclEntry.supportedOperations`: create, alter, describe, cluster action,
+/// describe configs, alter configs, idempotent write.
+pub(super) const CLUSTER_OPERATIONS: i32 =
+    1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
+
+/// DescribeQuorum tells the nodes' addresses and directories from this version on (KIP-853).
+const NODES_VERSION: i16 = 2;
+
+/// Stands for no node.
+const NO_NODE: i32 = -1;
+
+/// The name of the metadata log where Kafka's tools expect one.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// Answers what is served.
+pub(crate) fn api_versions(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let version = request.version;
+    let body: api_versions::Request = decode(request)?;
+    if version >= SOFTWARE_VERSION {
+        let (name, software) = (body.client_software_name, body.client_software_version);
+        if !is_software(&name) || !is_software(&software) {
+            let error_code = ErrorCode::InvalidRequest.code();
+            let response = api_versions::Response {
+                error_code,
+                ..Default::default()
+            };
+            return respond(&response, version, Outcome::Failed(error_code));
+        }
+        session.set_software(ClientSoftware {
+            name,
+            version: software,
+        });
+    }
+    let mut response = api_versions::Response::advertising(version, features::supported(shard));
+    // What is in force is part of the metadata, and known once that is read.
+    if shard.is_ready() {
+        let revision = shard.image().revision();
+        response.finalized_features_epoch = i64::try_from(revision).unwrap_or(i64::MAX);
+        response.finalized_features = features::finalized(shard);
+    }
+    respond(&response, version, Outcome::Served)
+}
+
+/// *Source*: KIP-511: letters, digits, dots and dashes, the first and last a letter or digit.
+fn is_software(text: &str) -> bool {
+    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
+    let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    text.len() <= SOFTWARE_LENGTH_MAX
+        && outer(text.chars().next())
+        && outer(text.chars().next_back())
+        && text.chars().all(inner)
+}
+
+/// Returns the node whose controller decides, as the protocol says it.
+pub(super) fn controller_id(shard: &Shard) -> i32 {
+    shard.controller_node.get().map_or(NO_NODE, |node| node.0)
+}
+
+/// Answers the cluster's id, controller and brokers.
+pub(crate) fn describe_cluster(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: describe_cluster::Request = decode(request)?;
+    let mut response = describe_cluster::Response::default();
+    if body.endpoint_type == ENDPOINT_BROKERS {
+        shard.cluster_id().clone_into(&mut response.cluster_id);
+        response.controller_id = controller_id(shard);
+        let told = |broker: &KnownBroker| body.include_fenced_brokers || !broker.is_fenced;
+        response.brokers = brokers(shard, session)
+            .filter(told)
+            .map(|broker| describe_cluster::Broker {
+                broker_id: broker.node.0,
+                host: broker.address.host,
+                port: broker.address.port.into(),
+                rack: broker.rack,
+                is_fenced: broker.is_fenced,
+            })
+            .collect();
+        if body.include_cluster_authorized_operations {
+            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        }
+    } else {
+        // Controllers have no endpoint of their own here: the request belongs to a broker's listener.
+        let code = if body.endpoint_type == ENDPOINT_CONTROLLERS {
+            ErrorCode::MismatchedEndpointType
+        } else {
+            ErrorCode::UnsupportedEndpointType
+        };
+        response.error_code = code.code();
+        response.error_message = Some("only brokers (endpoint type 1) can be described".to_owned());
+    }
+    let outcome = outcome([response.error_code]);
+    respond(&response, request.version, outcome)
+}
+
+/// A broker as clients are told of it.
+pub(super) struct KnownBroker {
+    pub(super) node: NodeId,
+    /// Where this client reaches it.
+    pub(super) address: Address,
+    /// What else it listens on.
+    internal: Vec<Endpoint>,
+    pub(super) rack: Option<String>,
+    /// Whether it is not up.
+    pub(super) is_fenced: bool,
+}
+
+/// Returns every registered broker.
+pub(super) fn brokers(shard: &Shard, session: &Session) -> impl Iterator<Item = KnownBroker> {
+    let image = shard.image();
+    let known = image.brokers().map(|(node, broker)| KnownBroker {
+        node,
+        address: address(shard, session, (node, broker)),
+        internal: broker.internal_endpoints.clone(),
+        rack: broker.rack.clone(),
+        is_fenced: broker.is_fenced,
+    });
+    known.collect::<Vec<_>>().into_iter()
+}
+
+/// Answers who votes on metadata.
+pub(crate) async fn describe_quorum(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let RequestContext { shard, session, .. } = *context;
+    let body: describe_quorum::Request = decode(request)?;
+    let mut result = describe_quorum::PartitionResult {
+        error_code: ErrorCode::UnknownTopicOrPartition.code(),
+        ..Default::default()
+    };
+    let known = is_about_metadata(&body);
+    if known {
+        result = match quorum_status(&shard.mesh).await {
+            Some(status) => quorum(shard, &status, request.version),
+            None => describe_quorum::PartitionResult {
+                error_code: ErrorCode::NotController.code(),
+                ..Default::default()
+            },
+        };
+    }
+    let mut codes = Vec::new();
+    let topics = body
+        .topics
+        .into_iter()
+        .map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                codes.push(result.error_code);
+                describe_quorum::PartitionResult {
+                    partition_index: partition.partition_index,
+                    ..result.clone()
+                }
+            });
+            describe_quorum::TopicResult {
+                partitions: partitions.collect(),
+                topic_name: topic.topic_name,
+            }
+        })
+        .collect();
+    let told = if known && request.version >= NODES_VERSION {
+        usize::MAX
+    } else {
+        0
+    };
+    let nodes = brokers(shard, session)
+        .take(told)
+        .map(|broker| describe_quorum::Node {
+            node_id: broker.node.0,
+            listeners: listeners(broker),
+        })
+        .collect();
+    let response = describe_quorum::Response {
+        topics,
+        nodes,
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+/// Tells all addresses of a node, that for clients first.
+fn listeners(broker: KnownBroker) -> Vec<describe_quorum::Listener> {
+    let for_clients = describe_quorum::Listener {
+        name: "PLAINTEXT".to_owned(),
+        host: broker.address.host,
+        port: broker.address.port,
+    };
+    let others = broker.internal.into_iter();
+    let others = others.map(|endpoint| describe_quorum::Listener {
+        name: endpoint.listener,
+        host: endpoint.host,
+        port: endpoint.port,
+    });
+    std::iter::once(for_clients).chain(others).collect()
+}
+
+/// The one question that has an answer: about the one partition of metadata, and nothing beside.
+fn is_about_metadata(body: &describe_quorum::Request) -> bool {
+    match body.topics.as_slice() {
+        [topic] if topic.topic_name == METADATA_TOPIC => {
+            matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0)
+        }
+        _ => false,
+    }
+}
+
+fn quorum(shard: &Shard, status: &Status, version: i16) -> describe_quorum::PartitionResult {
+    let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
+    let now = runtime::wall_clock().0;
+    let tick = i64::try_from(TICK.as_millis()).unwrap_or(i64::MAX);
+    // Kafka's -1: never.
+    let time = |ago: Option<u64>| ago.map_or(-1, |ago| now - offset(ago).saturating_mul(tick));
+    // As Kafka, which names none where the voters are fixed.
+    let directory = |replica: &Replica| {
+        if shard.is_clustered() && version >= NODES_VERSION {
+            members::directory_of(shard, replica.id)
+        } else {
+            [0; 16]
+        }
+    };
+    let replicas = |replicas: &[Replica]| {
+        let replica = |replica: &Replica| describe_quorum::Replica {
+            replica_id: replica.id.node().0,
+            replica_directory_id: directory(replica),
+            log_end_offset: replica.log_end.map_or(-1, offset),
+            last_fetch_timestamp: time(replica.last_contact),
+            last_caught_up_timestamp: time(replica.caught_up),
+        };
+        replicas.iter().map(replica).collect()
+    };
+    describe_quorum::PartitionResult {
+        leader_id: status.leader.map_or(NO_NODE, |leader| leader.node().0),
+        leader_epoch: i32::try_from(status.term).unwrap_or(i32::MAX),
+        high_watermark: offset(status.high_watermark),
+        current_voters: replicas(&status.voters),
+        observers: replicas(&status.observers),
+        ..Default::default()
+    }
+}

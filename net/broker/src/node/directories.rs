@@ -1,0 +1,92 @@
+//! The node's data directories at its start, seen from the first shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use runtime::{PeerGone, Queue};
+use storage::{DataDir, DataDirs, KnownLogs, Replayed};
+use types::ShardId;
+
+use super::plan::StartError;
+use crate::causes::with_causes;
+use crate::shard::{Directories, Directory, Pending, Shard};
+
+type PendingReplay = Pending<Result<Replayed, storage::Error>>;
+
+/// Replays all journals, each on one shard, side by side, and writes down what was found.
+///
+/// *Errors*: those of the first directory, or a shard that is gone. Another directory is out of service
+/// instead.
+pub(super) async fn replay(
+    shard: &Shard,
+    data: &mut DataDirs,
+    known: &Arc<KnownLogs>,
+) -> Result<Directories, StartError> {
+    let mut asked = Vec::new();
+    for (path, opened) in data.all() {
+        if let Ok(dir) = opened {
+            asked.push((path.to_path_buf(), start_replays(shard, dir, known).await));
+        }
+    }
+    let mut found = BTreeMap::new();
+    for (path, replies) in asked {
+        let replayed = match replies {
+            Ok(replies) => merge(replies).await?,
+            Err(error) => Err(error),
+        };
+        if let Some(replayed) = data.persist_ends(&path, replayed, known).await? {
+            found.insert(path, Arc::new(replayed));
+        }
+    }
+    let list = data.all().map(|(path, opened)| Directory {
+        path: path.to_path_buf(),
+        has_lost_power: opened.is_ok_and(DataDir::has_lost_power),
+        found: match opened {
+            Ok(dir) => {
+                let replayed = found.remove(path).expect("what is in service was replayed");
+                Ok((dir.layout().clone(), replayed))
+            }
+            Err(error) => Err(with_causes(error)),
+        },
+    });
+    Ok(Directories {
+        list: list.collect(),
+        is_complete: data.is_complete(),
+    })
+}
+
+/// Has the journals of one directory replayed, each by the shard whose turn it is.
+async fn start_replays(
+    shard: &Shard,
+    dir: &DataDir,
+    known: &Arc<KnownLogs>,
+) -> Result<Vec<PendingReplay>, storage::Error> {
+    let all = dir.journals().await?;
+    let mut replies = Vec::new();
+    for peer in shard.router.all() {
+        let turn = |journal: &ShardId| journal.0 % shard.router.shards() == peer.0;
+        let journals: Vec<ShardId> = all.iter().copied().filter(turn).collect();
+        if journals.is_empty() {
+            continue;
+        }
+        let (layout, known, last_shutdown) =
+            (dir.layout().clone(), Arc::clone(known), dir.last_shutdown());
+        let replay = move |_| async move {
+            storage::replay_journals(&layout, &journals, &known, last_shutdown).await
+        };
+        replies.push(shard.run_on(peer, Queue::Latency, replay).await);
+    }
+    Ok(replies)
+}
+
+async fn merge(replies: Vec<PendingReplay>) -> Result<Result<Replayed, storage::Error>, PeerGone> {
+    let mut merged = Ok(Replayed::default());
+    for reply in replies {
+        let part = reply.await?;
+        merged = merged.and_then(|mut merged| {
+            merged.merge(part?);
+            Ok(merged)
+        });
+    }
+    Ok(merged)
+}

@@ -1,0 +1,81 @@
+//! The task that receives the requests of other shards.
+//!
+//! The loop never waits for a disk or a client: anything slow becomes a task of the shard.
+
+use std::rc::Rc;
+
+use runtime::{Queue, Responder};
+use server::IncomingConnection;
+
+use super::apply::Applier;
+use super::worker::Worker;
+use crate::fetch::serve_read;
+use crate::groups::serve_request;
+use crate::produce::AppendQueue;
+use crate::shard::{ShardRequest, ShardResponse, spawn_job};
+
+/// Serves other shards until the mesh is closed.
+pub(super) async fn serve(node: Rc<Worker>) {
+    let (shard, services) = (&node.shard, &node.services);
+    let (coordinators, waits) = (&services.coordinators, &services.fetches.waits);
+    let appends = AppendQueue::start(shard);
+    while let Some((from, request, responder)) = shard.mesh.incoming().await {
+        match request {
+            ShardRequest::Append { parts, ack } => {
+                if !appends.push(parts, ack, responder).await {
+                    break;
+                }
+            }
+            ShardRequest::Read { parts, budget } => serve_read(shard, parts, budget, responder),
+            ShardRequest::AwaitData { wait, parts } => {
+                waits.serve(shard, from, wait, parts, responder);
+            }
+            ShardRequest::EndWait(wait) => {
+                waits.end(from, wait);
+                responder.respond(ShardResponse::Done);
+            }
+            ShardRequest::Coordinate { partition, request } => {
+                serve_request(shard, coordinators, partition, *request, responder);
+            }
+            ShardRequest::Charge(charge) => {
+                responder.respond(ShardResponse::Charged(services.usage.charge(charge)));
+            }
+            ShardRequest::Adopt(connection) => adopt(&node, connection, responder),
+            ShardRequest::Apply(change) => {
+                Applier::new(shard).follow(&change);
+                responder.respond(ShardResponse::Done);
+            }
+            ShardRequest::Report => {
+                let node = Rc::clone(&node);
+                shard.tasks.spawn(Queue::Latency, async move {
+                    responder.respond(ShardResponse::Report(Box::new(node.report())));
+                });
+            }
+            ShardRequest::Stop => {
+                let node = Rc::clone(&node);
+                shard.tasks.spawn(Queue::Latency, async move {
+                    let stopped = node.stop().await;
+                    node.shard.mesh.close();
+                    responder.respond(ShardResponse::Stopped(stopped));
+                });
+            }
+            ShardRequest::Run(job) => spawn_job(shard, job, responder),
+        }
+    }
+    appends.close();
+}
+
+/// Serves a client's connection to its end.
+fn adopt(
+    node: &Rc<Worker>,
+    connection: Box<IncomingConnection>,
+    responder: Responder<ShardResponse>,
+) {
+    let tasks = &node.shard.tasks;
+    let node = Rc::clone(node);
+    // A task of its own size: there may be many thousands.
+    tasks.spawn(Queue::Latency, async move {
+        node.serve_connection(connection).await;
+        responder.respond(ShardResponse::Done);
+    });
+}

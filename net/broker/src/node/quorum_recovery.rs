@@ -1,0 +1,58 @@
+//! A controller quorum of which a majority is lost for good goes on with one node.
+
+use std::sync::Arc;
+
+use controller::{RecoveryTime, snapshot};
+use storage::{DataDirs, MetadataLog};
+use types::quorum::{EntryId, EntryKind, LogContent, Membership};
+use types::{NodeId, VoterId};
+
+use super::plan::StartError;
+use crate::config::NodeConfig;
+use crate::controller::{Metadata, MetadataError, RECOVERY_SHIFT, State as _, initial_metadata};
+use crate::mutants::{Mutant, is_on};
+
+/// Makes a node that does not run the only voter, with everything that its log has: whether all of it was committed,
+/// nobody else can say any more. Returns which node it is.
+///
+/// *Errors*: [`StartError::Storage`] if the node runs; [`StartError::NothingToRecover`].
+pub async fn recover_quorum(config: &Arc<NodeConfig>) -> Result<NodeId, StartError> {
+    let (path, others) = config.first_data_dir();
+    let data = DataDirs::open_first(path, others, config.node_id).await?;
+    let id = VoterId::new(data.node(), data.directory_id().0);
+    let (log, content) = MetadataLog::open_to_join(data.layout(), id).await?;
+    if content.snapshot.membership == Membership::default() && content.entries.is_empty() {
+        return Err(StartError::NothingToRecover);
+    }
+    let content = with_sole_voter(id, &content, &initial_metadata(config))?;
+    log.replace(&content).await?;
+    Ok(data.node())
+}
+
+fn with_sole_voter(
+    id: VoterId,
+    content: &LogContent,
+    metadata: &Metadata,
+) -> Result<LogContent, MetadataError> {
+    metadata.restore(&content.snapshot)?;
+    let data = (content.entries.iter()).filter(|entry| entry.kind == EntryKind::Data);
+    for entry in data {
+        metadata.apply(entry.id, &entry.data)?;
+    }
+    let time = RecoveryTime::new(runtime::wall_clock());
+    let EntryId { term, index } = content.last();
+    // No other member has an entry that far on, and running nodes recognize a recovery by the jump.
+    let generation = ((index >> RECOVERY_SHIFT) + 1).max(time.seconds());
+    let last = EntryId {
+        term: time.term_after(term.max(content.hard_state.term)),
+        index: generation << RECOVERY_SHIFT,
+    };
+    let mut image = snapshot::decode(&metadata.encode())?;
+    if !is_on(Mutant::RecoveryKeepsImage) {
+        let voters = quorum::last_voters(content).into_iter().map(VoterId::node);
+        let lost = voters.filter(|&node| node != id.node()).collect();
+        image = image.recovered(&lost, time);
+    }
+    let state = snapshot::encode(&image);
+    Ok(LogContent::with_sole_voter(id, last, state))
+}

@@ -1,0 +1,535 @@
+//! Assembly: builds a node, top to bottom, in start order, and takes it down again.
+//!
+//! ```text
+//! first shard                                     every shard
+//!   lock the first data directory
+//!   listen (ApiVersions is answered from here on)
+//!   read the metadata log
+//!   lock the other data directories
+//!   ├─ Replay ─────────────────────────────────►  replay journals into segments
+//!   ├─ Open ───────────────────────────────────►  open logs
+//!   register this start of the broker
+//!   ├─ Serve ──────────────────────────────────►  serve partitions
+//!   ready
+//!   ...a signal (a second one is announced: the command line ends the process then)
+//!   stop listening
+//!   ├─ Stop ───────────────────────────────────►  answer, flush, close
+//!   write the clean-shutdown marker
+//! ```
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use controller::Image;
+use controller::image::{Endpoint, Run};
+use controller::request::Registration;
+use runtime::{Either, Queue, Signal, Task, TaskGroup, Watch, race};
+use server::{Acceptor, ConnectionBounds, IncomingConnection};
+use storage::{DataDir, DataDirs, KnownLogs, LogId, MetadataLog};
+use types::{BrokerEpoch, Incarnation, NodeId, PartitionIndex, ShardId, TopicPartition, VoterId};
+
+use super::apply::Applier;
+use super::join::{Addresses, BrokerStart, Joined, admin_endpoint, join};
+use super::plan::{Milestone, Plan, StartError};
+use super::watchdog::keep_beating;
+use super::worker::Worker;
+use super::{directories, mesh};
+use crate::causes::with_causes;
+use crate::config::{ListenerAddress, NodeConfig};
+use crate::controller::{
+    BrokerLifecycle, ControllerDriver, Messages, QuorumDriver, initial_metadata,
+};
+use crate::http::{Admin, Pages};
+use crate::mutants::{Mutant, is_on};
+use crate::replication::{Conditions, start_replication};
+use crate::shard::{Opening, Shard, ShardMesh, ShardRequest, ShardResponse};
+
+/// So many messages between members of the controller quorum wait; more are lost.
+const MESSAGES_MAX: usize = 1_024;
+
+/// How long a node that others have taken over from goes on answering.
+const PRODUCERS_LEAVE_WITHIN: Duration = Duration::from_millis(100);
+
+/// After a signal, a node without a cluster gets this long to complete its start and stop cleanly. A node of a cluster
+/// gives up at once, since other nodes may keep it waiting.
+const START_COMPLETES_WITHIN: Duration = Duration::from_secs(3);
+
+/// Runs one shard of a node from start to stop.
+pub async fn run_shard(mesh: ShardMesh, plan: Arc<Plan>) {
+    run(Rc::new(Shard::new(mesh, Arc::clone(&plan.config))), plan).await;
+}
+
+/// Runs a new shard from start to stop. The simulator creates its shards itself, to check their state while they run.
+pub async fn run(shard: Rc<Shard>, plan: Arc<Plan>) {
+    let node = Rc::new(Worker::new(Rc::clone(&shard)));
+    node.start_background();
+    let peers = runtime::spawn(Queue::Latency, mesh::serve(Rc::clone(&node)));
+    if shard.id() == ShardId(0)
+        && let Err(error) = Box::pin(run_node(&node, &plan)).await
+    {
+        *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        // Dirty or clean, there is no marker to write.
+        let _stopped = stop_shards(&node).await;
+    }
+    peers.await;
+    shard.tasks.cancel_all();
+}
+
+/// The first shard's part: everything that is done once a node.
+async fn run_node(node: &Rc<Worker>, plan: &Arc<Plan>) -> Result<(), StartError> {
+    let shard = &node.shard;
+    let (path, others) = plan.config.first_data_dir();
+    let first = DataDirs::open_first(path, others, shard.node()).await?;
+    let acceptor = Rc::new(listen(shard, plan).await?);
+    let asked_to_stop = Rc::new(Watch::new(false));
+    let admin = listen_admin(shard, plan, &acceptor, &asked_to_stop).await?;
+    let listening = Listening {
+        clients: acceptor.local_addrs(),
+        admin: admin.as_ref().map(Admin::local_addr),
+    };
+    for (listener, address) in plan.config.listen.iter().zip(&listening.clients).skip(1) {
+        tracing::info!(listener = listener.name, %address, "listening");
+    }
+    (plan.announce)(Milestone::Listening {
+        address: listening.clients[0],
+        admin: listening.admin,
+    });
+    let connections = Rc::new(TaskGroup::new());
+    let accepting = accept_all(node, &acceptor, &connections);
+
+    let signals = hear_signals(Arc::clone(plan), Rc::clone(&asked_to_stop));
+    let signals = runtime::spawn(Queue::Latency, signals);
+
+    let given_up = async {
+        asked_to_stop.wait_until(|&asked| asked).await;
+        if plan.cluster.is_none() {
+            runtime::sleep(START_COMPLETES_WITHIN).await;
+        }
+    };
+    let open = open(node, plan, &listening, first);
+    let (data, expelled) = match Box::pin(race(open, given_up)).await {
+        Either::Left(opened) => opened?,
+        Either::Right(()) => {
+            stop_shards(node).await;
+            return Ok(());
+        }
+    };
+    (plan.announce)(Milestone::Ready);
+    begin_heartbeat(&node.shard, plan, &asked_to_stop);
+
+    // Its partitions would be led by metadata that never changes again.
+    if let Either::Right(error) = race(asked_to_stop.wait_until(|&asked| asked), expelled).await {
+        if !matches!(error, StartError::QuorumRecovered) {
+            return Err(error);
+        }
+        // The node starts again at once, and the other nodes are in no state to take over.
+        drop((accepting, acceptor));
+        data.close_clean(&stop_shards(node).await).await?;
+        if !asked_to_stop.get() {
+            *plan.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        }
+        return Ok(());
+    }
+    if let Some(broker) = shard.try_service::<BrokerLifecycle>() {
+        hand_over(node).await;
+        broker.leave().await;
+        // The answers until then send producers to the new leaders.
+        runtime::sleep(PRODUCERS_LEAVE_WITHIN).await;
+    }
+    drop(accepting);
+    drop(acceptor);
+    let is_clean = stop_shards(node).await;
+    data.close_clean(&is_clean).await?;
+    drop(signals);
+    Ok(())
+}
+
+/// Ends when a node cannot go on in its cluster, with the reason.
+type Expelled = Pin<Box<dyn Future<Output = StartError>>>;
+
+/// Does everything between listening and serving.
+async fn open(
+    node: &Rc<Worker>,
+    plan: &Plan,
+    listening: &Listening,
+    mut first: DataDir,
+) -> Result<(DataDirs, Expelled), StartError> {
+    let member = open_member(node, plan, listening, &mut first).await?;
+    let mut expelled: Expelled = match &member {
+        Member::Alone { .. } => Box::pin(std::future::pending()),
+        Member::OfSeveral(joined) => Box::pin(joined.expelled()),
+    };
+    let opening = Box::pin(open_logs(node, plan, first, member));
+    match race(opening, &mut expelled).await {
+        Either::Left(opened) => Ok((opened?, expelled)),
+        Either::Right(error) => Err(error),
+    }
+}
+
+/// Announces that all shards turn, as often as the plan wants. Not while the node stops: a service manager
+/// would begin to wait for the next time.
+fn begin_heartbeat(shard: &Shard, plan: &Arc<Plan>, asked_to_stop: &Rc<Watch<bool>>) {
+    let Some(interval) = plan.heartbeat else {
+        return;
+    };
+    let (mesh, plan) = (shard.mesh.clone(), Arc::clone(plan));
+    let asked_to_stop = Rc::clone(asked_to_stop);
+    shard.tasks.spawn(Queue::Latency, async move {
+        let beat = || (plan.announce)(Milestone::Turning);
+        keep_beating(&mesh, interval, || asked_to_stop.get(), beat).await;
+    });
+}
+
+/// Takes signals from the start on. Killing a node is safe at any time, so the second may be
+/// answered by that.
+async fn hear_signals(plan: Arc<Plan>, asked_to_stop: Rc<Watch<bool>>) {
+    next_request_to_end().await;
+    (plan.announce)(Milestone::Stopping);
+    asked_to_stop.set(true);
+    next_request_to_end().await;
+    (plan.announce)(Milestone::StoppingAtOnce);
+}
+
+async fn next_request_to_end() {
+    while runtime::next_signal().await == Signal::HangUp {
+        tracing::info!("SIGHUP is ignored: the configuration is only read at startup");
+    }
+}
+
+/// Where a node listens, with the ports that the system chose.
+struct Listening {
+    /// In the order of the configured listeners.
+    clients: Vec<SocketAddr>,
+    admin: Option<SocketAddr>,
+}
+
+async fn listen(shard: &Shard, plan: &Plan) -> Result<Acceptor, StartError> {
+    let mut listeners = Vec::with_capacity(plan.listen.len());
+    for &address in &plan.listen {
+        let listener = runtime::bind_retrying(address).await;
+        listeners.push(listener.map_err(|source| StartError::Listen { address, source })?);
+    }
+    let bounds = ConnectionBounds {
+        total_max: plan.config.connections_max,
+        per_address_max: plan
+            .config
+            .connections_per_address_max
+            .unwrap_or(usize::MAX),
+    };
+    Ok(Acceptor::new(listeners, bounds, shard.router.shards()))
+}
+
+/// Starts the admin port, if one is configured.
+async fn listen_admin(
+    shard: &Rc<Shard>,
+    plan: &Arc<Plan>,
+    acceptor: &Rc<Acceptor>,
+    is_stopping: &Rc<Watch<bool>>,
+) -> Result<Option<Admin>, StartError> {
+    let Some(address) = plan.admin else {
+        return Ok(None);
+    };
+    let shared = Arc::clone(plan);
+    let pages = Pages::new(
+        Rc::clone(shard),
+        Rc::clone(acceptor),
+        Box::new(move |request| (shared.serve_console)(request)),
+        Arc::clone(&plan.log_lines_lost),
+        Rc::clone(is_stopping),
+    );
+    match Admin::listen(pages, address).await {
+        Ok(admin) => Ok(Some(admin)),
+        Err(source) => Err(StartError::Listen { address, source }),
+    }
+}
+
+/// Takes the connections of all listeners, until what is returned is dropped.
+fn accept_all(
+    node: &Rc<Worker>,
+    acceptor: &Rc<Acceptor>,
+    connections: &Rc<TaskGroup>,
+) -> Vec<Task<()>> {
+    let listeners = 0..acceptor.local_addrs().len();
+    let accepting = listeners.map(|listener| {
+        let (node, acceptor) = (Rc::clone(node), Rc::clone(acceptor));
+        let accepting = accept(node, acceptor, listener, Rc::clone(connections));
+        runtime::spawn(Queue::Latency, accepting)
+    });
+    accepting.collect()
+}
+
+/// Takes the connections of one listener and deals them out to the shards.
+async fn accept(
+    node: Rc<Worker>,
+    acceptor: Rc<Acceptor>,
+    listener: usize,
+    connections: Rc<TaskGroup>,
+) {
+    loop {
+        let (accepted, permit) = match acceptor.accept(listener).await {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                tracing::error!(%error, "the listener failed: no new connections are accepted");
+                return;
+            }
+        };
+        let (node, acceptor) = (Rc::clone(&node), Rc::clone(&acceptor));
+        let incoming = IncomingConnection::new(accepted);
+        connections.spawn(Queue::Latency, async move {
+            if permit.shard() == node.shard.id() {
+                node.serve_connection(incoming).await;
+            } else {
+                node.hand_over(permit.shard(), incoming).await;
+            }
+            acceptor.closed(permit);
+        });
+    }
+}
+
+/// Takes part in the controller quorum, which may consist of this node.
+async fn open_member(
+    node: &Rc<Worker>,
+    plan: &Plan,
+    listening: &Listening,
+    first: &mut DataDir,
+) -> Result<Member, StartError> {
+    match &plan.cluster {
+        Some(settings) => {
+            let addresses = Addresses {
+                advertised: advertised(&plan.config, &listening.clients)?,
+                admin: listening.admin,
+            };
+            let joined = join(node, settings, addresses, first).await?;
+            Ok(Member::OfSeveral(Box::new(joined)))
+        }
+        None => Ok(Member::Alone {
+            controller: open_controller(&node.shard, plan, first).await?,
+            admin: listening.admin,
+        }),
+    }
+}
+
+/// Returns the addresses that clients are told of this broker, one for each listener.
+fn advertised(config: &NodeConfig, listening: &[SocketAddr]) -> Result<Vec<Endpoint>, StartError> {
+    let endpoint = |(listener, &address): (&ListenerAddress, &SocketAddr)| {
+        let mut advertised = config.advertised.iter();
+        if let Some(told) = advertised.find(|it| it.name == listener.name) {
+            return Ok(endpoint(told));
+        }
+        let ip = address.ip().to_canonical();
+        if ip.is_unspecified() {
+            return Err(StartError::NotAdvertised { address });
+        }
+        Ok(Endpoint {
+            listener: listener.name.clone(),
+            host: ip.to_string(),
+            port: address.port(),
+        })
+    };
+    config.listen.iter().zip(listening).map(endpoint).collect()
+}
+
+/// This node's part in the controller quorum.
+enum Member {
+    Alone {
+        controller: Rc<ControllerDriver>,
+        /// Where its metrics are, if it serves them.
+        admin: Option<SocketAddr>,
+    },
+    OfSeveral(Box<Joined>),
+}
+
+/// Replays the journals, opens every log, starts the controller, serves.
+async fn open_logs(
+    node: &Rc<Worker>,
+    plan: &Plan,
+    first: DataDir,
+    member: Member,
+) -> Result<DataDirs, StartError> {
+    let shard = &node.shard;
+    let driver = match &member {
+        Member::Alone { controller, .. } => controller,
+        Member::OfSeveral(joined) => &joined.controller,
+    };
+    let driver = Rc::clone(driver);
+    let (_, others) = plan.config.first_data_dir();
+    let mut data = DataDirs::open(first, others).await?;
+    let image = driver.opening_image();
+    let present = image.broker(shard.node()).map(|it| it.epoch);
+    let mut known = known_logs(&image, shard.node());
+    let newest_log = data.scan_logs(&mut known).await?;
+    let known = Arc::new(known);
+    let directories = directories::replay(shard, &mut data, &known).await?;
+    let newest_log = newest_log.max(directories.newest_log());
+    let conditions = Conditions::of(&image, (shard.node(), &shard.config), &directories);
+    let opening = Opening {
+        directories,
+        image,
+        cluster_id: data.first().cluster_id().to_string(),
+        cluster: match &member {
+            Member::Alone { .. } => None,
+            Member::OfSeveral(joined) => Some(joined.as_seen_by_shards()),
+        },
+    };
+    let open = |shard: Rc<Shard>| async move { Applier::new(&shard).open(opening).await };
+    for opened in shard.run_on_all(Queue::Latency, open).await {
+        opened.await??;
+    }
+    data.clean_up(shard.router.shards(), &known).await?;
+
+    driver.start(&shard.tasks);
+    register(
+        node,
+        plan,
+        &mut data,
+        (member, present),
+        (conditions, newest_log),
+    )
+    .await?;
+    data.clear_power_failure().await?;
+    shard.register(driver);
+    // Not earlier: metadata without this broker would send its clients nowhere.
+    let serve = |shard: Rc<Shard>| async move {
+        start_replication(&shard);
+        shard.set_ready();
+    };
+    for serving in shard.run_on_all(Queue::Latency, serve).await {
+        serving.await?;
+    }
+    Ok(data)
+}
+
+/// Registers this start of the broker, with what was found of its logs.
+async fn register(
+    node: &Rc<Worker>,
+    plan: &Plan,
+    data: &mut DataDirs,
+    (member, present): (Member, Option<BrokerEpoch>),
+    (conditions, newest_log): (Conditions, Option<Incarnation>),
+) -> Result<(), StartError> {
+    let shard = &node.shard;
+    let run = Run {
+        generation: data.first().generation(),
+        id: runtime::random_bytes(),
+    };
+    match member {
+        Member::Alone { controller, admin } => {
+            let told = plan.config.advertised.first();
+            let host = told.map_or("127.0.0.1", |it| it.address.host());
+            let admin = admin.map(|address| admin_endpoint(address, host));
+            let registration = controller::Request::RegisterBroker(Registration {
+                replaces: present,
+                rack: plan.config.rack.clone(),
+                endpoints: plan.config.advertised.iter().map(endpoint).collect(),
+                internal_endpoints: admin.into_iter().collect(),
+                newest_log,
+                ..Registration::new(shard.node(), run)
+            });
+            controller.execute(&registration).await?;
+        }
+        Member::OfSeveral(joined) => {
+            let start = BrokerStart {
+                run_id: run.id,
+                data,
+                conditions,
+                newest_log,
+            };
+            joined.register(node, start).await?;
+        }
+    }
+    Ok(())
+}
+
+fn endpoint(told: &ListenerAddress) -> Endpoint {
+    Endpoint {
+        listener: told.name.clone(),
+        host: told.address.host().to_owned(),
+        port: told.address.port(),
+    }
+}
+
+/// Reads the metadata log and takes part in the controller quorum.
+async fn open_controller(
+    shard: &Shard,
+    plan: &Plan,
+    data: &DataDir,
+) -> Result<Rc<ControllerDriver>, StartError> {
+    let metadata = initial_metadata(&plan.config);
+    let id = VoterId::new(data.node(), data.directory_id().0);
+    let log = MetadataLog::open(data.layout(), id).await?;
+    // Nobody sends to the one, or is sent to from the other.
+    let [inbox, outbox] = [(); 2].map(|()| Rc::new(Messages::new(MESSAGES_MAX)));
+    let quorum = QuorumDriver::open(id, log, metadata, outbox)?;
+    if !quorum.is_self_sufficient() && !is_on(Mutant::LoneMemberWaits) {
+        return Err(StartError::Alone);
+    }
+    quorum.start(&shard.tasks, inbox);
+    let controller = ControllerDriver::new(quorum, shard.mesh.clone());
+    controller.catch_up().await?;
+    Ok(Rc::new(controller))
+}
+
+/// Lists the log of every partition that a broker holds.
+fn known_logs(image: &Image, node: NodeId) -> KnownLogs {
+    let mut logs = Vec::with_capacity(image.partition_count());
+    for topic in image.topics() {
+        for (entry, index) in topic.partitions.iter().zip(0..) {
+            let Some(replica) = entry.replica(node) else {
+                continue;
+            };
+            let partition = PartitionIndex::new(index).expect("counted from zero");
+            logs.push(LogId {
+                partition: TopicPartition {
+                    topic: topic.id,
+                    partition,
+                },
+                incarnation: replica.incarnation,
+            });
+        }
+    }
+    KnownLogs::new(logs, image.unused_incarnations().collect())
+}
+
+/// Has every shard prepare for other nodes to take over.
+async fn hand_over(node: &Worker) {
+    let hand_over = |shard: Rc<Shard>| async move { shard.hand_over().await };
+    for reply in node.shard.run_on_all(Queue::Latency, hand_over).await {
+        // A shard that is gone leads nothing.
+        let _gone = reply.await;
+    }
+}
+
+/// Stops every shard and waits for them; says of each data directory whether everything in it is written
+/// out: else the next start replays its journals.
+async fn stop_shards(node: &Rc<Worker>) -> Vec<bool> {
+    let shard = &node.shard;
+    let mut is_clean = vec![true; shard.config.data_dirs.len()];
+    let mut replies = Vec::new();
+    for peer in shard.router.all() {
+        replies.push((peer, shard.mesh.call(peer, ShardRequest::Stop).await));
+    }
+    for (peer, reply) in replies {
+        let Ok(ShardResponse::Stopped(outcomes)) = reply.await else {
+            tracing::error!(shard = %peer, "the shard ended unexpectedly");
+            is_clean.fill(false);
+            continue;
+        };
+        let directories = shard.config.data_dirs.iter().zip(&mut is_clean);
+        for ((path, is_clean), outcome) in directories.zip(outcomes) {
+            if let Err(error) = outcome {
+                let directory = path.display();
+                let reason = with_causes(&error);
+                // Of a directory that was offline before, the log has said so.
+                if !shard.faults.has_offline(path) {
+                    tracing::error!(shard = %peer, %directory, reason, "the store did not close cleanly");
+                }
+                *is_clean = false;
+            }
+        }
+    }
+    shard.faults.write();
+    is_clean
+}

@@ -1,0 +1,232 @@
+//! InitProducerId (22) and DescribeProducers (61): who produces.
+//!
+//! Producer ids to give out: a block of them at a time, durable at the controller before the first
+//! is used, so that no id is ever given twice.
+
+use std::cell::Cell;
+
+use controller::request::ProducerIdBlock;
+use controller::{Reply as Controlled, Request as Control};
+use runtime::Semaphore;
+use server::{Outcome, Request};
+use types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicPartition};
+use wire::messages::topic::TopicRef;
+use wire::messages::{describe_producers, init_producer_id};
+
+use crate::api::{
+    Budget, HandlerResult, Planned, RequestContext, decode, drop_repeated, execute_all, outcome,
+    resolve, respond,
+};
+use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_until};
+use crate::partition::{PartitionOp, PartitionOpResult};
+use crate::shard::{Shard, ShardMesh};
+
+/// What a client says that has no producer id yet, and no epoch.
+const NO_PRODUCER_ID: i64 = -1;
+const NO_PRODUCER_EPOCH: i16 = -1;
+
+/// Gives an idempotent producer an id; transactions are not served.
+pub(crate) async fn init_producer_id(
+    context: &RequestContext<'_>,
+    ids: &ProducerIds,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let body: init_producer_id::Request = decode(request)?;
+    let given = if is_contradictory(&body) {
+        Err(ErrorCode::InvalidRequest)
+    } else if let Some(transactional_id) = &body.transactional_id {
+        // The answer has no text, and this is the one code that names transactions and that every
+        // client takes as final: librdkafka asks again for ever after most others.
+        let client_id = request.client_id.as_str();
+        tracing::warn!(
+            client_id,
+            transactional_id,
+            "refused a transactional producer: there are no transactions yet"
+        );
+        Err(ErrorCode::TransactionalIdAuthorizationFailed)
+    } else {
+        match ids.take(&shard.mesh, shard.node()).await {
+            Ok(id) => Ok(id),
+            Err(error) => Err(match control_code(&error) {
+                // As in Kafka: older clients treat the other two as fatal here.
+                ErrorCode::NotController | ErrorCode::RequestTimedOut => {
+                    ErrorCode::CoordinatorLoadInProgress
+                }
+                code => code,
+            }),
+        }
+    };
+    let (response, outcome) = match given {
+        Ok(id) => {
+            let response = init_producer_id::Response {
+                producer_id: id.0,
+                ..Default::default()
+            };
+            (response, Outcome::Served)
+        }
+        Err(code) => {
+            let response = init_producer_id::Response {
+                error_code: code.code(),
+                producer_epoch: -1,
+                ..Default::default()
+            };
+            (response, Outcome::Failed(code.code()))
+        }
+    };
+    respond(&response, request.version, outcome)
+}
+
+/// Whether a transactional id is empty, or a producer has an id without an epoch or the reverse.
+fn is_contradictory(body: &init_producer_id::Request) -> bool {
+    body.transactional_id.as_deref() == Some("")
+        || (body.producer_id == NO_PRODUCER_ID) != (body.producer_epoch == NO_PRODUCER_EPOCH)
+}
+
+/// Answers which producers partitions remember.
+pub(crate) async fn describe_producers(
+    context: &RequestContext<'_>,
+    request: &Request,
+) -> HandlerResult {
+    let shard = context.shard;
+    let mut body: describe_producers::Request = decode(request)?;
+    let topics = body.topics.iter_mut();
+    let lists = topics.map(|it| (it.name.clone(), &mut it.partition_indexes));
+    drop_repeated(lists, &mut Budget::for_repeats());
+    let mut planned = Vec::new();
+    for topic in &body.topics {
+        for &index in &topic.partition_indexes {
+            planned.push(plan(shard, &topic.name, index));
+        }
+    }
+    let faults = planned.iter().map(|planned| {
+        let (partition, _) = planned.as_ref().map_err(|&code| code)?;
+        Ok((*partition, PartitionOp::Fault))
+    });
+    let faults = faults.collect();
+    let mut op_results = execute_all(shard, planned).await.into_iter();
+    // Some of a partition may be damaged while its producers are known.
+    let mut faults = execute_all(shard, faults).await.into_iter();
+    let mut texts = Budget::for_texts();
+    let mut codes = Vec::new();
+    let topics = body
+        .topics
+        .into_iter()
+        .map(|topic| describe_producers::TopicResult {
+            partitions: topic
+                .partition_indexes
+                .iter()
+                .map(|&index| {
+                    let op_result = op_results.next().expect("one finding per partition");
+                    let fault = match faults.next() {
+                        Some(Ok(PartitionOpResult::Fault(fault))) => fault,
+                        _ => None,
+                    };
+                    let mut result = described(index, op_result);
+                    result.error_message = fault.filter(|_| texts.take());
+                    codes.push(result.error_code);
+                    result
+                })
+                .collect(),
+            name: topic.name,
+        })
+        .collect();
+    let response = describe_producers::Response {
+        topics,
+        ..Default::default()
+    };
+    respond(&response, request.version, outcome(codes))
+}
+
+fn plan(shard: &Shard, topic: &str, index: i32) -> Planned {
+    let image = shard.image();
+    if topic.parse::<types::TopicName>().is_err() {
+        return Err(ErrorCode::InvalidTopic);
+    }
+    let topic = resolve(&image, &TopicRef::Name(topic.into()))?;
+    let partition = PartitionIndex::new(index)
+        .filter(|&index| topic.partition(index).is_some())
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok((
+        TopicPartition {
+            topic: topic.id,
+            partition,
+        },
+        PartitionOp::Producers,
+    ))
+}
+
+fn described(
+    partition_index: i32,
+    op_result: Result<PartitionOpResult, ErrorCode>,
+) -> describe_producers::PartitionResult {
+    let mut result = describe_producers::PartitionResult {
+        partition_index,
+        ..Default::default()
+    };
+    match op_result {
+        Ok(PartitionOpResult::Producers(producers)) => {
+            result.active_producers = producers
+                .into_iter()
+                .map(|producer| describe_producers::Producer {
+                    producer_id: producer.id.0,
+                    producer_epoch: producer.epoch.0.into(),
+                    last_sequence: producer.last_sequence.get(),
+                    last_timestamp: producer.last_timestamp.0,
+                    coordinator_epoch: -1,
+                    ..Default::default()
+                })
+                .collect();
+        }
+        Ok(_) => result.error_code = ErrorCode::UnknownServerError.code(),
+        Err(code) => result.error_code = code.code(),
+    }
+    result
+}
+
+/// What is left of this shard's block.
+pub(crate) struct ProducerIds {
+    next: Cell<i64>,
+    end: Cell<i64>,
+    /// One shard asks for one block at a time.
+    refill: Semaphore,
+}
+
+impl Default for ProducerIds {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl ProducerIds {
+    /// Starts without a block.
+    pub(crate) fn new() -> Self {
+        Self {
+            next: Cell::new(0),
+            end: Cell::new(0),
+            refill: Semaphore::new(1),
+        }
+    }
+
+    /// Takes an id that nobody ever had.
+    pub(crate) async fn take(
+        &self,
+        mesh: &ShardMesh,
+        node: NodeId,
+    ) -> Result<ProducerId, ControlError> {
+        // Set before the wait for the turn, so that the waits of many producers do not add up.
+        let deadline = runtime::now().after(CONTROLLER_WAIT);
+        let _turn = self.refill.acquire(1).await;
+        if self.next.get() == self.end.get() {
+            let reply = control_until(mesh, Control::AllocateProducerIds(node), deadline).await?;
+            let Controlled::AllocateProducerIds(ProducerIdBlock { first, count }) = reply else {
+                return Err(ControlError::Stopping);
+            };
+            self.next.set(first.0);
+            self.end.set(first.0 + i64::from(count));
+        }
+        let id = self.next.get();
+        self.next.set(id + 1);
+        Ok(ProducerId(id))
+    }
+}

@@ -1,0 +1,343 @@
+//! A node that leads partitions which are followed here: fetches go out, records come in.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use peer::{Connected, Purpose, queue_frame};
+use replica::{Fetch, FetchResponse};
+use runtime::{Chunk, ChunkWriter, FrameReader, Queue, TaskGroup, Watch, race};
+use types::{ByteCount, NodeId, ShardId, TopicPartition};
+use wire::cluster::replication::{FetchResponses, Fetches};
+use wire::cluster::{decode, encode};
+
+use super::buffers::{Buffers, Records};
+use super::messages::{FetchRequest, fetch_message, read_answer};
+use crate::rpc::Dialer;
+use crate::shard::Router;
+
+/// How long until a leader is tried again that cannot be reached.
+const REDIAL_AFTER: Duration = Duration::from_millis(50);
+
+/// So many fetches go into one frame.
+const FETCHES_MAX: usize = 1_000;
+
+/// The largest frame that is taken: records of any partition, at least one batch of each.
+const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
+
+/// Who fetches: the replicas of the shard.
+pub(super) trait Followers {
+    /// The broker's present registration.
+    fn broker_epoch(&self) -> i64;
+
+    fn answered(&self, asked: &FetchRequest, answer: &FetchResponse, records: Records);
+
+    /// The leader refuses a fetch, or the connection was lost.
+    fn refused(&self, asked: &FetchRequest);
+}
+
+/// One node that leads.
+pub(super) struct ReplicaFetcher {
+    node: NodeId,
+    dialer: Rc<Dialer>,
+    buffers: Rc<Buffers>,
+    followers: Weak<dyn Followers>,
+    /// How many shards the node has, as far as it is known.
+    shards: Cell<u16>,
+    links: RefCell<BTreeMap<ShardId, Rc<Link>>>,
+    tasks: TaskGroup,
+}
+
+/// The connection to one of its shards.
+struct Link {
+    shard: ShardId,
+    /// What is to be asked: for each partition the latest fetch that wants records, and what is promised.
+    waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
+    promises: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
+    filled: Watch<()>,
+    /// The fetches that have no answer yet, each with its number on the wire.
+    sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
+    /// Numbers the fetches on the wire. Each follower counts its own from one, so with those numbers a late
+    /// response to an earlier replica of the partition would pass for one to the present replica.
+    sent_count: Cell<u64>,
+}
+
+impl ReplicaFetcher {
+    pub(super) fn new(
+        node: NodeId,
+        shards: u16,
+        dialer: Rc<Dialer>,
+        buffers: Rc<Buffers>,
+        followers: Weak<dyn Followers>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            node,
+            dialer,
+            buffers,
+            followers,
+            shards: Cell::new(shards),
+            links: RefCell::default(),
+            tasks: TaskGroup::new(),
+        })
+    }
+
+    /// Sends a fetch to the shard that has the partition.
+    pub(super) fn ask(self: &Rc<Self>, asked: FetchRequest) {
+        let shard = Router::new(self.shards.get()).owner(asked.id);
+        let link = {
+            let mut links = self.links.borrow_mut();
+            let link = links.entry(shard).or_insert_with(|| self.connect(shard));
+            Rc::clone(link)
+        };
+        link.add(asked);
+    }
+
+    fn connect(self: &Rc<Self>, shard: ShardId) -> Rc<Link> {
+        let link = Rc::new(Link::new(shard));
+        let (fetcher, serving) = (Rc::clone(self), Rc::clone(&link));
+        self.tasks.spawn(Queue::Latency, async move {
+            fetcher.serve(&serving).await;
+        });
+        link
+    }
+
+    async fn serve(&self, link: &Link) {
+        loop {
+            link.wait().await;
+            let purpose = Purpose::Replication;
+            let Ok(connected) = self.dialer.dial(self.node, purpose, link.shard).await else {
+                runtime::sleep(REDIAL_AFTER).await;
+                continue;
+            };
+            let shards = connected.peer.shards;
+            if self.shards.replace(shards) == shards {
+                let Connected {
+                    version,
+                    reader,
+                    writer,
+                    ..
+                } = connected;
+                race(
+                    self.send(link, writer, version),
+                    self.receive(link, reader, version),
+                )
+                .await;
+            }
+            // What was on its way is asked again, of the shard that has it now.
+            let Some(followers) = self.followers.upgrade() else {
+                return;
+            };
+            let sent = std::mem::take(&mut *link.sent.borrow_mut());
+            let waiting = std::mem::take(&mut *link.waiting.borrow_mut());
+            link.promises.borrow_mut().clear();
+            let sent = sent.into_values().map(|(_, asked)| asked);
+            for asked in sent.chain(waiting.into_values()) {
+                followers.refused(&asked);
+            }
+        }
+    }
+
+    async fn send(&self, link: &Link, mut writer: ChunkWriter, version: i16) {
+        loop {
+            link.wait().await;
+            let Some(followers) = self.followers.upgrade() else {
+                return;
+            };
+            let asked = link.take();
+            let message = Fetches {
+                broker_epoch: followers.broker_epoch(),
+                partitions: asked.iter().map(fetch_message).collect(),
+            };
+            drop(followers);
+            let Ok(frame) = encode(&message, version) else {
+                return;
+            };
+            queue_frame(&mut writer, [Chunk::Memory(frame.into_bytes())]);
+            if writer.flush().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn receive(&self, link: &Link, mut reader: FrameReader, version: i16) {
+        while let Ok(Some(frame)) = reader.frame(FRAME_SIZE_MAX).await {
+            let held = self.buffers.receive(ByteCount::of(&frame));
+            let Ok((answers, mut records)) = decode::<FetchResponses>(&frame, version) else {
+                return;
+            };
+            let Some(followers) = self.followers.upgrade() else {
+                return;
+            };
+            for message in &answers.partitions {
+                let Some(id) = partition_of(message) else {
+                    return;
+                };
+                let size = usize::try_from(message.size).unwrap_or(usize::MAX);
+                if size > records.len() {
+                    return;
+                }
+                let of_partition = Records::of(&held, records.split_to(size));
+                let Some(asked) = link.complete(id, message.number.cast_unsigned()) else {
+                    continue;
+                };
+                match read_answer(message) {
+                    Some(answer) => followers.answered(&asked, &answer, of_partition),
+                    None => followers.refused(&asked),
+                }
+            }
+            drop((followers, held, frame, records));
+            self.buffers.room_to_receive().await;
+            runtime::yield_if_due().await;
+        }
+    }
+}
+
+fn partition_of(
+    message: &wire::cluster::replication::PartitionFetchResponse,
+) -> Option<TopicPartition> {
+    Some(TopicPartition {
+        topic: message.topic_id,
+        partition: types::PartitionIndex::new(message.partition)?,
+    })
+}
+
+impl Link {
+    fn new(shard: ShardId) -> Self {
+        Self {
+            shard,
+            waiting: RefCell::default(),
+            promises: RefCell::default(),
+            filled: Watch::new(()),
+            sent: RefCell::default(),
+            sent_count: Cell::new(0),
+        }
+    }
+
+    /// Has a fetch sent. What the leader hears last must be the latest promise: of two fetches that wait for
+    /// one partition, one is left.
+    fn add(&self, asked: FetchRequest) {
+        let (mut waiting, mut promises) = (self.waiting.borrow_mut(), self.promises.borrow_mut());
+        if asked.fetch.wants_records {
+            promises.remove(&asked.id);
+            waiting.insert(asked.id, asked);
+        } else if let Some(known) = waiting.get_mut(&asked.id) {
+            known.fetch = Fetch {
+                wants_records: true,
+                ..asked.fetch
+            };
+        } else {
+            promises.insert(asked.id, asked);
+        }
+        self.filled.set(());
+    }
+
+    fn has_something(&self) -> bool {
+        !self.waiting.borrow().is_empty() || !self.promises.borrow().is_empty()
+    }
+
+    async fn wait(&self) {
+        loop {
+            let filled = self.filled.changed();
+            if self.has_something() {
+                return;
+            }
+            filled.await;
+        }
+    }
+
+    /// Takes fetches for one frame. What is promised goes first: producers wait for it.
+    fn take(&self) -> Vec<FetchRequest> {
+        let mut taken = Vec::new();
+        for place in [&self.promises, &self.waiting] {
+            let mut place = place.borrow_mut();
+            while taken.len() < FETCHES_MAX
+                && let Some((_, asked)) = place.pop_first()
+            {
+                taken.push(self.numbered(asked));
+            }
+        }
+        taken
+    }
+
+    /// Gives a fetch its number on the wire. A promise has that of the fetch that waits for records.
+    fn numbered(&self, mut asked: FetchRequest) -> FetchRequest {
+        let mut sent = self.sent.borrow_mut();
+        if asked.fetch.wants_records {
+            self.sent_count.update(|count| count + 1);
+            sent.insert(asked.id, (self.sent_count.get(), asked));
+        }
+        asked.fetch.number = sent.get(&asked.id).map_or(0, |&(number, _)| number);
+        asked
+    }
+
+    /// Returns the fetch that a response is for, unless a later one has replaced it.
+    fn complete(&self, id: TopicPartition, number: u64) -> Option<FetchRequest> {
+        let mut sent = self.sent.borrow_mut();
+        sent.get(&id).filter(|(latest, _)| *latest == number)?;
+        sent.remove(&id).map(|(_, asked)| asked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use types::{Incarnation, LeaderEpoch, Offset, PartitionIndex, TopicId};
+
+    use super::*;
+
+    fn asked(number: u64, persisted_end: i64, wants_records: bool) -> FetchRequest {
+        FetchRequest {
+            id: TopicPartition {
+                topic: TopicId([1; 16]),
+                partition: PartitionIndex::new(0).unwrap(),
+            },
+            incarnation: Incarnation(1),
+            fetch: Fetch {
+                number,
+                leader_epoch: LeaderEpoch::ZERO,
+                offset: Offset::new(9).unwrap(),
+                last_epoch: None,
+                persisted_end: Offset::new(persisted_end).unwrap(),
+                log_start: Offset::ZERO,
+                wants_records,
+            },
+        }
+    }
+
+    fn taken(all: &[FetchRequest]) -> Vec<(i64, bool)> {
+        let link = Link::new(ShardId(0));
+        for &one in all {
+            link.add(one);
+        }
+        let taken = link.take().into_iter().map(|it| it.fetch);
+        taken
+            .map(|fetch| (fetch.persisted_end.get(), fetch.wants_records))
+            .collect()
+    }
+
+    #[test]
+    fn a_response_to_an_earlier_replica_is_not_taken_for_one_to_its_successor() {
+        let link = Link::new(ShardId(0));
+        let mut replica = asked(1, 0, true);
+        let numbers = [1, 2].map(|incarnation| {
+            replica.incarnation = Incarnation(incarnation);
+            link.add(replica);
+            link.take()[0].fetch.number
+        });
+        assert!(link.complete(replica.id, numbers[0]).is_none());
+        let completed = link.complete(replica.id, numbers[1]).unwrap();
+        assert_eq!(completed.incarnation, Incarnation(2));
+        assert_eq!(completed.fetch, replica.fetch);
+    }
+
+    #[test]
+    fn the_latest_promise_is_heard_last() {
+        assert_eq!(taken(&[asked(1, 5, true), asked(1, 9, false)]), [(9, true)]);
+        assert_eq!(taken(&[asked(1, 5, false), asked(2, 9, true)]), [(9, true)]);
+        assert_eq!(
+            taken(&[asked(1, 5, false), asked(1, 9, false)]),
+            [(9, false)]
+        );
+    }
+}

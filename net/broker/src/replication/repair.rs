@@ -1,0 +1,283 @@
+//! What a node does about its disks with the help of others: it repairs damaged logs, and hands leaderships over
+//! while a repair fails or a disk is full.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use controller::image::{Broker, Replica, ReplicaState};
+use controller::request::Resignation;
+use runtime::{Queue, race};
+use storage::{FoundBatches, RepairError, ShardStore};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
+use wire::cluster::calls::ReadBatches;
+
+use crate::causes::with_causes;
+use crate::controller::with_lifecycle;
+use crate::partition::{Partition, Role, Stall};
+use crate::rpc::Calls;
+use crate::shard::{GATHER_TIME, Shard};
+
+/// A repair is tried again after a quarter of the time for which it has failed, within these bounds.
+const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
+
+/// A leader whose repair fails for so long has another replica lead.
+const RESIGN_AFTER: Duration = Duration::from_millis(150);
+
+/// So many leaderships are given up for one damage: the others may have it too, and hand them back.
+const RESIGNATIONS_MAX: usize = 3;
+
+/// How long another node may take to read what is missing.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How often a disk is looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A write to the journal that takes longer shows that the disk hangs.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The attempts to repair one log.
+struct Attempts {
+    began: Monotonic,
+    next: Monotonic,
+    /// The last reason for a failure that was logged.
+    told: String,
+    resigned: BTreeSet<LeaderEpoch>,
+}
+
+impl Attempts {
+    fn new(now: Monotonic) -> Self {
+        Self {
+            began: now,
+            next: now,
+            told: String::new(),
+            resigned: BTreeSet::new(),
+        }
+    }
+
+    /// Notes a failure, and a stall that was there before the attempt; returns what this replica gives up.
+    fn failed(&mut self, role: Role, stall: Option<Stall>, now: Monotonic) -> Option<Resignation> {
+        let failing = now.since(self.began);
+        self.next = now.after((failing / 4).clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX));
+        let Role::Leader(epoch) = role else {
+            return (stall == Some(Stall::Follower)).then_some(Resignation::Eligibility);
+        };
+        if failing >= RESIGN_AFTER && self.resigned.len() < RESIGNATIONS_MAX {
+            self.resigned.insert(epoch);
+        }
+        let successor = match stall {
+            Some(Stall::Leader { follower }) => Some(follower),
+            Some(Stall::Follower) | None => None,
+        };
+        let has_resigned = self.resigned.contains(&epoch);
+        has_resigned.then_some(Resignation::Leadership { successor })
+    }
+}
+
+/// Repairs the logs of a store whenever damage is met, for ever.
+pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
+    let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
+    let mut left = BTreeMap::new();
+    while store.offline().is_none() {
+        let noted = store.faults_changed();
+        let mut earlier = std::mem::take(&mut left);
+        for partition in shard.partitions() {
+            let (incarnation, now) = (partition.log().id().incarnation, runtime::now());
+            let log = store.log(incarnation);
+            let segments = log.map(|log| log.damaged_segments()).unwrap_or_default();
+            if !segments.is_empty() {
+                let attempts = earlier.remove(&incarnation);
+                let mut attempts = attempts.unwrap_or_else(|| {
+                    // It may be left from earlier damage.
+                    partition.take_stall();
+                    Attempts::new(now)
+                });
+                let is_given_up = |&segment: &Offset| partition.log().is_loss_accepted(segment);
+                if now >= attempts.next || segments.iter().any(is_given_up) {
+                    repair(&shard, calls.as_ref(), &partition, &segments, &mut attempts).await;
+                }
+                if partition.log().damaged_segment().is_some() {
+                    left.insert(incarnation, attempts);
+                }
+            }
+            runtime::yield_if_due().await;
+        }
+        if let Some(next) = left.values().map(|attempts| attempts.next).min() {
+            race(noted, runtime::sleep_until(next)).await;
+        } else {
+            noted.await;
+        }
+    }
+}
+
+/// Repairs segments with batches of other replicas. If none can be repaired, this replica may resign.
+async fn repair(
+    shard: &Rc<Shard>,
+    calls: Option<&Calls>,
+    partition: &Partition,
+    segments: &[Offset],
+    attempts: &mut Attempts,
+) {
+    let (id, log) = (partition.id(), partition.log());
+    // Only an attempt that begins after a stall shows that a repair does not end it.
+    let stall = partition.take_stall();
+    let others = others(shard, id);
+    let find = async |from, until| find(calls?, &others, id, (from, until)).await;
+    let topic = shard.topic_name(id.topic);
+    let (mut has_progressed, mut failure) = (false, None);
+    for &segment in segments {
+        let is_given_up = log.is_loss_accepted(segment);
+        if others.is_empty() && !is_given_up {
+            continue;
+        }
+        match log.repair(segment, &find).await {
+            Ok(()) if is_given_up => has_progressed = true,
+            Ok(()) => {
+                has_progressed = true;
+                let topic = topic.clone();
+                // The log tells of the damage a moment after it was met.
+                shard.tasks.spawn(Queue::Background, async move {
+                    runtime::sleep(GATHER_TIME * 2).await;
+                    tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
+                });
+            }
+            Err(RepairError::InUse | RepairError::Changed) => {}
+            Err(error) => failure = failure.or_else(|| Some((segment, with_causes(&error)))),
+        }
+    }
+    if let Some((segment, reason)) = failure.filter(|(_, reason)| *reason != attempts.told) {
+        tracing::warn!(topic, partition = %id.partition, %segment, reason, "a damaged segment cannot be repaired yet");
+        attempts.told = reason;
+    }
+    if others.is_empty() {
+        attempts.failed(Role::Follower, None, runtime::now());
+    } else if let Some(resignation) = attempts.failed(partition.role(), stall, runtime::now())
+        && log.damaged_segment().is_some()
+    {
+        let resigning = resign(Rc::clone(shard), vec![(id, resignation)]);
+        shard.tasks.spawn(Queue::Background, resigning);
+    }
+    if has_progressed {
+        attempts.next = runtime::now();
+    }
+}
+
+/// Tells the controller. The callers tell it again as long as they have a reason.
+async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
+    with_lifecycle(&shard.mesh, |lifecycle| async move {
+        lifecycle.resign(partitions).await;
+    })
+    .await;
+}
+
+/// Lists the other nodes that have a replica, those in sync first.
+fn others(shard: &Shard, id: TopicPartition) -> Vec<NodeId> {
+    let image = shard.image();
+    let replicas = image.partition(id).into_iter().flat_map(|it| &it.replicas);
+    let is_there = |node| image.broker(node).is_some_and(Broker::is_active);
+    let there = replicas.filter(|it| it.node != shard.node() && is_there(it.node));
+    let mut there: Vec<&Replica> = there.collect();
+    there.sort_by_key(|replica| replica.state != ReplicaState::InSync);
+    there.into_iter().map(|replica| replica.node).collect()
+}
+
+async fn find(
+    calls: &Calls,
+    nodes: &[NodeId],
+    id: TopicPartition,
+    (from, until): (Offset, Offset),
+) -> Option<FoundBatches> {
+    let request = ReadBatches {
+        topic_id: id.topic,
+        partition: id.partition.get(),
+        from: from.get(),
+        until: until.get(),
+    };
+    for &node in nodes {
+        let Ok(found) = calls.ask(node, &request, PATIENCE).await else {
+            continue;
+        };
+        let marks = Offset::new(found.next).zip(Offset::new(found.tombstones_removed));
+        if let Some((next, tombstones_removed)) = marks {
+            return Some(FoundBatches {
+                batches: found.batches,
+                next,
+                tombstones_removed,
+            });
+        }
+    }
+    None
+}
+
+/// Has other nodes lead the partitions of a store while its disk is full or stands still, for ever.
+pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
+    if !shard.is_clustered() {
+        return;
+    }
+    let mut was_full = false;
+    while store.offline().is_none() {
+        runtime::sleep(LOOK_INTERVAL).await;
+        // Often something is deleted at once.
+        let is_full = store.is_full();
+        let is_stuck = (is_full && was_full) || store.pending_write_age() > WRITE_TIME_MAX;
+        was_full = is_full;
+        if !is_stuck {
+            continue;
+        }
+        let is_led_here = |partition: &Rc<Partition>| {
+            let log = partition.log();
+            matches!(partition.role(), Role::Leader(_))
+                && partition.has_others()
+                && store.log(log.id().incarnation).is_some()
+        };
+        let led = shard.partitions().into_iter().filter(is_led_here);
+        let resignation = Resignation::Leadership { successor: None };
+        let led: Vec<_> = led.map(|partition| (partition.id(), resignation)).collect();
+        if !led.is_empty() {
+            resign(Rc::clone(&shard), led).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn leader(epoch: i32) -> Role {
+        Role::Leader(LeaderEpoch::new(epoch).unwrap())
+    }
+
+    fn at(millis: u64) -> Monotonic {
+        Monotonic::ZERO.after(Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn a_leader_resigns_after_150_ms_and_three_times_at_most() {
+        let resigns = Some(Resignation::Leadership { successor: None });
+        let mut attempts = Attempts::new(at(0));
+        assert_eq!(attempts.failed(leader(1), None, at(149)), None);
+        assert_eq!(attempts.failed(Role::Follower, None, at(150)), None);
+        for epoch in [1, 1, 3, 3, 5, 5] {
+            assert_eq!(attempts.failed(leader(epoch), None, at(150)), resigns);
+        }
+        assert_eq!(attempts.failed(leader(7), None, at(60_000)), None);
+    }
+
+    #[test]
+    fn a_stall_counts_only_in_the_role_that_met_it() {
+        let follower = NodeId(3);
+        let (of_leader, of_follower) = (Some(Stall::Leader { follower }), Some(Stall::Follower));
+        let mut attempts = Attempts::new(at(0));
+        let mut failed = |role, stall| attempts.failed(role, stall, at(150));
+        let to = |successor| Some(Resignation::Leadership { successor });
+        assert_eq!(failed(leader(1), of_leader), to(Some(follower)));
+        assert_eq!(failed(leader(1), of_follower), to(None));
+        assert_eq!(failed(Role::Follower, of_leader), None);
+        assert_eq!(
+            failed(Role::Follower, of_follower),
+            Some(Resignation::Eligibility)
+        );
+    }
+}

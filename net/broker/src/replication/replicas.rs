@@ -1,0 +1,525 @@
+//! The replicas of one shard that are not alone.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use controller::Image;
+use controller::image::ReplicaState;
+use peer::{Connected, queue_frame};
+use replica::{Broker, FetchResponse, LeadershipCheck, Proposal};
+use runtime::{Chunk, ChunkWriter, FrameReader, Queue, Semaphore, TaskGroup, Watch, race};
+use types::{BrokerEpoch, ByteCount, Monotonic, NodeId, TopicPartition};
+use wire::cluster::replication::{FetchResponses, Fetches, PartitionFetchResponse};
+use wire::cluster::{calls, decode, encode};
+
+use super::buffers::{Buffers, Records};
+use super::fetcher::{Followers, ReplicaFetcher};
+use super::messages::{FetchRequest, Mailbox, Ready, answer_message, read_fetch};
+use super::replica::{Outlet, ReplicaDriver};
+use super::throttle::Throttle;
+use crate::config::leader_rate;
+use crate::partition::Partition;
+use crate::rpc::Dialer;
+use crate::shard::ShardMesh;
+
+/// A frame is sent when it has so many bytes of records.
+const FRAME_SIZE: ByteCount = ByteCount::mib(4);
+
+/// One answer has so many bytes of a partition, or one batch.
+const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// The largest frame with fetches.
+const FETCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
+
+/// So many partitions are read from disk for one follower at a time.
+const DISK_READS_MAX: u64 = 2;
+
+/// How often a controller is told how far logs reach whose partitions have no leader.
+const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The delay of the first report. After a crash of all replicas, the election waits for it.
+const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
+
+/// Told that a partition has another role.
+pub(crate) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
+
+/// The reads from the disk for one shard of a follower.
+struct DiskReads {
+    places: Semaphore,
+    /// The memory that this connection has for itself.
+    memory: Semaphore,
+    tasks: TaskGroup,
+}
+
+/// All that a shard has of partitions with several replicas.
+pub(crate) struct Replicas {
+    this: Weak<Self>,
+    node: NodeId,
+    shards: u16,
+    image: Rc<RefCell<Image>>,
+    lag_time_max: Duration,
+    when_role_changes: WhenRoleChanges,
+    /// How often a replica here has changed its role.
+    leader_changes: Cell<u64>,
+    /// Once the shard knows the cluster.
+    dialer: OnceCell<Rc<Dialer>>,
+    is_started: Cell<bool>,
+    drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
+    fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
+    proposals: RefCell<Vec<calls::Proposal>>,
+    has_proposals: Watch<()>,
+    /// Partitions here that have no leader.
+    leaderless: RefCell<BTreeSet<TopicPartition>>,
+    has_leaderless: Watch<()>,
+    alarms: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
+    alarm_set: Watch<()>,
+    throttle: Rc<Throttle>,
+    buffers: Rc<Buffers>,
+    tasks: TaskGroup,
+}
+
+impl Replicas {
+    pub(crate) fn new(
+        node: NodeId,
+        mesh: ShardMesh,
+        image: Rc<RefCell<Image>>,
+        lag_time_max: Duration,
+        memory_max: ByteCount,
+        when_role_changes: WhenRoleChanges,
+    ) -> Rc<Self> {
+        Rc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            node,
+            shards: mesh.shards(),
+            image,
+            lag_time_max,
+            when_role_changes,
+            leader_changes: Cell::new(0),
+            dialer: OnceCell::new(),
+            is_started: Cell::new(false),
+            drivers: RefCell::default(),
+            fetchers: RefCell::default(),
+            proposals: RefCell::default(),
+            has_proposals: Watch::new(()),
+            leaderless: RefCell::default(),
+            has_leaderless: Watch::new(()),
+            alarms: RefCell::default(),
+            alarm_set: Watch::new(()),
+            throttle: Rc::new(Throttle::new(mesh)),
+            buffers: Rc::new(Buffers::new(memory_max)),
+            tasks: TaskGroup::new(),
+        })
+    }
+
+    /// Begins to take part: the broker has registered, and other nodes can be reached.
+    pub(crate) fn start(self: &Rc<Self>, dialer: Rc<Dialer>) {
+        let is_first = self.dialer.set(dialer).is_ok();
+        assert!(is_first, "a shard starts once");
+        self.is_started.set(true);
+        let replicas = Rc::clone(self);
+        self.tasks.spawn(Queue::Latency, async move {
+            replicas.keep_time().await;
+        });
+        let (replicas, waiting) = (Rc::clone(self), self.all());
+        self.tasks.spawn(Queue::Latency, async move {
+            replicas.start_each(waiting).await;
+        });
+    }
+
+    /// Starts drivers between other work: the broker must go on sending heartbeats, however many there are.
+    async fn start_each(&self, waiting: Vec<Rc<ReplicaDriver>>) {
+        for driver in waiting {
+            let present = self.drivers.borrow().get(&driver.partition().id()).cloned();
+            if present.is_some_and(|present| Rc::ptr_eq(&present, &driver)) {
+                driver.start();
+            }
+            runtime::yield_if_due().await;
+        }
+    }
+
+    fn all(&self) -> Vec<Rc<ReplicaDriver>> {
+        self.drivers.borrow().values().map(Rc::clone).collect()
+    }
+
+    /// Returns the replica that sent a fetch, unless another log has replaced it.
+    fn sender_of(&self, asked: &FetchRequest) -> Option<Rc<ReplicaDriver>> {
+        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
+        driver.filter(|it| it.partition().log().id().incarnation == asked.incarnation)
+    }
+
+    /// Lets a partition follow what metadata says of its replicas.
+    pub(crate) fn follow(self: &Rc<Self>, partition: &Rc<Partition>) {
+        let id = partition.id();
+        let known = self.drivers.borrow().get(&id).map(Rc::clone);
+        if let Some(known) = known.filter(|known| Rc::ptr_eq(known.partition(), partition)) {
+            known.follow();
+            return;
+        }
+        let outlet: Weak<Self> = Rc::downgrade(self);
+        let driver = ReplicaDriver::new(
+            self.node,
+            Rc::clone(partition),
+            Rc::clone(&self.image),
+            self.lag_time_max,
+            outlet,
+        );
+        let former = self.drivers.borrow_mut().insert(id, Rc::clone(&driver));
+        if let Some(former) = former {
+            former.stop();
+        }
+        if self.is_started.get() {
+            driver.start();
+        }
+    }
+
+    /// Returns whether a partition needs its driver even without other replicas: a truncation that is dropped
+    /// half-way takes the log offline.
+    pub(crate) fn is_busy(&self, partition: &Rc<Partition>) -> bool {
+        let drivers = self.drivers.borrow();
+        let driver = drivers.get(&partition.id());
+        driver.is_some_and(|it| Rc::ptr_eq(it.partition(), partition) && it.is_busy())
+    }
+
+    /// Forgets a partition that is gone here, or has one replica.
+    pub(crate) fn forget(&self, id: TopicPartition) {
+        let former = self.drivers.borrow_mut().remove(&id);
+        if let Some(former) = former {
+            former.stop();
+        }
+        self.note_leaderless(id, false);
+    }
+
+    /// Returns who has to be asked before a leader can be sure that there is no newer one; `None` if this node
+    /// does not lead the partition, or has its only replica.
+    pub(crate) fn leadership_check(&self, id: TopicPartition) -> Option<LeadershipCheck> {
+        self.drivers.borrow().get(&id)?.leadership_check()
+    }
+
+    /// Stops leading, so that requests that wait for followers get an error: the node stops.
+    pub(crate) fn resign(&self) {
+        for driver in self.all() {
+            driver.resign();
+        }
+    }
+
+    /// Returns the memory of the records that are on their way between replicas.
+    pub(crate) fn memory(&self) -> ByteCount {
+        self.buffers.size()
+    }
+
+    /// Tells the replicas that `is_outdated` selects that brokers have changed.
+    pub(crate) fn brokers_changed(&self, is_outdated: impl Fn(TopicPartition) -> bool) {
+        let outdated: Vec<Rc<ReplicaDriver>> = {
+            let drivers = self.drivers.borrow();
+            let outdated = drivers.iter().filter(|(id, _)| is_outdated(**id));
+            outdated.map(|(_, driver)| Rc::clone(driver)).collect()
+        };
+        for driver in outdated {
+            driver.follow();
+        }
+    }
+
+    /// Waits for in-sync replicas that leaders propose, and takes them.
+    pub(crate) async fn proposals(&self) -> Vec<calls::Proposal> {
+        loop {
+            let changed = self.has_proposals.changed();
+            let proposals = std::mem::take(&mut *self.proposals.borrow_mut());
+            if !proposals.is_empty() {
+                return proposals;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits until partitions have no leader, and returns how far their logs reach here. To be told again and again:
+    /// a new controller knows nothing of it.
+    pub(crate) async fn log_ends(&self) -> Vec<calls::LogEnd> {
+        loop {
+            let noted = self.has_leaderless.changed();
+            if self.leaderless.borrow().is_empty() {
+                noted.await;
+                // Most often another replica leads in a moment.
+                runtime::sleep(LOG_ENDS_DELAY).await;
+            } else {
+                runtime::sleep(LOG_ENDS_INTERVAL).await;
+            }
+            let (leaderless, drivers) = (self.leaderless.borrow(), self.drivers.borrow());
+            let drivers = leaderless.iter().filter_map(|id| drivers.get(id));
+            let ends: Vec<_> = drivers.filter_map(|it| it.log_end()).collect();
+            if !ends.is_empty() {
+                return ends;
+            }
+        }
+    }
+
+    /// Calls drivers when it is time.
+    async fn keep_time(&self) {
+        loop {
+            let set = self.alarm_set.changed();
+            let first = self.alarms.borrow().first().copied();
+            let Some((at, _)) = first else {
+                set.await;
+                continue;
+            };
+            if at > runtime::now() {
+                race(set, runtime::sleep_until(at)).await;
+            }
+            let now = runtime::now();
+            loop {
+                let due = {
+                    let mut alarms = self.alarms.borrow_mut();
+                    let is_due = alarms.first().is_some_and(|&(at, _)| at <= now);
+                    is_due.then(|| alarms.pop_first()).flatten()
+                };
+                let Some((_, id)) = due else {
+                    break;
+                };
+                let driver = self.drivers.borrow().get(&id).map(Rc::clone);
+                if let Some(driver) = driver {
+                    driver.woken();
+                }
+                runtime::yield_if_due().await;
+            }
+        }
+    }
+
+    /// Serves one shard of a follower until its connection ends.
+    pub(crate) async fn serve(self: Rc<Self>, connected: Connected) {
+        let Connected {
+            peer,
+            version,
+            reader,
+            writer,
+        } = connected;
+        let mailbox = Rc::new(Mailbox::new());
+        race(
+            self.receive(peer.node, reader, version, &mailbox),
+            self.send(peer.node, writer, version, &mailbox),
+        )
+        .await;
+        for driver in self.all() {
+            driver.hung_up(&mailbox);
+        }
+    }
+
+    async fn receive(
+        &self,
+        node: NodeId,
+        mut reader: FrameReader,
+        version: i16,
+        mailbox: &Rc<Mailbox>,
+    ) {
+        while let Ok(Some(frame)) = reader.frame(FETCHES_SIZE_MAX).await {
+            let Ok((fetches, _)) = decode::<Fetches>(&frame, version) else {
+                return;
+            };
+            let epoch = BrokerEpoch(fetches.broker_epoch);
+            for message in &fetches.partitions {
+                let Some(asked) = read_fetch(message) else {
+                    return;
+                };
+                self.fetched(Broker { node, epoch }, &asked, mailbox);
+            }
+            runtime::yield_if_due().await;
+        }
+    }
+
+    fn fetched(&self, from: Broker, asked: &FetchRequest, mailbox: &Rc<Mailbox>) {
+        let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
+        if let Some(driver) = driver {
+            driver.fetched(from, *asked, mailbox);
+        } else {
+            let refused = answer_message(asked.id, &asked.fetch, None);
+            mailbox.push(Ready::FetchResponse(refused, Vec::new()));
+        }
+    }
+
+    async fn send(
+        &self,
+        node: NodeId,
+        mut writer: ChunkWriter,
+        version: i16,
+        mailbox: &Rc<Mailbox>,
+    ) {
+        let reads = DiskReads {
+            places: Semaphore::new(DISK_READS_MAX),
+            memory: Semaphore::new(ANSWER_SIZE_MAX.0),
+            tasks: TaskGroup::new(),
+        };
+        loop {
+            let (mut answers, mut held) = (Vec::new(), Vec::new());
+            let mut next = Some(mailbox.pop().await);
+            let mut size = ByteCount::ZERO;
+            while let Some(ready) = next {
+                let answer = match ready {
+                    Ready::FetchResponse(message, chunks) => Some((message, chunks)),
+                    Ready::Read(message, chunks, memory) => {
+                        held.push(memory);
+                        Some((message, chunks))
+                    }
+                    Ready::Parked(id) => self.answer(node, id, mailbox, &reads).await,
+                };
+                if let Some((message, chunks)) = answer {
+                    size.0 += chunks.iter().map(|chunk| chunk.size().0).sum::<u64>();
+                    answers.push((message, chunks));
+                }
+                next = if size < FRAME_SIZE {
+                    mailbox.try_pop()
+                } else {
+                    None
+                };
+            }
+            if answers.is_empty() {
+                continue;
+            }
+            let (partitions, chunks): (Vec<PartitionFetchResponse>, Vec<Vec<Chunk>>) =
+                answers.into_iter().unzip();
+            let Ok(head) = encode(&FetchResponses { partitions }, version) else {
+                return;
+            };
+            let head = Chunk::Memory(head.into_bytes());
+            let chunks = std::iter::once(head).chain(chunks.into_iter().flatten());
+            queue_frame(&mut writer, chunks);
+            if writer.flush().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Answers a fetch that waited; what has to be read from a disk comes later, so that nobody waits for it.
+    async fn answer(
+        &self,
+        node: NodeId,
+        id: TopicPartition,
+        mailbox: &Rc<Mailbox>,
+        reads: &DiskReads,
+    ) -> Option<(PartitionFetchResponse, Vec<Chunk>)> {
+        let driver = self.drivers.borrow().get(&id).map(Rc::clone)?;
+        if driver.is_in_memory(node) {
+            return driver.answer(node, ANSWER_SIZE_MAX).await;
+        }
+        let (place, mailbox) = (reads.places.acquire(1), Rc::clone(mailbox));
+        let (throttle, rate) = (Rc::clone(&self.throttle), self.rate(node, id));
+        let (buffers, own) = (Rc::clone(&self.buffers), reads.memory.clone());
+        reads.tasks.spawn(Queue::Throughput, async move {
+            let turn = match rate {
+                Some(_) => Some(throttle.turn().await),
+                None => None,
+            };
+            let place = place.await;
+            let mut memory = buffers.room_to_read(&own).await;
+            let size_max = rate.map_or(ANSWER_SIZE_MAX, Throttle::size_max);
+            let response = driver.answer(node, size_max.min(ANSWER_SIZE_MAX)).await;
+            drop(place);
+            if let Some((message, chunks)) = response {
+                let size: u64 = chunks.iter().map(|chunk| chunk.size().0).sum();
+                memory.shrink_to(memory.permits().min(size));
+                if let Some(rate) = rate {
+                    throttle.wait(ByteCount(size), rate).await;
+                }
+                mailbox.push(Ready::Read(message, chunks, memory));
+            }
+            drop(turn);
+        });
+        None
+    }
+
+    /// Returns how many bytes per second this node may read for a follower; `None`: as many as it can.
+    fn rate(&self, follower: NodeId, id: TopicPartition) -> Option<u64> {
+        let image = self.image.borrow();
+        let replica = image.partition(id)?.replica(follower)?;
+        if replica.state == ReplicaState::InSync {
+            return None;
+        }
+        leader_rate(&image, self.node, id)
+    }
+
+    pub(crate) fn leader_changes(&self) -> u64 {
+        self.leader_changes.get()
+    }
+}
+
+impl Outlet for Replicas {
+    fn ask(&self, leader: NodeId, asked: FetchRequest) {
+        let Some(dialer) = self.dialer.get() else {
+            return;
+        };
+        let fetcher = {
+            let mut fetchers = self.fetchers.borrow_mut();
+            let fetcher = fetchers.entry(leader).or_insert_with(|| {
+                let followers: Weak<Self> = Weak::clone(&self.this);
+                ReplicaFetcher::new(
+                    leader,
+                    self.shards,
+                    Rc::clone(dialer),
+                    Rc::clone(&self.buffers),
+                    followers,
+                )
+            });
+            Rc::clone(fetcher)
+        };
+        fetcher.ask(asked);
+    }
+
+    fn propose(&self, id: TopicPartition, proposal: &Proposal) {
+        let member = |broker: &Broker| calls::Member {
+            node_id: broker.node.0,
+            broker_epoch: broker.epoch.0,
+        };
+        self.proposals.borrow_mut().push(calls::Proposal {
+            topic_id: id.topic,
+            partition: id.partition.get(),
+            leader_epoch: proposal.leader_epoch.get(),
+            partition_epoch: proposal.partition_epoch.0,
+            in_sync: proposal.isr.iter().map(member).collect(),
+        });
+        self.has_proposals.set(());
+    }
+
+    fn wake_at(&self, id: TopicPartition, at: Monotonic) {
+        let is_first = {
+            let mut alarms = self.alarms.borrow_mut();
+            let is_first = alarms.first().is_none_or(|&(first, _)| at < first);
+            alarms.insert((at, id));
+            is_first
+        };
+        if is_first {
+            self.alarm_set.set(());
+        }
+    }
+
+    fn note_leaderless(&self, id: TopicPartition, is_leaderless: bool) {
+        let mut leaderless = self.leaderless.borrow_mut();
+        if !is_leaderless {
+            leaderless.remove(&id);
+        } else if leaderless.insert(id) {
+            self.has_leaderless.set(());
+        }
+    }
+
+    fn role_changed(&self, partition: &Rc<Partition>) {
+        self.leader_changes.update(|count| count + 1);
+        (self.when_role_changes)(partition);
+    }
+}
+
+impl Followers for Replicas {
+    fn broker_epoch(&self) -> i64 {
+        let image = self.image.borrow();
+        image.broker(self.node).map_or(-1, |broker| broker.epoch.0)
+    }
+
+    fn answered(&self, asked: &FetchRequest, answer: &FetchResponse, records: Records) {
+        if let Some(driver) = self.sender_of(asked) {
+            driver.answered(&asked.fetch, answer, records);
+        }
+    }
+
+    fn refused(&self, asked: &FetchRequest) {
+        if let Some(driver) = self.sender_of(asked) {
+            driver.refused(&asked.fetch);
+        }
+    }
+}

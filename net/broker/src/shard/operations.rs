@@ -1,0 +1,81 @@
+//! Operations other than append and read on many partitions of one shard.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use runtime::Queue;
+use types::{Offset, ShardId, TimestampMs, TopicPartition};
+
+use super::run_on::Pending;
+use super::state::Shard;
+use crate::partition::{PartitionError, PartitionOffset, PartitionOp, PartitionOpResult};
+
+/// Answers each inquiry.
+pub(crate) async fn execute_each(
+    shard: &Shard,
+    ops: &[(TopicPartition, PartitionOp)],
+) -> Vec<Result<PartitionOpResult, PartitionError>> {
+    shard.ready().await;
+    let mut op_results = Vec::with_capacity(ops.len());
+    for &(partition, op) in ops {
+        op_results.push(match shard.partition(partition) {
+            Some(partition) => partition.execute(op).await,
+            None if shard.is_elsewhere(partition) => Err(PartitionError::NotLeader),
+            None => Err(PartitionError::Gone),
+        });
+        runtime::yield_if_due().await;
+    }
+    op_results
+}
+
+/// Sends operations to the shard that owns their partitions, for [`execute_each`].
+pub(crate) async fn execute_on(
+    shard: &Shard,
+    owner: ShardId,
+    ops: Vec<(TopicPartition, PartitionOp)>,
+) -> Pending<Vec<Result<PartitionOpResult, PartitionError>>> {
+    let execute = |shard: Rc<Shard>| async move { execute_each(&shard, &ops).await };
+    shard.run_on(owner, Queue::Latency, execute).await
+}
+
+/// Finds the timestamp of the first record at or behind each place, on the shards that have them.
+pub(crate) async fn timestamps_of_all(
+    shard: &Shard,
+    places: &[PartitionOffset],
+) -> Vec<(PartitionOffset, TimestampMs)> {
+    let mut by_owner: BTreeMap<ShardId, Vec<PartitionOffset>> = BTreeMap::new();
+    for &place in places {
+        let owner = shard.router.owner(place.0);
+        by_owner.entry(owner).or_default().push(place);
+    }
+    let mut replies = Vec::new();
+    for (owner, places) in by_owner {
+        let find = |shard: Rc<Shard>| async move { timestamps_of_each(&shard, &places).await };
+        replies.push(shard.run_on(owner, Queue::Background, find).await);
+    }
+    let mut found = Vec::with_capacity(places.len());
+    for reply in replies {
+        found.extend(reply.await.unwrap_or_default());
+    }
+    found
+}
+
+/// Finds the timestamp of the first record at or behind each place; a place where it cannot be read
+/// is left out.
+async fn timestamps_of_each(
+    shard: &Shard,
+    places: &[PartitionOffset],
+) -> Vec<(PartitionOffset, TimestampMs)> {
+    let mut all = Vec::with_capacity(places.len());
+    for run in places.chunk_by(|(of, from), (next_of, next)| of == next_of && from <= next) {
+        let Some(partition) = run.first().and_then(|&(of, _)| shard.partition(of)) else {
+            continue;
+        };
+        let offsets: Vec<Offset> = run.iter().map(|&(_, from)| from).collect();
+        if let Ok(found) = partition.timestamps(&offsets).await {
+            let of = partition.id();
+            all.extend(found.into_iter().map(|(from, time)| ((of, from), time)));
+        }
+    }
+    all
+}

@@ -1,0 +1,266 @@
+//! The stores of one shard, one in each data directory, and which of them a log is in.
+//!
+//! Nothing says where a log is: it is looked for. The journals of a directory and its list of ends know
+//! every log in it, but for an empty one that was made a moment before a crash.
+//!
+//! Invariants:
+//! 1. A log stays in the directory that it is in.
+//! 2. A log that no directory knows is empty if all of them were looked at. Otherwise it is lost: out
+//!    of service until it is found, and never begun anew.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use runtime::BlockingWork;
+use storage::{
+    Error, Layout, Log, LogConfig, LogEnd, LogId, Offline, OpenLog, Replayed, ShardStore,
+    StoreMetrics, StoreOptions,
+};
+use types::{Incarnation, ShardId};
+
+use super::faults::{LOST, OfflineDirectory};
+use crate::causes::with_causes;
+
+/// The data directories of the node as a shard needs them. `Send`: one clone per shard.
+#[derive(Clone, Debug)]
+pub(crate) struct Directories {
+    /// In the order of the configuration; the first one is in service.
+    pub(crate) list: Vec<Directory>,
+    /// Whether the node has no others, and all of these are in service.
+    pub(crate) is_complete: bool,
+}
+
+impl Directories {
+    /// Returns the newest log that a journal in any of them knows.
+    pub(crate) fn newest_log(&self) -> Option<Incarnation> {
+        let found = self.list.iter().filter_map(|it| it.found.as_ref().ok());
+        found.filter_map(|(_, replayed)| replayed.newest()).max()
+    }
+}
+
+impl Directories {
+    /// Returns where a log ends, and whether the power of its directory may have failed since it was
+    /// written; `None` if no directory knows it.
+    pub(crate) fn end_of(&self, log: Incarnation) -> Option<(LogEnd, bool)> {
+        let mut ends = self.list.iter();
+        ends.find_map(|it| Some((it.end_of(log)?, it.has_lost_power)))
+    }
+
+    /// Returns whether logs may be gone that were written and not synced.
+    pub(crate) fn have_lost_power(&self) -> bool {
+        self.list.iter().any(|it| it.has_lost_power)
+    }
+
+    /// Returns whether two directories have a log, so that neither can be believed.
+    pub(crate) fn has_twice(&self, log: Incarnation) -> bool {
+        let known = self.list.iter().filter(|it| it.end_of(log).is_some());
+        known.count() > 1
+    }
+
+    /// Returns whether the folder of a log is gone.
+    pub(crate) fn has_lost(&self, log: Incarnation) -> bool {
+        self.list.iter().any(|it| it.has_lost(log))
+    }
+}
+
+/// One data directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
+    /// Whether what was written and not synced may be gone.
+    pub(crate) has_lost_power: bool,
+    /// Its parts and the ends of its logs; else why it is out of service.
+    pub(crate) found: Result<(Layout, Arc<Replayed>), String>,
+}
+
+impl Directory {
+    fn end_of(&self, incarnation: Incarnation) -> Option<LogEnd> {
+        let (_, replayed) = self.found.as_ref().ok()?;
+        replayed.end_of(incarnation)
+    }
+
+    fn has_lost(&self, incarnation: Incarnation) -> bool {
+        let found = self.found.as_ref();
+        found.is_ok_and(|(_, replayed)| replayed.is_lost(incarnation))
+    }
+}
+
+/// Logs by the directory that they are in.
+struct Sorted {
+    by_directory: Vec<Vec<OpenLog>>,
+    lost: Vec<OpenLog>,
+    /// Why logs are lost.
+    causes: BTreeSet<&'static str>,
+}
+
+/// One shard's stores. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Stores {
+    shard: ShardId,
+    /// In the order of the directories; behind them one of lost logs, if there are any.
+    stores: Vec<ShardStore>,
+}
+
+impl Stores {
+    /// Opens a store in each directory, with the shard's logs.
+    ///
+    /// *Errors*: those of the first directory; any other is out of service instead.
+    pub(crate) async fn open(
+        shard: ShardId,
+        options: StoreOptions,
+        directories: &Directories,
+        logs: Vec<(LogId, LogConfig)>,
+        blocking_work: &BlockingWork,
+    ) -> Result<Self, Error> {
+        let Sorted {
+            by_directory,
+            lost,
+            causes,
+        } = Sorted::new(shard, directories, logs);
+        let mut stores = Vec::with_capacity(by_directory.len() + 1);
+        for (directory, logs) in directories.list.iter().zip(by_directory) {
+            let opened = match &directory.found {
+                Ok((layout, _)) => {
+                    let (logs, work) = (logs.clone(), blocking_work.clone());
+                    let opened = ShardStore::open(layout, shard, options, logs, work).await;
+                    if stores.is_empty() {
+                        Ok(opened?)
+                    } else {
+                        opened.map_err(|error| with_causes(&error))
+                    }
+                }
+                Err(reason) => Err(reason.clone()),
+            };
+            stores.push(opened.unwrap_or_else(|reason| {
+                ShardStore::new_offline(&directory.path, shard, options, logs, reason)
+            }));
+        }
+        if !lost.is_empty() {
+            let reason = Vec::from_iter(causes).join("; ");
+            let path = Path::new(LOST);
+            let store = ShardStore::new_offline(path, shard, options, lost, reason);
+            stores.push(store);
+        }
+        Ok(Self { shard, stores })
+    }
+
+    /// Returns one of the shard's logs.
+    pub(crate) fn log(&self, incarnation: Incarnation) -> Option<Rc<Log>> {
+        self.stores.iter().find_map(|store| store.log(incarnation))
+    }
+
+    /// Makes an empty log, in the directory in service that has the fewest of this shard's.
+    ///
+    /// *Panics*: if the incarnation was used before.
+    pub(crate) fn create_log(&self, id: LogId, config: LogConfig) -> Rc<Log> {
+        let in_service = self.stores.iter().enumerate();
+        let in_service = in_service.filter(|(_, store)| store.offline().is_none());
+        let counts = in_service.map(|(index, store)| (index, store.log_count()));
+        // If none is, the log is out of service like all others.
+        let index = fewest(self.shard, self.stores.len(), counts).unwrap_or(0);
+        let log = self.stores[index].create_log(id, config);
+        if self.stores.len() > 1 && log.check_online().is_ok() {
+            log.register_in_journal();
+        }
+        log
+    }
+
+    /// Deletes a log and its files; its deletion must be durable in the metadata before.
+    ///
+    /// *Errors*: what is left is removed at the next start.
+    pub(super) async fn remove_log(&self, incarnation: Incarnation) -> Result<(), Error> {
+        for store in &self.stores {
+            store.remove_log(incarnation).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes everything out and closes; the outcomes are in the order of the directories.
+    pub(crate) async fn close(&self) -> Vec<Result<(), Error>> {
+        let mut outcomes = Vec::with_capacity(self.stores.len());
+        for store in &self.stores {
+            outcomes.push(store.close().await);
+        }
+        outcomes
+    }
+
+    pub(crate) fn each(&self) -> impl Iterator<Item = &ShardStore> {
+        self.stores.iter()
+    }
+
+    /// Returns the data directories that are offline after a failure.
+    pub(crate) fn offline(&self) -> Vec<OfflineDirectory> {
+        let failed = |store: &&ShardStore| store.offline() == Some(Offline::Failed);
+        let tell = |store: &ShardStore| {
+            let metrics = store.metrics();
+            Some(OfflineDirectory {
+                path: metrics.directory,
+                reason: metrics.offline?,
+            })
+        };
+        self.stores.iter().filter(failed).filter_map(tell).collect()
+    }
+
+    /// Returns what each store counts.
+    pub(crate) fn metrics(&self) -> Vec<StoreMetrics> {
+        self.stores.iter().map(ShardStore::metrics).collect()
+    }
+}
+
+impl Sorted {
+    /// Looks in which directory each log is; those that are in none and empty are shared out.
+    fn new(shard: ShardId, directories: &Directories, logs: Vec<(LogId, LogConfig)>) -> Self {
+        let mut sorted = Self {
+            by_directory: directories.list.iter().map(|_| Vec::new()).collect(),
+            lost: Vec::new(),
+            causes: BTreeSet::new(),
+        };
+        let mut new = Vec::new();
+        for (id, config) in logs {
+            let ends = directories.list.iter().enumerate();
+            let mut ends = ends.filter_map(|(index, it)| Some((index, it.end_of(id.incarnation)?)));
+            match (ends.next(), ends.next()) {
+                (Some((index, end)), None) => {
+                    let end = Some(end);
+                    sorted.by_directory[index].push(OpenLog { id, config, end });
+                }
+                (None, _) if directories.is_complete => new.push((id, config)),
+                (None, _) => {
+                    let cause = "partitions are in none of the available data directories";
+                    sorted.lose(id, config, cause);
+                }
+                (Some(_), Some(_)) => {
+                    sorted.lose(id, config, "partitions are in two data directories");
+                }
+            }
+        }
+        for (id, config) in new {
+            let counts = sorted.by_directory.iter().map(Vec::len).enumerate();
+            let index = fewest(shard, sorted.by_directory.len(), counts).unwrap_or(0);
+            let end = None;
+            sorted.by_directory[index].push(OpenLog { id, config, end });
+        }
+        sorted
+    }
+
+    fn lose(&mut self, id: LogId, config: LogConfig, cause: &'static str) {
+        tracing::debug!(log = %id, cause, "a log is offline");
+        let end = None;
+        self.lost.push(OpenLog { id, config, end });
+        self.causes.insert(cause);
+    }
+}
+
+/// Finds the directory with the fewest logs; of several, each shard begins with another one.
+fn fewest(
+    shard: ShardId,
+    directories: usize,
+    counts: impl Iterator<Item = (usize, usize)>,
+) -> Option<usize> {
+    let turn = usize::from(shard.0) % directories;
+    let distance = |index: usize| (index + directories - turn) % directories;
+    let fewest = counts.min_by_key(|&(index, count)| (count, distance(index)));
+    fewest.map(|(index, _)| index)
+}

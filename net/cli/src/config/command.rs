@@ -1,0 +1,304 @@
+//! `riverrun config`: what the keys mean, and what they are set to in a cluster.
+
+use broker::config::{explain, explain_all};
+use clap::Subcommand;
+use client::admin::{Config as Configuration, ConfigChange, ConfigResource, ConfigSource};
+use client::blocking::{Admin, Cluster};
+use serde_json::{Map, Value, json};
+use types::NodeId;
+
+use super::changes::{changes, document, name, told, unknown, unknown_key};
+use super::file::{self, ConfigCheck};
+use crate::args::{Bootstrap, OutputFormat, Setting};
+use crate::connect::{connect, missing};
+use crate::failure::Failure;
+use crate::output::{Answer, Stdout};
+use crate::table::{Side, Table, or_dash};
+
+/// Carries out one action.
+pub(crate) fn run(command: &Config) -> Result<(), Failure> {
+    match command {
+        Config::Explain { key } => explained(key.as_deref()),
+        Config::Check(command) => file::check(command),
+        Config::Get { place, keys, all } => get(place, keys, *all),
+        Config::Set { place, settings } => alter(place, &changes(settings, &[])),
+        Config::Unset { place, keys } => alter(place, &changes(&[], keys)),
+    }
+}
+
+fn explained(key: Option<&str>) -> Result<(), Failure> {
+    let text = match key {
+        Some(key) => explain(key)?,
+        None => explain_all(),
+    };
+    let mut stdout = Stdout::open()?;
+    stdout.write(text.as_bytes())?;
+    Ok(stdout.flush()?)
+}
+
+fn get(place: &ConfigPlace, keys: &[String], all: bool) -> Result<(), Failure> {
+    let mut cluster = connect(&place.bootstrap)?;
+    let resource = place.owner.resource();
+    let found = Admin::new(&mut cluster).configs(&resource);
+    let mut configs = found.map_err(|error| absent(&cluster, &resource, error))?;
+    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    if let Some(key) = keys
+        .iter()
+        .find(|&key| !configs.iter().any(|it| it.name == *key))
+    {
+        return Err(unknown(&resource, key));
+    }
+    let is_wanted = |config: &Configuration| match keys {
+        [] => all || config.source != ConfigSource::Default,
+        keys => keys.contains(&config.name),
+    };
+    configs.retain(is_wanted);
+    let answer = Answer {
+        text: text(&resource, &configs),
+        json: json!({ "resource": name(&resource), "configs": object(&configs) }),
+    };
+    Ok(answer.print(place.output)?)
+}
+
+fn text(resource: &ConfigResource, configs: &[Configuration]) -> String {
+    if configs.is_empty() {
+        return match resource {
+            ConfigResource::Brokers => "nothing is set for all brokers\n".to_owned(),
+            _ => "every configuration has its default (show them: --all)\n".to_owned(),
+        };
+    }
+    let mut table = Table::new([
+        ("key", Side::Left),
+        ("value", Side::Left),
+        ("from", Side::Left),
+        ("default", Side::Left),
+    ]);
+    for config in configs {
+        let value = match &config.value {
+            _ if config.is_secret => "(hidden)".to_owned(),
+            value => shown(value.as_deref()),
+        };
+        table.row([
+            config.name.clone(),
+            value,
+            source(config.source).to_owned(),
+            shown(config.default.as_deref()),
+        ]);
+    }
+    table.to_string()
+}
+
+/// An empty value is not the same as none.
+fn shown(value: Option<&str>) -> String {
+    or_dash(value.map(|value| if value.is_empty() { "\"\"" } else { value }))
+}
+
+fn object(configs: &[Configuration]) -> Value {
+    let entry = |config: &Configuration| {
+        let value = json!({
+            "value": config.value,
+            "source": source(config.source),
+            "default": config.default,
+            "own": config.is_own,
+            "read_only": config.is_read_only,
+            "secret": config.is_secret,
+        });
+        (config.name.clone(), value)
+    };
+    Value::Object(configs.iter().map(entry).collect::<Map<_, _>>())
+}
+
+fn alter(place: &ConfigPlace, changes: &[ConfigChange]) -> Result<(), Failure> {
+    let mut cluster = connect(&place.bootstrap)?;
+    let resource = place.owner.resource();
+    let unknown = unknown_key(&mut cluster, &resource, changes);
+    if let Some(unknown) = unknown.map_err(|error| absent(&cluster, &resource, error))? {
+        return Err(unknown);
+    }
+    let altered = Admin::new(&mut cluster).alter_configs(&resource, changes);
+    altered.map_err(|error| absent(&cluster, &resource, error))?;
+    let name = name(&resource);
+    let answer = Answer {
+        text: told(&name, changes),
+        json: json!({ "resource": name, "configs": document(changes) }),
+    };
+    Ok(answer.print(place.output)?)
+}
+
+pub(crate) fn source(source: ConfigSource) -> &'static str {
+    match source {
+        ConfigSource::Topic => "topic",
+        ConfigSource::Broker => "broker",
+        ConfigSource::Brokers => "all brokers",
+        ConfigSource::File => "file",
+        ConfigSource::Default => "default",
+        ConfigSource::Other => "other",
+    }
+}
+
+/// Says that a topic or a broker is not there, if that is what went wrong.
+fn absent(cluster: &Cluster, resource: &ConfigResource, error: client::Error) -> Failure {
+    match (resource, error) {
+        (ConfigResource::Topic(name), error) => missing(name, error),
+        (ConfigResource::Broker(_), client::Error::UnknownNode { node }) => {
+            let known = cluster.metadata().brokers.keys();
+            let known: Vec<String> = known.map(ToString::to_string).collect();
+            let known = known.join(", ");
+            format!("the cluster has no active broker {node}; available: {known}").into()
+        }
+        (_, error) => error.into(),
+    }
+}
+
+/// `riverrun config`
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Describe a key of riverrun's configuration, with its unit, default and range
+    Explain {
+        /// The key [default: all keys]
+        key: Option<String>,
+    },
+    /// Check the configuration file of a node, and show what it sets
+    Check(ConfigCheck),
+    /// Show configurations of a topic or of brokers, with their source and default
+    Get {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys [default: those that differ from their default]
+        #[arg(value_name = "KEY")]
+        keys: Vec<String>,
+        /// Include configurations that have their default value
+        #[arg(short, long, conflicts_with = "keys")]
+        all: bool,
+    },
+    /// Set configurations of a topic or of brokers
+    Set {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys and their new values
+        #[arg(value_name = "KEY=VALUE", required = true)]
+        settings: Vec<Setting>,
+    },
+    /// Remove configurations of a topic or of brokers, so that their defaults apply
+    Unset {
+        /// Whose configurations.
+        #[command(flatten)]
+        place: ConfigPlace,
+        /// The keys
+        #[arg(value_name = "KEY", required = true)]
+        keys: Vec<String>,
+    },
+}
+
+/// Whose configurations are meant, and how to reach them.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigPlace {
+    /// Whose configurations.
+    #[command(flatten)]
+    pub(crate) owner: ConfigOwner,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) bootstrap: Bootstrap,
+    /// The output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: OutputFormat,
+}
+
+/// Whose configurations are meant.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct ConfigOwner {
+    /// A topic
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) topic: Option<String>,
+    /// One broker
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..), allow_negative_numbers = true)]
+    pub(crate) broker: Option<i32>,
+    /// All brokers without a value of their own
+    #[arg(long)]
+    pub(crate) brokers: bool,
+}
+
+impl ConfigOwner {
+    /// Returns what was typed as the protocol has it.
+    pub(crate) fn resource(&self) -> ConfigResource {
+        match (&self.topic, self.broker) {
+            (Some(name), _) => ConfigResource::Topic(name.clone()),
+            (None, Some(id)) => ConfigResource::Broker(NodeId(id)),
+            (None, None) => ConfigResource::Brokers,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::run::{Args, Command};
+
+    #[test]
+    fn values_are_shown_with_source_and_default() {
+        let config = |name: &str, value: Option<&str>, is_secret| Configuration {
+            name: name.into(),
+            value: value.map(str::to_owned),
+            source: ConfigSource::Topic,
+            default: Some("1".into()),
+            is_own: true,
+            is_read_only: false,
+            is_secret,
+        };
+        let configs = [
+            config("a", Some("2"), false),
+            config("empty", Some(""), false),
+            config("secret", None, true),
+        ];
+        let topic = ConfigResource::Topic("t".into());
+        assert_eq!(
+            text(&topic, &configs),
+            "key     value     from   default\n\
+             a       2         topic  1\n\
+             empty   \"\"        topic  1\n\
+             secret  (hidden)  topic  1\n"
+        );
+        assert!(text(&topic, &[]).contains("--all"));
+    }
+
+    fn resource(typed: &str) -> Option<ConfigResource> {
+        let words = ["riverrun", "config"]
+            .into_iter()
+            .chain(typed.split_whitespace());
+        match Args::try_parse_from(words).ok()?.command {
+            Command::Config(
+                Config::Get { place, .. } | Config::Set { place, .. } | Config::Unset { place, .. },
+            ) => Some(place.owner.resource()),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn configurations_belong_to_a_topic_a_broker_or_all_brokers() {
+        let topic = Some(ConfigResource::Topic("t".into()));
+        assert_eq!(resource("get --topic t"), topic);
+        assert_eq!(resource("get -t t retention.ms segment.ms"), topic);
+        assert_eq!(resource("get -t t --all -b h:1 -o json"), topic);
+        assert_eq!(resource("set -t t retention.ms=1 segment.ms="), topic);
+        let broker = Some(ConfigResource::Broker(NodeId(7)));
+        assert_eq!(resource("unset --broker 7 num.io.threads"), broker);
+        assert_eq!(resource("get --brokers"), Some(ConfigResource::Brokers));
+        for bad in [
+            "get",
+            "get --topic t --brokers",
+            "get --broker -1",
+            "get -t t --all retention.ms",
+            "set -t t",
+            "set -t t retention.ms",
+            "unset -t t",
+        ] {
+            assert_eq!(resource(bad), None, "{bad}");
+        }
+    }
+}

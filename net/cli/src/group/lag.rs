@@ -1,0 +1,335 @@
+//! `riverrun group lag`: how far a group has read, and what is left.
+//!
+//! How long records have been waiting to be read.
+//!
+//! ListOffsets tells the offset of a time and not the time of an offset, so the first record of
+//! each partition that is not read yet is fetched, and little more: one fetch for many partitions.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use client::admin::{Committed, GroupMember, PartitionKey};
+use client::blocking::{Admin, Cluster, Consumer, wall_clock};
+use client::consumer::{ConsumerOptions, OutOfRange, Start};
+use serde_json::json;
+use types::{ByteCount, Offset, OffsetRange, TimestampMs};
+
+use super::state::{Standing, no_such_group};
+use crate::duration;
+use crate::failure::Failure;
+use crate::offsets::reported_log_ends;
+use crate::output::Answer;
+use crate::table::{Side, Table, or_dash};
+
+/// What is known of one partition; `None` as far as it is not.
+#[derive(Debug, Default)]
+struct Row {
+    committed: Option<Offset>,
+    log: Option<OffsetRange>,
+    member: Option<GroupMember>,
+    age: Option<Duration>,
+}
+
+impl Row {
+    /// Returns the first offset that the group has not read and the log still has.
+    fn unread(&self) -> Option<Offset> {
+        Some(self.committed?.max(self.log?.start))
+    }
+
+    /// Returns how many offsets are left to read: none of a log that has none, wherever the group is.
+    fn lag(&self) -> Option<u64> {
+        let log = self.log?;
+        if log.start == log.end {
+            return Some(0);
+        }
+        Some(log.end.since(self.unread()?).unwrap_or(0))
+    }
+}
+
+/// Tells the lag of one group.
+pub(crate) fn lag(mut cluster: Cluster, name: &str) -> Result<Answer, Failure> {
+    let standing = Standing::of(&mut cluster, name)?;
+    standing.check_commits(name)?;
+    let committed = Admin::new(&mut cluster).committed_offsets(name)?;
+    if matches!(standing, Standing::Absent) && committed.is_empty() {
+        return Err(no_such_group(name));
+    }
+    let mut rows: BTreeMap<PartitionKey, Row> = BTreeMap::new();
+    for (place, result) in committed {
+        let refused = |refusal| format!("{} partition {}: {refusal}", place.0, place.1);
+        let Committed { offset, .. } = result.map_err(refused)?;
+        rows.entry(place).or_default().committed = Some(offset);
+    }
+    for member in standing.members() {
+        for place in member.partitions() {
+            rows.entry(place).or_default().member = Some(member.clone());
+        }
+    }
+    let places: Vec<PartitionKey> = rows.keys().cloned().collect();
+    for (place, range) in reported_log_ends(&mut cluster, &places)? {
+        // A partition that is gone, or has no leader now, has no lag.
+        rows.entry(place).or_default().log = range.ok();
+    }
+    let unread = rows.iter().filter(|(_, row)| row.lag() > Some(0));
+    let unread = unread.filter_map(|(place, row)| Some((place.clone(), row.unread()?)));
+    for (place, age) in ages(cluster, &unread.collect())? {
+        rows.entry(place).or_default().age = Some(age);
+    }
+    Ok(answer(name, &standing, &rows)?)
+}
+
+fn answer(
+    name: &str,
+    standing: &Standing,
+    rows: &BTreeMap<PartitionKey, Row>,
+) -> Result<Answer, std::fmt::Error> {
+    let state = standing.state();
+    // Members whose parts are not told may read anything.
+    let is_told = !rows.is_empty() || standing.is_idle();
+    let total: Option<u64> = rows.values().map(Row::lag).sum();
+    let total = total.filter(|_| is_told);
+    let waiting = rows.values().map(seconds).collect::<Option<Vec<f64>>>();
+    let waiting = waiting.filter(|_| is_told);
+    let mut text = format!("{name}: {state}, {}", to_read(total, rows));
+    let oldest = rows.values().filter_map(|row| row.age).max();
+    if let Some(oldest) = oldest.filter(|_| waiting.is_some()) {
+        write!(text, ", the oldest is {} old", duration::written(oldest))?;
+    }
+    text.push('\n');
+    let mut table = Table::new([
+        ("topic", Side::Left),
+        ("partition", Side::Right),
+        ("committed", Side::Right),
+        ("next offset", Side::Right),
+        ("lag", Side::Right),
+        ("age", Side::Right),
+        ("client id", Side::Left),
+    ]);
+    let mut partitions = Vec::new();
+    for ((topic, partition), row) in rows {
+        let (start, end) = (row.log.map(|it| it.start), row.log.map(|it| it.end));
+        let member = row.member.as_ref();
+        partitions.push(json!({
+            "topic": topic,
+            "partition": partition,
+            "committed": row.committed.map(Offset::get),
+            "first_offset": start.map(Offset::get),
+            "next_offset": end.map(Offset::get),
+            "lag": row.lag(),
+            "lag_seconds": seconds(row),
+            "client_id": member.map(|member| &member.client_id),
+            "member_id": member.map(|member| &member.id),
+        }));
+        table.row([
+            topic.clone(),
+            partition.to_string(),
+            or_dash(row.committed),
+            or_dash(end),
+            or_dash(row.lag()),
+            or_dash(row.age.map(duration::written)),
+            or_dash(member.map(|member| &member.client_id)),
+        ]);
+    }
+    if !rows.is_empty() {
+        write!(text, "\n{table}")?;
+    }
+    let json = json!({
+        "group": name,
+        "state": state,
+        "lag": total,
+        "lag_seconds": waiting.and_then(|all| all.into_iter().reduce(f64::max)),
+        "partitions": partitions,
+    });
+    Ok(Answer { text, json })
+}
+
+/// Says how much is left to read, and of how many partitions that is not known.
+fn to_read(total: Option<u64>, rows: &BTreeMap<PartitionKey, Row>) -> String {
+    let unknown = rows.values().filter(|row| row.lag().is_none()).count();
+    match (total, unknown) {
+        (Some(1), _) => "1 record to read".to_owned(),
+        (Some(total), _) => format!("{total} records to read"),
+        (None, 0) => "- records to read: the group's partitions are not known".to_owned(),
+        (None, _) => format!(
+            "- records to read: the lag of {unknown} of {} partitions is not known",
+            rows.len()
+        ),
+    }
+}
+
+/// Returns how long the first unread record waits; nothing to read waits for no time.
+fn seconds(row: &Row) -> Option<f64> {
+    match row.lag() {
+        Some(0) => Some(0.0),
+        _ => row.age.map(|age| age.as_secs_f64()),
+    }
+}
+
+/// How long the records are looked for; what is not found by then is not told.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// More than most batches have; a larger one comes whole, if alone.
+const PARTITION_SIZE: ByteCount = ByteCount::kib(64);
+
+/// How much of that comes at once.
+const FETCH_SIZE: ByteCount = ByteCount::mib(4);
+
+/// Tells for each partition how long ago the first record at or behind an offset was stamped, by
+/// the clock of this machine; a partition without such a record, or whose record has no timestamp,
+/// is left out.
+fn ages(
+    cluster: Cluster,
+    unread: &BTreeMap<PartitionKey, Offset>,
+) -> Result<BTreeMap<PartitionKey, Duration>, client::Error> {
+    let options = ConsumerOptions {
+        partition_size: PARTITION_SIZE,
+        fetch_size: FETCH_SIZE,
+        out_of_range: OutOfRange::Beginning,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(cluster, options);
+    let mut wanted = 0;
+    for ((topic, partition), &offset) in unread {
+        // A consumer would wait for the leaders that are missing.
+        if is_led(consumer.cluster(), topic) {
+            consumer.assign(topic, *partition, Start::At(offset))?;
+            wanted += 1;
+        }
+    }
+    let give_up = consumer.cluster().now().after(WAIT_MAX);
+    let mut ages = BTreeMap::new();
+    while wanted > 0 && !consumer.is_at_end() {
+        let left = give_up.since(consumer.cluster().now());
+        if left.is_zero() {
+            break;
+        }
+        // A partition that cannot be read has no age, and does not hold up the others.
+        let Ok(Some(record)) = consumer.next_record(left) else {
+            continue;
+        };
+        consumer.unassign(&record.topic, record.partition);
+        wanted -= 1;
+        let place = (record.topic.to_string(), record.partition);
+        ages.extend(age(wall_clock(), record.timestamp).map(|age| (place, age)));
+    }
+    Ok(ages)
+}
+
+/// Returns how long ago a record was stamped, never below 0; `None` if it has no timestamp.
+fn age(now: TimestampMs, stamped: TimestampMs) -> Option<Duration> {
+    if stamped.0 < 0 {
+        return None;
+    }
+    let age = u64::try_from(now.0.saturating_sub(stamped.0)).unwrap_or(0);
+    Some(Duration::from_millis(age))
+}
+
+/// Returns whether all partitions of a topic have leaders, as far as the metadata is known.
+fn is_led(cluster: &Cluster, topic: &str) -> bool {
+    let metadata = cluster.metadata();
+    let known = metadata.topics.get(topic);
+    known.is_some_and(|known| {
+        let mut partitions = known.partitions.iter();
+        partitions.all(|it| metadata.leader(topic, it.index).is_some())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn at(offset: i64) -> Offset {
+        Offset::new(offset).unwrap()
+    }
+
+    fn row(committed: i64, start: i64, end: i64) -> Row {
+        Row {
+            committed: Offset::new(committed),
+            log: Some(OffsetRange {
+                start: at(start),
+                end: at(end),
+            }),
+            ..Row::default()
+        }
+    }
+
+    #[test]
+    fn lag_counts_what_the_log_still_has() {
+        assert_eq!(row(15, 10, 20).lag(), Some(5));
+        assert_eq!(row(20, 10, 20).lag(), Some(0));
+        assert_eq!(row(3, 10, 20).lag(), Some(10), "the log begins behind it");
+        assert_eq!(row(25, 10, 20).lag(), Some(0), "the log was cut short");
+        assert_eq!(row(-1, 10, 20).lag(), None, "nothing is committed");
+        assert_eq!(row(-1, 10, 10).lag(), Some(0), "there is nothing to read");
+        let gone = Row {
+            committed: Some(at(5)),
+            ..Row::default()
+        };
+        assert_eq!(gone.lag(), None);
+    }
+
+    fn standing(state: &str) -> Standing {
+        Standing::Other {
+            state: state.into(),
+            kind: "consumer".into(),
+        }
+    }
+
+    #[test]
+    fn a_total_is_told_only_if_all_of_it_is_known() {
+        let place = |partition| ("t".to_owned(), partition);
+        let waiting = Row {
+            age: Some(Duration::from_secs(90)),
+            ..row(15, 10, 20)
+        };
+        let rows = BTreeMap::from([(place(0), waiting), (place(1), row(-1, 0, 100))]);
+        let told = answer("g", &standing("Stable"), &rows).unwrap();
+        let want = "g: Stable, - records to read: the lag of 1 of 2 partitions is not known\n";
+        assert!(told.text.starts_with(want), "{}", told.text);
+        assert!(told.json["lag"].is_null() && told.json["lag_seconds"].is_null());
+        assert_eq!(told.json["partitions"][0]["lag"], 5);
+        assert!(told.json["partitions"][1]["lag"].is_null());
+
+        let nothing = BTreeMap::new();
+        let told = answer("g", &standing("Stable"), &nothing).unwrap();
+        assert!(
+            told.text.contains("the group's partitions"),
+            "{}",
+            told.text
+        );
+        assert!(told.json["lag"].is_null());
+        let told = answer("g", &standing("Empty"), &nothing).unwrap();
+        assert_eq!(told.json["lag"], 0);
+    }
+
+    #[test]
+    fn a_group_is_as_late_as_its_oldest_record() {
+        let place = |partition| ("t".to_owned(), partition);
+        let waiting = Row {
+            age: Some(Duration::from_millis(90_500)),
+            ..row(15, 10, 20)
+        };
+        let rows = BTreeMap::from([(place(0), waiting), (place(1), row(20, 0, 20))]);
+        let told = answer("g", &standing("Empty"), &rows).unwrap();
+        assert!(
+            told.text
+                .starts_with("g: Empty, 5 records to read, the oldest is 1m 30s old\n"),
+            "{}",
+            told.text
+        );
+        assert_eq!(told.json["lag"], 5);
+        assert_eq!(told.json["lag_seconds"], 90.5);
+        assert_eq!(told.json["partitions"][1]["lag_seconds"], 0.0);
+    }
+
+    #[test]
+    fn a_record_without_a_timestamp_has_no_age() {
+        let age = |stamped| age(TimestampMs(5000), TimestampMs(stamped));
+        assert_eq!(age(3000), Some(Duration::from_secs(2)));
+        assert_eq!(age(0), Some(Duration::from_secs(5)));
+        assert_eq!(age(6000), Some(Duration::ZERO), "a clock that is ahead");
+        assert_eq!(age(-1), None);
+    }
+}

@@ -1,0 +1,409 @@
+//! Records as JSON, one object a line: what `consume` prints and `produce` takes.
+//!
+//! ```text
+//! {"topic":"t","partition":0,"offset":7,"timestamp":1767225600000,
+//!  "key":"k","value":"v","headers":[{"key":"h","value":"x"}]}
+//! ```
+//!
+//! Bytes that are not UTF-8 stand in base64 under another name: `key_base64`, `value_base64`, also
+//! within a header. Null is `null`. Taken in, everything may be missing, and where a record lay
+//! (`topic`, `partition`, `offset`) is ignored. A time is a number of milliseconds, or text.
+
+use std::ops::Range;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use client::consumer::ConsumedRecord;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
+use types::TimestampMs;
+
+use crate::rfc3339;
+
+/// Times typed as numbers: from 1973 to 5138. Seconds, microseconds and nanoseconds of our days lie
+/// outside, taken for milliseconds.
+const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
+
+/// What some editors put in front of a text, and concatenated files have within.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The names of a value as text and in base64.
+const KEY: [&str; 2] = ["key", "key_base64"];
+const VALUE: [&str; 2] = ["value", "value_base64"];
+
+pub(crate) struct Printed<'a>(pub(super) &'a ConsumedRecord);
+
+impl Serialize for Printed<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let record = self.0;
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("topic", &*record.topic)?;
+        object.serialize_entry("partition", &record.partition)?;
+        object.serialize_entry("offset", &record.offset.get())?;
+        object.serialize_entry("timestamp", &record.timestamp.0)?;
+        entry::<S>(&mut object, KEY, record.key.as_deref())?;
+        entry::<S>(&mut object, VALUE, record.value.as_deref())?;
+        let headers: Vec<_> = record.headers.iter().map(PrintedHeader::of).collect();
+        object.serialize_entry("headers", &headers)?;
+        object.end()
+    }
+}
+
+struct PrintedHeader<'a> {
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+}
+
+impl<'a> PrintedHeader<'a> {
+    fn of((key, value): &'a (bytes::Bytes, Option<bytes::Bytes>)) -> Self {
+        let value = value.as_deref();
+        Self { key, value }
+    }
+}
+
+impl Serialize for PrintedHeader<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        entry::<S>(&mut object, KEY, Some(self.key))?;
+        entry::<S>(&mut object, VALUE, self.value)?;
+        object.end()
+    }
+}
+
+fn entry<S: Serializer>(
+    object: &mut S::SerializeMap,
+    [as_text, as_base64]: [&'static str; 2],
+    bytes: Option<&[u8]>,
+) -> Result<(), S::Error> {
+    match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
+        None => object.serialize_entry(as_text, &()),
+        Some((Ok(text), _)) => object.serialize_entry(as_text, text),
+        Some((Err(_), bytes)) => object.serialize_entry(as_base64, &BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+/// A record as it is taken in.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Typed {
+    /// The key; `None` is null.
+    pub(crate) key: Option<Vec<u8>>,
+    /// The value; `None` is null.
+    pub(crate) value: Option<Vec<u8>>,
+    /// The headers, in order: key, and value or null.
+    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// Its time in milliseconds since 1970; now without.
+    pub(crate) timestamp: Option<i64>,
+}
+
+/// A line that is not a record.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotARecord {
+    /// It is not JSON, or not of the right form.
+    #[error("{}", without_line(.0))]
+    Json(serde_json::Error),
+    /// JSON goes on in the next line, or a list begins.
+    #[error("expected one JSON object per line; jq -c converts other JSON ('.[]' for an array)")]
+    NotALine,
+    /// Bytes are given twice.
+    #[error("{0} and {0}_base64 cannot be used together")]
+    Twice(&'static str),
+    /// Base64 is expected and something else there.
+    #[error("{0} is not base64")]
+    NotBase64(&'static str),
+    /// A header has a null key.
+    #[error("a header has no key")]
+    HeaderWithoutKey,
+    /// A number that is no time of our days in milliseconds.
+    #[error(
+        "timestamp {0} is not a time in milliseconds since 1970{hint}; or use text: \
+         \"2026-01-31T12:00:00Z\"", hint = in_milliseconds(*.0)
+    )]
+    ImplausibleTime(i64),
+    /// Text that is no time.
+    #[error("timestamp {0:?} is not a time such as \"2026-01-31T12:00:00Z\"")]
+    NotATime(String),
+    /// Every character takes two bytes.
+    #[error("this is UTF-16: save it as UTF-8, or convert it: iconv -f UTF-16 -t UTF-8")]
+    Utf16,
+}
+
+impl From<serde_json::Error> for NotARecord {
+    fn from(error: serde_json::Error) -> Self {
+        if error.is_eof() {
+            Self::NotALine
+        } else {
+            Self::Json(error)
+        }
+    }
+}
+
+/// To the parser each line is the first.
+fn without_line(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let told = text
+        .rsplit_once(" at line ")
+        .map_or(&*text, |(told, _)| told);
+    format!("{told}, at column {}", error.column())
+}
+
+/// Says what a time of our days that was typed in another unit is in milliseconds.
+fn in_milliseconds(typed: i64) -> String {
+    let in_seconds = typed.checked_mul(1_000);
+    let units = [
+        ("seconds", in_seconds),
+        ("microseconds", Some(typed / 1_000)),
+        ("nanoseconds", Some(typed / 1_000_000)),
+    ];
+    let meant = units.into_iter().find_map(|(unit, time)| {
+        let time = time.filter(|time| PLAUSIBLE_MS.contains(time))?;
+        Some(format!("; if it is in {unit}, use {time}"))
+    });
+    meant.unwrap_or_default()
+}
+
+/// A time as it is typed.
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    expecting = "a timestamp must be text, or an integer: milliseconds since 1970"
+)]
+enum Time {
+    Milliseconds(i64),
+    Text(String),
+}
+
+impl Time {
+    /// `is_printed`: a record that says where it lay was printed, and its time is what it is.
+    fn read(self, is_printed: bool) -> Result<i64, NotARecord> {
+        match self {
+            Self::Milliseconds(time)
+                if is_printed || time == TimestampMs::NONE.0 || PLAUSIBLE_MS.contains(&time) =>
+            {
+                Ok(time)
+            }
+            Self::Milliseconds(time) => Err(NotARecord::ImplausibleTime(time)),
+            Self::Text(text) => match rfc3339::parse(&text) {
+                Some(time) => Ok(time.0),
+                None => Err(NotARecord::NotATime(text)),
+            },
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Object {
+    key: Option<String>,
+    key_base64: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+    #[serde(default)]
+    headers: Vec<HeaderObject>,
+    timestamp: Option<Time>,
+    #[serde(rename = "topic")]
+    _topic: Option<IgnoredAny>,
+    #[serde(rename = "partition")]
+    _partition: Option<IgnoredAny>,
+    offset: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HeaderObject {
+    key: Option<String>,
+    key_base64: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+/// Reads one line; `None` if it is blank.
+///
+/// *Errors*: [`NotARecord`].
+pub(crate) fn parse(line: &[u8]) -> Result<Option<Typed>, NotARecord> {
+    if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
+        return Err(NotARecord::Utf16);
+    }
+    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+    if line.trim_ascii().is_empty() {
+        return Ok(None);
+    }
+    if line.trim_ascii_start().starts_with(b"[") {
+        return Err(NotARecord::NotALine);
+    }
+    let object: Object = serde_json::from_slice(line)?;
+    let header = |header: HeaderObject| {
+        let key = bytes(KEY, header.key, header.key_base64)?;
+        let value = bytes(VALUE, header.value, header.value_base64)?;
+        Ok((key.ok_or(NotARecord::HeaderWithoutKey)?, value))
+    };
+    let is_printed = object.offset.is_some();
+    let timestamp = object.timestamp.map(|time| time.read(is_printed));
+    Ok(Some(Typed {
+        key: bytes(KEY, object.key, object.key_base64)?,
+        value: bytes(VALUE, object.value, object.value_base64)?,
+        headers: object
+            .headers
+            .into_iter()
+            .map(header)
+            .collect::<Result<_, NotARecord>>()?,
+        timestamp: timestamp.transpose()?,
+    }))
+}
+
+fn bytes(
+    [as_text, as_base64]: [&'static str; 2],
+    text: Option<String>,
+    encoded: Option<String>,
+) -> Result<Option<Vec<u8>>, NotARecord> {
+    match (text, encoded) {
+        (Some(_), Some(_)) => Err(NotARecord::Twice(as_text)),
+        (Some(text), None) => Ok(Some(text.into_bytes())),
+        (None, Some(encoded)) => {
+            let decoded = BASE64_STANDARD.decode(encoded).ok();
+            decoded.map(Some).ok_or(NotARecord::NotBase64(as_base64))
+        }
+        (None, None) => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use bytes::Bytes;
+    use proptest::prelude::*;
+    use types::Offset;
+
+    use super::*;
+
+    fn consumed(typed: &Typed) -> ConsumedRecord {
+        let shared = |bytes: &Vec<u8>| Bytes::from(bytes.clone());
+        ConsumedRecord {
+            topic: "t".into(),
+            partition: 3,
+            offset: Offset::new(7).unwrap(),
+            timestamp: TimestampMs(typed.timestamp.unwrap()),
+            key: typed.key.as_ref().map(shared),
+            value: typed.value.as_ref().map(shared),
+            headers: (typed.headers.iter())
+                .map(|(key, value)| (shared(key), value.as_ref().map(shared)))
+                .collect(),
+        }
+    }
+
+    fn printed(typed: &Typed) -> String {
+        serde_json::to_string(&Printed(&consumed(typed))).unwrap()
+    }
+
+    #[test]
+    fn a_record_is_printed_as_documented() {
+        let typed = Typed {
+            key: Some(b"k".to_vec()),
+            value: Some(vec![0xff]),
+            headers: vec![(b"h".to_vec(), None)],
+            timestamp: Some(5),
+        };
+        assert_eq!(
+            printed(&typed),
+            r#"{"topic":"t","partition":3,"offset":7,"timestamp":5,"key":"k","#.to_owned()
+                + r#""value_base64":"/w==","headers":[{"key":"h","value":null}]}"#
+        );
+    }
+
+    #[test]
+    fn everything_may_be_missing() {
+        assert_eq!(parse(b"{}").unwrap(), Some(Typed::default()));
+    }
+
+    #[test]
+    fn lines_are_read_as_editors_leave_them() {
+        for blank in [&b""[..], b"\r", b" \t", b"\xef\xbb\xbf", b"\xef\xbb\xbf\r"] {
+            assert_eq!(parse(blank).unwrap(), None, "{blank:?}");
+        }
+        let typed = Typed {
+            value: Some(b"a".to_vec()),
+            ..Typed::default()
+        };
+        for line in [
+            &b"\xef\xbb\xbf{\"value\":\"a\"}"[..],
+            b" {\"value\":\"a\"}\r",
+        ] {
+            assert_eq!(parse(line).unwrap().as_ref(), Some(&typed));
+        }
+    }
+
+    #[test]
+    fn a_time_is_in_milliseconds_or_text_and_never_guessed() {
+        let time = |typed: &str| {
+            let line = format!(r#"{{"timestamp":{typed}}}"#);
+            let parsed = parse(line.as_bytes());
+            parsed
+                .map(|typed| typed.unwrap().timestamp)
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(time("1767225600000"), Ok(Some(1_767_225_600_000)));
+        assert_eq!(
+            time(r#""2026-01-01T00:00:00Z""#),
+            Ok(Some(1_767_225_600_000))
+        );
+        assert_eq!(time(r#""1970-01-01T00:00:05Z""#), Ok(Some(5_000)));
+        assert_eq!(time("-1"), Ok(Some(-1)), "none, as it is printed");
+        assert_eq!(time("null"), Ok(None));
+        for (typed, want) in [
+            ("1767225600", "if it is in seconds, use 1767225600000;"),
+            (
+                "1767225600123456",
+                "if it is in microseconds, use 1767225600123;",
+            ),
+            (
+                "1767225600123456789",
+                "if it is in nanoseconds, use 1767225600123;",
+            ),
+            ("0", "not a time in milliseconds since 1970;"),
+            ("1767225600.5", "an integer: milliseconds since 1970"),
+            (r#""yesterday""#, "\"yesterday\" is not a time such as"),
+        ] {
+            let told = time(typed).unwrap_err();
+            assert!(told.contains(want), "{typed}: {told}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_record_says_why() {
+        for (line, want) in [
+            ("{", "expected one JSON object per line"),
+            ("hello", "expected value, at column 1"),
+            ("[]", "expected one JSON object per line"),
+            ("\"a\"", "invalid type"),
+            (r#"{"valeu":"x"}"#, "unknown field `valeu`"),
+            (r#"{"value":1}"#, "expected a string"),
+            (
+                r#"{"value":"a","value_base64":"YQ=="}"#,
+                "value and value_base64",
+            ),
+            (r#"{"key_base64":"?"}"#, "key_base64 is not base64"),
+            (r#"{"headers":[{"value":"x"}]}"#, "a header has no key"),
+        ] {
+            let told = parse(line.as_bytes()).unwrap_err().to_string();
+            assert!(told.contains(want), "{line}: {told}");
+        }
+    }
+
+    fn some_bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop_oneof![".{0,8}".prop_map(String::into_bytes), any::<Vec<u8>>()]
+    }
+
+    proptest! {
+        #[test]
+        fn what_was_printed_is_taken_in_again(
+            key in prop::option::of(some_bytes()),
+            value in prop::option::of(some_bytes()),
+            headers in prop::collection::vec((some_bytes(), prop::option::of(some_bytes())), 0..3),
+            timestamp: i64,
+        ) {
+            let typed = Typed { key, value, headers, timestamp: Some(timestamp) };
+            let line = printed(&typed);
+            prop_assert!(!line.contains('\n'));
+            prop_assert_eq!(parse(line.as_bytes()).unwrap(), Some(typed));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! `riverrun recover-quorum`
+
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use broker::config::{NodeConfig, Voter};
+use broker::node::recover_quorum;
+use runtime::{LaunchOptions, Mesh};
+
+use crate::config::load;
+use crate::failure::Failure;
+use crate::output::Stdout;
+use crate::start::Serve;
+
+/// `riverrun recover-quorum`
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecoverQuorum {
+    /// The configuration of the node.
+    #[command(flatten)]
+    pub(crate) node: Serve,
+    /// Confirm that the other voters are lost, with all metadata that only they had
+    #[arg(long, required = true)]
+    pub(crate) accept_data_loss: bool,
+}
+
+/// How long a voter may take to accept a connection.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Makes a node that does not run the only voter, and says so.
+pub(crate) fn run(args: &RecoverQuorum) -> Result<(), Failure> {
+    let config = Arc::new(load(args.node.config.as_deref(), &args.node.set)?.config);
+    let running: Vec<String> = running_voters(&config);
+    if running.len() * 2 > config.quorum_voters.len() {
+        let running = running.join(", ");
+        return Err(format!(
+            "a majority of the voters runs ({running}): the quorum needs no recovery, and there would be two"
+        )
+        .into());
+    }
+    let result = Arc::new(Mutex::new(None));
+    let shared = Arc::clone(&result);
+    runtime::launch(&LaunchOptions::default(), move |_: Mesh<(), ()>| {
+        let (shared, config) = (Arc::clone(&shared), Arc::clone(&config));
+        async move {
+            let recovered = recover_quorum(&config).await;
+            *shared.lock().unwrap_or_else(PoisonError::into_inner) = Some(recovered);
+        }
+    })?;
+    let recovered = result.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let node = recovered.expect("the shard has ended")?;
+    let mut stdout = Stdout::open()?;
+    stdout.line(format!(
+        "node {node} is the only voter of the controller quorum now: start it, then the others"
+    ))?;
+    Ok(stdout.flush()?)
+}
+
+/// Lists the other voters that run: something listens where they should.
+fn running_voters(config: &NodeConfig) -> Vec<String> {
+    let others = config.quorum_voters.iter();
+    let others = others.filter(|voter| voter.node != config.node_id);
+    let runs = |voter: &&Voter| {
+        let address = &voter.address;
+        let found = (address.host(), address.port()).to_socket_addrs();
+        let found = found.into_iter().flatten();
+        found
+            .into_iter()
+            .any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok())
+    };
+    others
+        .filter(runs)
+        .map(|voter| voter.node.to_string())
+        .collect()
+}

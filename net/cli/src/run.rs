@@ -1,0 +1,118 @@
+//! The subcommands, and the exit code of a run.
+
+use std::process::ExitCode;
+
+use broker::causes::with_causes;
+use clap::{CommandFactory as _, Parser, Subcommand};
+
+use crate::cluster::{self, Cluster};
+use crate::config::{self, Config};
+use crate::consume::{self, Consume};
+use crate::debug::{self, Debug};
+use crate::doctor::{self, Doctor};
+use crate::failure::{self, Failure};
+use crate::generate::{self, Generate};
+use crate::group::{self, Group};
+use crate::interrupt::Interrupted;
+use crate::output::Stdout;
+use crate::produce::{self, Produce};
+use crate::quota::{self, Quota};
+use crate::recover_quorum::{self, RecoverQuorum};
+use crate::start::{self, Dev, Serve};
+use crate::top::{self, Top};
+use crate::topic::{self, Topic};
+
+/// A Kafka-compatible log broker on io_uring: acknowledged means on disk.
+#[derive(Debug, Parser)]
+#[command(
+    name = "riverrun",
+    version,
+    about = "A Kafka-wire-compatible log broker on io_uring: acknowledged means on disk",
+    arg_required_else_help = true,
+    max_term_width = 100,
+    after_help = "Get started:\n  \
+        riverrun dev                          run a broker here\n  \
+        echo hello | riverrun produce demo    write a record\n  \
+        riverrun consume demo                 read it"
+)]
+pub struct Args {
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run one node for development: no format step, no configuration file
+    Dev(Dev),
+    /// Run a node from a configuration file
+    Serve(Serve),
+    /// Let a stopped node go on as the only voter of the controller quorum, if a majority is lost for good
+    RecoverQuorum(RecoverQuorum),
+    /// Create, list, describe, alter and delete topics of any Kafka broker
+    Topic(Topic),
+    /// List, describe, set and unset quotas of clients of any Kafka broker
+    Quota(Quota),
+    /// Write lines or JSON to a topic of any Kafka broker
+    Produce(Produce),
+    /// Read a topic of any Kafka broker as lines or JSON
+    Consume(Consume),
+    /// List, describe, reset and delete groups of any Kafka broker, and show their lag
+    Group(Group),
+    /// Show and change configurations of any Kafka broker, explain those of riverrun
+    #[command(subcommand)]
+    Config(Config),
+    /// Describe the cluster of any Kafka broker, and check its health
+    Cluster(Cluster),
+    /// Show what the nodes of a riverrun cluster do, live
+    Top(Top),
+    /// Check whether this machine can run a node, and measure its disk and loopback
+    Doctor(Doctor),
+    /// Help to find a fault
+    #[command(subcommand)]
+    Debug(Debug),
+    /// Print the version
+    #[command(hide = true)]
+    Version,
+    /// Write what packages of riverrun contain besides the program
+    #[command(subcommand, hide = true)]
+    Generate(Generate),
+}
+
+/// Runs what was typed.
+pub fn run(args: Args) -> ExitCode {
+    let done = match args.command {
+        Command::Dev(dev) => start::dev(&dev),
+        Command::Serve(serve) => start::serve(&serve),
+        Command::RecoverQuorum(serve) => recover_quorum::run(&serve),
+        Command::Topic(command) => topic::run(&command),
+        Command::Quota(command) => quota::run(&command),
+        Command::Produce(command) => produce::run(&command),
+        Command::Consume(command) => consume::run(&command),
+        Command::Group(command) => group::run(&command),
+        Command::Cluster(command) => cluster::run(&command),
+        Command::Config(command) => config::run(&command),
+        Command::Top(command) => top::run(&command),
+        Command::Doctor(command) => doctor::run(&command),
+        Command::Debug(Debug::Bundle(command)) => debug::run(&command),
+        Command::Version => version(),
+        Command::Generate(command) => generate::run(&command, Args::command()),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) if failure::is_output_unwanted(error.as_ref()) => ExitCode::SUCCESS,
+        Err(error) => {
+            failure::complain(&with_causes(error.as_ref()));
+            let interrupted = error.downcast_ref::<Interrupted>();
+            interrupted.map_or(ExitCode::FAILURE, |it| it.exit_code().into())
+        }
+    }
+}
+
+/// Prints the same as `--version`.
+fn version() -> Result<(), Failure> {
+    let mut stdout = Stdout::open()?;
+    stdout.write(Args::command().render_version().as_bytes())?;
+    Ok(stdout.flush()?)
+}

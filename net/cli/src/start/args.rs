@@ -1,0 +1,46 @@
+//! Arguments of `riverrun dev` and `riverrun serve`.
+
+use std::path::PathBuf;
+
+/// `riverrun dev`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Dev {
+    /// The data directory [default: ./riverrun-data]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// The address on which clients connect; port 0 selects a free port [default: 127.0.0.1:9092]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) listen: Option<String>,
+    /// The address that serves metrics and health checks over HTTP
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) admin: Option<String>,
+    /// The number of shards, one per core [default: all cores that this process may use]
+    #[arg(long, value_name = "N")]
+    pub(super) cores: Option<u16>,
+    /// Run a cluster of N nodes, each a process of its own, on the port of --listen and those after it;
+    /// started again, it starts the nodes that do not run
+    #[arg(
+        long,
+        value_name = "N",
+        conflicts_with_all = ["admin", "ephemeral"],
+        value_parser = clap::value_parser!(u16).range(2..=9)
+    )]
+    pub(crate) nodes: Option<u16>,
+    /// Use a temporary data directory and delete it at the end
+    #[arg(long, conflicts_with = "data")]
+    pub(super) ephemeral: bool,
+    /// Set any other configuration key
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+}
+
+/// `riverrun serve`
+#[derive(Debug, clap::Args)]
+pub(crate) struct Serve {
+    /// The configuration file: TOML, or a server.properties of Kafka [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Set a configuration key; overrides the file and RIVERRUN_* variables
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+}

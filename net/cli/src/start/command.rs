@@ -1,0 +1,507 @@
+//! `riverrun dev` and `riverrun serve`: from words to a running node.
+//!
+//! Tells a service manager how far the node is.
+//!
+//! *Source*: sd_notify(3): a datagram to the socket that `NOTIFY_SOCKET` names. sd_watchdog_enabled(3): the
+//! manager restarts a service that did not send `WATCHDOG=1` for `WATCHDOG_USEC` microseconds.
+
+use std::io::{self, Write as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use broker::causes::with_causes;
+use broker::config::{Address, NodeConfig};
+use broker::node::{Milestone, Plan, Shares, StartError, run_shard};
+use broker::rpc::ClusterSettings;
+use runtime::{LaunchOptions, Pinning};
+
+use super::args::{Dev, Serve};
+use super::logging::{Console, Logging};
+use super::{dev_cluster, mounts};
+use crate::config::{Loaded, load};
+use crate::failure::{Failure, complain, complaint};
+use crate::{port_owner, web};
+
+/// Runs a node for development.
+pub(crate) fn dev(args: &Dev) -> Result<(), Failure> {
+    if let Some(count) = args.nodes {
+        return dev_cluster::run(args, count);
+    }
+    let scratch = args.ephemeral.then(Scratch::new).transpose()?;
+    let data = scratch.as_ref().map(|scratch| &scratch.0);
+    let data = data.or(args.data.as_ref());
+    let mut settings: Vec<_> = data
+        .map(|data| format!("data.dir={}", data.display()))
+        .into_iter()
+        .collect();
+    settings.extend(
+        args.listen
+            .as_ref()
+            .map(|listen| format!("listen={listen}")),
+    );
+    settings.extend(
+        args.admin
+            .as_ref()
+            .map(|admin| format!("admin.listen={admin}")),
+    );
+    settings.extend(args.cores.map(|cores| format!("cores={cores}")));
+    settings.extend(args.set.iter().cloned());
+    let loaded = load(None, &settings)?;
+    let config = &loaded.config;
+    let greeting = Greeting {
+        shards: launch_options(config)?.cpus.len(),
+        data: config.data_dirs.clone(),
+        durability: config.given("durability").unwrap_or("group").to_owned(),
+    };
+    let left_behind = scratch.as_ref().map(|scratch| scratch.0.clone());
+    let greeting = Arc::new(greeting);
+    run_node(
+        loaded,
+        TYPED_TO_DEV,
+        None,
+        move |console, milestone| match milestone {
+            Milestone::Listening { address, admin } => {
+                let greeting = Arc::clone(&greeting);
+                let builder = thread::Builder::new().name("greeting".to_owned());
+                // The broker serves on when nobody reads what it says, or does not read on.
+                let _unread = builder.spawn(move || greeting.say(address, admin));
+            }
+            Milestone::Ready | Milestone::Turning => {}
+            Milestone::Stopping => console.push(complaint("stopping").into_bytes()),
+            Milestone::StoppingAtOnce => {
+                // What cannot be removed is in the folder for temporary files.
+                let _left_behind = left_behind.as_ref().map(std::fs::remove_dir_all);
+            }
+        },
+    )
+}
+
+/// Runs a node from a configuration file.
+pub(crate) fn serve(args: &Serve) -> Result<(), Failure> {
+    let loaded = load(args.config.as_deref(), &args.set)?;
+    let heartbeat = watchdog_interval();
+    run_node(
+        loaded,
+        TYPED_TO_SERVE,
+        heartbeat,
+        |_, milestone| match milestone {
+            Milestone::Listening { address, .. } => tracing::info!(%address, "listening"),
+            Milestone::Ready => {
+                tracing::info!("ready");
+                notify_systemd("READY=1");
+            }
+            Milestone::Turning => notify_systemd("WATCHDOG=1"),
+            Milestone::Stopping => {
+                tracing::info!("stopping");
+                notify_systemd("STOPPING=1");
+            }
+            Milestone::StoppingAtOnce => tracing::warn!("second signal: stopping at once"),
+        },
+    )
+}
+
+/// What is typed before an address to listen on.
+#[derive(Clone, Copy, Debug)]
+struct ListenOptions {
+    clients: &'static str,
+    admin: &'static str,
+}
+
+const TYPED_TO_DEV: ListenOptions = ListenOptions {
+    clients: "--listen ",
+    admin: "--admin ",
+};
+
+const TYPED_TO_SERVE: ListenOptions = ListenOptions {
+    clients: "--set listen=",
+    admin: "--set admin.listen=",
+};
+
+fn run_node(
+    loaded: Loaded,
+    options: ListenOptions,
+    heartbeat: Option<Duration>,
+    announce: impl Fn(&Console, Milestone) + Send + Sync + 'static,
+) -> Result<(), Failure> {
+    runtime::register_memory_barrier();
+    let logging = Logging::start(&loaded.config)?;
+    loaded.warn();
+    let mut config = loaded.config;
+    let listen = config.listen.iter().map(|it| resolve(&it.address));
+    let listen = listen.collect::<Result<Vec<_>, _>>()?;
+    let admin = config.admin_listen.as_ref().map(resolve).transpose()?;
+    let cluster = ClusterSettings::read(&config)?.map(Arc::new);
+    if config.data_mount_required {
+        mounts::check(&config.data_dirs)?;
+    }
+    let (first, others) = config.first_data_dir();
+    std::fs::create_dir_all(first).map_err(|source| DataDirectory {
+        path: first.to_path_buf(),
+        source,
+    })?;
+    check_machine(first)?;
+    for path in others {
+        look_at(path);
+    }
+    let launch = launch_options(&config)?;
+    let console = logging.0.clone();
+    let log_lines_lost = console.lost();
+    let limit = runtime::raise_limits();
+    Shares::new(&config, launch.cpus.len(), limit)?.apply(&mut config);
+    let shards = u16::try_from(launch.cpus.len())?;
+    config.fit_memory(shards, runtime::memory_limit());
+    let config = Arc::new(config);
+    let logged = Arc::clone(&config);
+    let announce = move |milestone| {
+        // Not earlier, so that a start that fails prints nothing but its reason.
+        if matches!(milestone, Milestone::Listening { .. }) {
+            logged.log_memory(shards);
+        }
+        announce(&console, milestone);
+        if milestone == Milestone::StoppingAtOnce {
+            console.flush();
+            complain("stopped at once; the next start replays the journal");
+            std::process::exit(1);
+        }
+    };
+    // Before any thread that does not expect them: one would end the process without a clean shutdown.
+    runtime::block_signals()?;
+    let plan = Arc::new(Plan {
+        config,
+        cluster,
+        listen,
+        admin,
+        announce: Box::new(announce),
+        serve_console: Box::new(web::start()?),
+        heartbeat,
+        failure: Mutex::new(None),
+        log_lines_lost,
+    });
+    match run_shards(&launch, &plan)? {
+        None => Ok(()),
+        Some(StartError::QuorumRecovered) => Err(restart(&logging.0)),
+        Some(StartError::Listen { address, source }) => {
+            Err(cannot_listen(&plan, options, address, source))
+        }
+        Some(error) if is_denied(&error) => {
+            let paths = plan.config.data_dirs.iter();
+            let paths: Vec<_> = paths.map(|path| path.display().to_string()).collect();
+            let (told, paths) = (with_causes(&error), paths.join(","));
+            let way_out = "to check the ownership of files: riverrun doctor --data";
+            Err(format!("{told}; {way_out} {paths}").into())
+        }
+        Some(error) => Err(error.into()),
+    }
+}
+
+/// Runs the node until it ends; returns why, unless it was told to.
+fn run_shards(launch: &LaunchOptions, plan: &Arc<Plan>) -> Result<Option<StartError>, Failure> {
+    let shared = Arc::clone(plan);
+    runtime::launch(launch, move |mesh| run_shard(mesh, Arc::clone(&shared)))?;
+    let mut failure = plan.failure.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(failure.take())
+}
+
+/// Replaces the process by a new run of the same command. The process ID stays, so no service manager is needed.
+/// Returns only if that fails.
+fn restart(console: &Console) -> Failure {
+    tracing::warn!("the controller quorum was recovered: restarting with its metadata");
+    console.flush();
+    let error = match std::env::current_exe() {
+        Ok(program) => {
+            let mut words = std::env::args_os();
+            let mut command = Command::new(program);
+            command.arg0(words.next().unwrap_or_default());
+            command.args(words).exec()
+        }
+        Err(error) => error,
+    };
+    let reason = StartError::QuorumRecovered;
+    format!("{reason}, and cannot restart by itself: {error}").into()
+}
+
+/// Returns whether files belong to somebody else, most often because a node was started as root once.
+fn is_denied(error: &StartError) -> bool {
+    let mut cause: Option<&dyn std::error::Error> = Some(error);
+    while let Some(error) = cause {
+        let io = error.downcast_ref::<io::Error>();
+        if io.is_some_and(|io| io.kind() == io::ErrorKind::PermissionDenied) {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}
+
+/// The data directory cannot be made.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot create the data directory {path}")]
+struct DataDirectory {
+    path: PathBuf,
+    #[source]
+    source: io::Error,
+}
+
+/// The name of an address does not resolve.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve {address}")]
+struct Unresolved {
+    address: String,
+    #[source]
+    source: Option<io::Error>,
+}
+
+fn resolve(address: &Address) -> Result<SocketAddr, Unresolved> {
+    let unresolved = |source| Unresolved {
+        address: address.to_string(),
+        source,
+    };
+    let mut found = (address.host(), address.port())
+        .to_socket_addrs()
+        .map_err(|error| unresolved(Some(error)))?;
+    found.next().ok_or_else(|| unresolved(None))
+}
+
+/// The machine lacks something that a node needs.
+#[derive(Debug, thiserror::Error)]
+#[error("{what}; {fix}")]
+struct Unfit {
+    what: String,
+    fix: String,
+}
+
+/// One shard a core that this process may use, or as many as the configuration says.
+fn launch_options(config: &NodeConfig) -> Result<LaunchOptions, Failure> {
+    let allowed = runtime::allowed_cpus()?;
+    let wanted = config.cores.map_or(allowed.len(), usize::from);
+    if wanted > allowed.len() {
+        return Err(format!(
+            "cores = {wanted}, but this process may use only {}: lower it, or allow the process more",
+            allowed.len()
+        )
+        .into());
+    }
+    Ok(LaunchOptions {
+        cpus: allowed.into_iter().take(wanted).collect(),
+        pinning: match config.shards_pinned {
+            Some(true) => Pinning::Pinned,
+            Some(false) => Pinning::Unpinned,
+            None => Pinning::IfAllCores,
+        },
+        io_memory: config.io_memory,
+        tcp_congestion: config.tcp_congestion.clone(),
+    })
+}
+
+/// Checks what a node cannot run without.
+fn check_machine(first: &Path) -> Result<(), Unfit> {
+    let checks = runtime::preflight();
+    for check in checks.into_iter().chain([runtime::check_data_dir(first)]) {
+        if let runtime::Outcome::Failed { what, fix } = check.outcome {
+            return Err(Unfit { what, fix });
+        }
+    }
+    Ok(())
+}
+
+/// Says what is wrong with a data directory beside the first. Without it the node runs all the same, and
+/// what is not there yet is made when it is sure that it is new.
+fn look_at(path: &Path) {
+    if path.is_dir()
+        && let runtime::Outcome::Failed { what, fix } = runtime::check_data_dir(path).outcome
+    {
+        tracing::warn!(directory = %path.display(), what, fix, "a data directory cannot be used");
+    }
+}
+
+/// Says why an address cannot be listened on, and what to do.
+fn cannot_listen(
+    plan: &Plan,
+    options: ListenOptions,
+    address: SocketAddr,
+    source: io::Error,
+) -> Failure {
+    match (source.kind(), &plan.config.tcp_congestion) {
+        (io::ErrorKind::AddrInUse, _) if plan.admin == Some(address) => {
+            taken(address, options.admin)
+        }
+        (io::ErrorKind::AddrInUse, _) if plan.listen.len() > 1 => {
+            taken(address, "the listener's address in ")
+        }
+        (io::ErrorKind::AddrInUse, _) => taken(address, options.clients),
+        // The only thing about a listener that the kernel may not have.
+        (io::ErrorKind::NotFound, Some(name)) => no_congestion_control(name),
+        _ => StartError::Listen { address, source }.into(),
+    }
+}
+
+fn no_congestion_control(name: &str) -> Failure {
+    const AVAILABLE: &str = "/proc/sys/net/ipv4/tcp_available_congestion_control";
+    let text = format!("tcp.congestion = {name}: the kernel does not support it");
+    match std::fs::read_to_string(AVAILABLE) {
+        Ok(names) => format!("{text}; available: {}", names.trim()).into(),
+        Err(_) => text.into(),
+    }
+}
+
+/// An address is in use; says by whom and what to do.
+fn taken(address: SocketAddr, option: &str) -> Failure {
+    let by = match port_owner::of(address.port()) {
+        Some(owner) => format!("{} (process {})", owner.command, owner.pid),
+        None => "another process".to_owned(),
+    };
+    let port = address.port();
+    format!(
+        "port {port} is in use by {by}; stop it, or choose another address: {option}{}",
+        SocketAddr::new(address.ip(), port.checked_add(1).unwrap_or(0))
+    )
+    .into()
+}
+
+/// A folder for `--ephemeral`, removed at the end.
+struct Scratch(PathBuf);
+
+impl Scratch {
+    fn new() -> io::Result<Self> {
+        let path = std::env::temp_dir().join(format!("riverrun-{}", std::process::id()));
+        std::fs::create_dir_all(&path)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            complain(&format!(
+                "cannot delete the temporary data directory {}: {error}",
+                self.0.display()
+            ));
+        }
+    }
+}
+
+/// What is said.
+#[derive(Debug)]
+struct Greeting {
+    /// How many shards there are.
+    shards: usize,
+    data: Vec<PathBuf>,
+    /// The durability of topics that have none of their own.
+    durability: String,
+}
+
+impl Greeting {
+    /// Says it on standard output. The address comes last: who waits for it may stop reading.
+    ///
+    /// *Errors*: nobody reads.
+    pub(super) fn say(&self, address: SocketAddr, admin: Option<SocketAddr>) -> io::Result<()> {
+        let promise = match self.durability.as_str() {
+            "os" => "written, and on disk within 50 ms",
+            _ => "on disk",
+        };
+        let shards = match self.shards {
+            1 => "1 shard".to_owned(),
+            count => format!("{count} shards"),
+        };
+        let version = env!("CARGO_PKG_VERSION");
+        let data = self.data.iter().map(|path| path.display().to_string());
+        let data = data.collect::<Vec<_>>().join(", ");
+        let mut stdout = io::stdout().lock();
+        writeln!(stdout, "riverrun {version}, {shards}, data in {data}")?;
+        let durability = &self.durability;
+        writeln!(
+            stdout,
+            "durability {durability}: an acknowledged record is {promise}"
+        )?;
+        if let Some(admin) = admin {
+            writeln!(stdout, "admin http://{admin}")?;
+        }
+        writeln!(
+            stdout,
+            "produce: echo hello | riverrun produce greetings -b {address}"
+        )?;
+        writeln!(
+            stdout,
+            "         echo hello | kcat -P -b {address} -t greetings"
+        )?;
+        writeln!(stdout, "consume: riverrun consume greetings -b {address}")?;
+        writeln!(stdout, "         kcat -C -b {address} -t greetings")?;
+        writeln!(stdout, "press ctrl-c to stop")?;
+        writeln!(stdout, "listening on {address}")
+    }
+}
+
+/// Sends one state, if a manager asked for it.
+fn notify_systemd(state: &str) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
+    if let Err(error) = send(&socket, state) {
+        tracing::warn!(%error, state, "cannot notify the service manager");
+    }
+}
+
+/// Returns how often to say that the node is alive, if a manager asked for it: twice in its time limit.
+fn watchdog_interval() -> Option<Duration> {
+    let limit = std::env::var("WATCHDOG_USEC").ok()?;
+    // Set for the process that the manager started, which may have been a shell around this one.
+    let process = std::env::var("WATCHDOG_PID").ok();
+    if process.is_some_and(|process| process != std::process::id().to_string()) {
+        return None;
+    }
+    let interval = half(&limit);
+    if interval.is_none() {
+        tracing::warn!(WATCHDOG_USEC = limit, "not a time in microseconds");
+    }
+    interval
+}
+
+fn half(limit: &str) -> Option<Duration> {
+    let limit = limit.parse().ok().filter(|&limit| limit > 1)?;
+    Some(Duration::from_micros(limit) / 2)
+}
+
+fn send(socket: &std::ffi::OsStr, state: &str) -> io::Result<()> {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::ffi::OsStrExt as _;
+    use std::os::unix::net::SocketAddr;
+
+    let datagram = UnixDatagram::unbound()?;
+    // A name that starts with @ lives in the abstract namespace.
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    datagram.send_to_addr(state.as_bytes(), &address)?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_limit_is_halved() {
+        assert_eq!(half("30000000"), Some(Duration::from_secs(15)));
+        assert_eq!(["", "0", "1", "-5", "3s"].map(half), [None; 5]);
+    }
+
+    #[test]
+    fn a_state_arrives_as_one_datagram() {
+        use std::os::linux::net::SocketAddrExt as _;
+        let name = format!("riverrun-ready-{}", std::process::id());
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(name.as_bytes()).unwrap();
+        let manager = UnixDatagram::bind_addr(&address).unwrap();
+        send(std::ffi::OsStr::new(&format!("@{name}")), "READY=1").unwrap();
+        let mut buffer = [0; 64];
+        let length = manager.recv(&mut buffer).unwrap();
+        assert_eq!(&buffer[..length], b"READY=1");
+    }
+}

@@ -1,0 +1,227 @@
+//! Records of a topic: the newest ones, or those from an offset or a time on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::blocking::{Cluster, Consumer};
+use client::consumer::{ConsumedRecord, ConsumerOptions, Start};
+use serde_json::{Value, json};
+use types::{ByteCount, Offset, OffsetRange, TimestampMs};
+
+use crate::connect::{find_topic, places_of};
+use crate::failure::Failure;
+use crate::json_record::Printed;
+use crate::offsets::log_ends;
+use crate::start_at;
+
+/// How much of a key, of a value, and of all headers of a record is shown.
+const SHOWN_MAX: usize = 16 * 1024;
+
+/// No more records are read once they have so many bytes.
+const BYTES_MAX: usize = 8 << 20;
+
+/// How many headers of a record are shown.
+const HEADERS_MAX: usize = 100;
+
+/// How much is fetched from a broker at a time.
+const FETCH_SIZE: ByteCount = ByteCount::mib(1);
+
+/// How many partitions are read at a time. A broker that is short of memory serves such a small fetch without queueing
+/// it behind those of many partitions.
+const PARTITIONS_AT_ONCE: usize = 50;
+
+/// One request reads records at a time, because a batch is decompressed as a whole.
+static TURN: Mutex<()> = Mutex::new(());
+
+/// How long records may be read: a topic may hold few in many offsets.
+const TIME_MAX: Duration = Duration::from_secs(4);
+
+/// How long one look for the next record takes.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Reads up to `count` records of one partition, or of all of them together.
+pub(super) fn read(
+    mut cluster: Cluster,
+    topic: &str,
+    partition: Option<i32>,
+    from: Option<&str>,
+    count: usize,
+) -> Result<Value, Failure> {
+    find_topic(&mut cluster, topic)?;
+    let mut places = places_of(&cluster, topic);
+    places.retain(|(_, index)| partition.is_none_or(|wanted| wanted == *index));
+    if places.is_empty() {
+        return Err(format!("{topic} has no such partition").into());
+    }
+    let ends = log_ends(&mut cluster, &places)?;
+    let start = from.map(start_at::parse).transpose()?;
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let options = ConsumerOptions {
+        wait_max: Duration::ZERO,
+        fetch_size: FETCH_SIZE,
+        buffer_max: FETCH_SIZE,
+        headers_max: HEADERS_MAX,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(cluster, options);
+    let unread = ends
+        .iter()
+        .filter_map(|(&index, &range)| Some((index, start_in(range, start, count)?)));
+    let unread: Vec<_> = unread.collect();
+    let give_up = consumer.cluster().now().after(TIME_MAX);
+    let (mut shown, mut size) = (BTreeMap::new(), 0);
+    // Of all partitions the newest are wanted, and which those are is known at the end.
+    let is_enough = |shown: usize| start.is_some() && shown == count;
+    let mut groups = unread.chunks(PARTITIONS_AT_ONCE);
+    let mut reading = BTreeSet::new();
+    while !is_enough(shown.len()) && size < BYTES_MAX {
+        if reading.is_empty() || consumer.is_at_end() {
+            let is_in_time = consumer.cluster().now() <= give_up;
+            let Some(group) = groups.next().filter(|_| is_in_time) else {
+                break;
+            };
+            reading = assign(&mut consumer, topic, &reading, group)?;
+        }
+        let Some(record) = consumer.next_record(LOOK)? else {
+            if consumer.cluster().now() > give_up {
+                break;
+            }
+            continue;
+        };
+        let end = ends
+            .get(&record.partition)
+            .map_or(Offset::ZERO, |it| it.end);
+        if record.offset.advance(1) >= end {
+            consumer.unassign(topic, record.partition);
+            reading.remove(&record.partition);
+        }
+        let record = Shown::of(record);
+        size += record.size();
+        shown.insert(record.order(), record);
+        if shown.len() > count {
+            shown.pop_first();
+        }
+    }
+    let documents: Result<Vec<Value>, _> = shown.into_values().map(Shown::document).collect();
+    Ok(documents?.into())
+}
+
+/// Reads a group of partitions in place of the former ones, and returns their numbers.
+fn assign(
+    consumer: &mut Consumer,
+    topic: &str,
+    former: &BTreeSet<i32>,
+    group: &[(i32, Start)],
+) -> Result<BTreeSet<i32>, Failure> {
+    for &index in former {
+        consumer.unassign(topic, index);
+    }
+    for &(index, start) in group {
+        consumer.assign(topic, index, start)?;
+    }
+    Ok(group.iter().map(|&(index, _)| index).collect())
+}
+
+/// Returns where reading a partition with these offsets begins; `None` if there is nothing to read.
+fn start_in(range: OffsetRange, start: Option<Start>, count: usize) -> Option<Start> {
+    let newest = || {
+        let before = i64::try_from(count)
+            .ok()
+            .and_then(|it| Offset::new(range.end.get() - it));
+        Start::At(before.unwrap_or(range.start).max(range.start))
+    };
+    let start = match start {
+        Some(Start::At(offset)) => Start::At(offset.clamp(range.start, range.end)),
+        Some(start) => start,
+        None => newest(),
+    };
+    (range.start < range.end && start != Start::At(range.end)).then_some(start)
+}
+
+/// A record cut to what can be looked at. Its bytes are copies, so it does not keep its batch in memory.
+struct Shown {
+    record: ConsumedRecord,
+    key_size: Option<usize>,
+    value_size: Option<usize>,
+}
+
+impl Shown {
+    fn of(mut record: ConsumedRecord) -> Self {
+        let key_size = record.key.as_ref().map(Bytes::len);
+        let value_size = record.value.as_ref().map(Bytes::len);
+        for bytes in [&mut record.key, &mut record.value].into_iter().flatten() {
+            *bytes = cut(bytes, SHOWN_MAX);
+        }
+        let mut left = SHOWN_MAX;
+        for (key, value) in &mut record.headers {
+            for bytes in std::iter::once(key).chain(value) {
+                *bytes = cut(bytes, left);
+                left -= bytes.len();
+            }
+        }
+        Self {
+            record,
+            key_size,
+            value_size,
+        }
+    }
+
+    fn order(&self) -> (TimestampMs, i32, Offset) {
+        (
+            self.record.timestamp,
+            self.record.partition,
+            self.record.offset,
+        )
+    }
+
+    /// Returns the bytes that it counts for; an empty record counts too, so that reading ends.
+    fn size(&self) -> usize {
+        let headers = self.record.headers.iter();
+        let headers = headers.map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
+        1 + self.key_size.unwrap_or(0) + self.value_size.unwrap_or(0) + headers.sum::<usize>()
+    }
+
+    fn document(self) -> Result<Value, serde_json::Error> {
+        let mut document = serde_json::to_value(Printed(&self.record))?;
+        document["key_bytes"] = json!(self.key_size);
+        document["value_bytes"] = json!(self.value_size);
+        Ok(document)
+    }
+}
+
+/// Copies at most `size_max` bytes, and does not cut text within a character.
+fn cut(bytes: &[u8], size_max: usize) -> Bytes {
+    let text = std::str::from_utf8(bytes);
+    let size = text.map_or(size_max, |text| text.floor_char_boundary(size_max));
+    Bytes::copy_from_slice(bytes.get(..size).unwrap_or(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn a_shown_record_does_not_keep_its_batch() {
+        let batch = Bytes::from("é".repeat(SHOWN_MAX));
+        let shown = Shown::of(ConsumedRecord {
+            topic: "t".into(),
+            partition: 0,
+            offset: Offset::ZERO,
+            timestamp: TimestampMs(0),
+            key: Some(batch.slice(..2)),
+            value: Some(batch.clone()),
+            headers: vec![(Bytes::from("h"), Some(batch.clone()))],
+        });
+        assert!(batch.is_unique());
+        let document = shown.document().unwrap();
+        assert_eq!(document["value"], "é".repeat(SHOWN_MAX / 2));
+        assert_eq!(document["value_bytes"], 2 * SHOWN_MAX);
+        assert_eq!(
+            document["headers"][0]["value"],
+            "é".repeat(SHOWN_MAX / 2 - 1)
+        );
+    }
+}
