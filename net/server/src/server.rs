@@ -241,6 +241,14 @@ async fn serve_connection<S: Service>(
     {
         connection.liveness.abort(Error::Io(error.kind().into()));
     }
+    // Clients that time out in the queue for memory close their connections and retry. Serving the
+    // abandoned requests would keep the queue long enough for the retries to time out too.
+    if matches!(read, Ok(ReadEnd::ByClient))
+        && connection.window.in_flight() > 0
+        && connection.shared.budget.contention().get()
+    {
+        connection.liveness.abort(Error::HalfClosed);
+    }
     let writer = writing.await;
     let mut cause = connection.liveness.take_cause();
     match (&read, &cause, writer) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use runtime::{Listener, Queue};
 use server::{IncomingConnection, Server, ServerOptions};
+use types::ByteCount;
 
 use crate::support::{Client, Host, request, within};
 
@@ -46,6 +47,34 @@ runtime::both_backends!(a_half_closed_connection_times_out, |_dir| async move {
         "the waiting reply was dropped"
     );
 });
+runtime::both_backends!(
+    abandoned_requests_are_dropped_while_others_wait_for_memory,
+    |_dir| async move {
+        // Frames get 256 KiB, which is enough for one of these requests.
+        let large = |command: &[u8]| [command, &[0; 200 << 10]].concat();
+        let host = Host::start(ServerOptions {
+            memory_max: ByteCount::kib(512),
+            write_timeout: Duration::from_hours(1),
+            ..ServerOptions::default()
+        });
+        let mut leaving = host.client().await;
+        leaving.send(&[request(0, &large(b"l\x01"))]).await;
+        within(host.service.calls.wait_until(|&calls| calls == 1)).await;
+
+        // The second request is queued for memory by the time that the first one has its response.
+        let mut waiting = host.client().await;
+        let second = request(1, &large(b"n"));
+        let first = [request(0, b"n"), second.slice(..100)].concat();
+        waiting.send(&[first.into()]).await;
+        assert_eq!(waiting.response().await.0, 0);
+
+        leaving.finish().await;
+        leaving.assert_closed().await;
+        assert_eq!(host.ends(1).await, [Err("half_closed")]);
+        waiting.send(&[second.slice(100..)]).await;
+        assert_eq!(waiting.response().await.0, 1);
+    }
+);
 
 runtime::both_backends!(
     a_refusal_closes_the_connection_after_earlier_responses,
