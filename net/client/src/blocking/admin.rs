@@ -18,6 +18,10 @@ use crate::admin::{
 use crate::error::{BrokerError, Error};
 use crate::metadata::Metadata;
 
+/// The maximum number of partitions in one ListOffsets request. A broker that is short of memory
+/// queues larger requests behind fetches of many partitions.
+const LIST_OFFSETS_PARTITIONS_MAX: usize = 400;
+
 /// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_MAX: usize = 1000;
 
@@ -373,9 +377,11 @@ fn list_offsets_on_leaders(
         }
     }
     for (leader, keys) in by_leader {
-        let request = admin::list_offsets(&keys, query);
-        let response = cluster.call(Peer::Node(leader), &request)?;
-        results.extend(admin::offsets(response));
+        for keys in keys.chunks(LIST_OFFSETS_PARTITIONS_MAX) {
+            let request = admin::list_offsets(keys, query);
+            let response = cluster.call(Peer::Node(leader), &request)?;
+            results.extend(admin::offsets(response));
+        }
     }
     Ok(results)
 }
