@@ -6,9 +6,9 @@ use types::{Incarnation, LeaderEpoch};
 use crate::archive::{FieldError, node_id};
 use crate::image::{Partition, PartitionEpoch, Reassignment, Replica, ReplicaState};
 
-/// Stored epochs must be below this limit. A larger value is treated as corruption, because it
-/// could overflow later.
-const EPOCH_MAX: i32 = 1 << 30;
+/// A stored epoch at or above this is corrupt and would overflow later. The limit leaves room above
+/// 2^30, the epoch at which a partition can start after a quorum recovery with a wrong clock.
+const EPOCH_MAX: i32 = 3 << 29;
 /// The stored value of an absent leader or unclean epoch.
 const NONE: i32 = -1;
 

@@ -119,6 +119,9 @@ fn the_first_epoch_only_rises_and_stops_at_its_limit() {
         .apply(&Record::LeaderEpochsSkipped { next })
         .unwrap();
     harness.create(topic(9, "t0")).unwrap();
+    let stored = snapshot::encode(harness.image());
+    let restored = snapshot::decode(&stored).unwrap();
+    assert_eq!(&restored, harness.image());
     delete(&mut harness);
     assert_eq!(harness.image().first_leader_epoch(), next);
 }
