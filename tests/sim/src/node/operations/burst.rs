@@ -44,11 +44,16 @@ impl Run<'_> {
             self.wait_until(Duration::from_millis(350), |_| false)?;
         }
         let action = self.rng.pick(ACTIONS);
+        if self.rng.percent(40) && self.outdate_leader(action, partition, follower)? {
+            return Ok(());
+        }
         let is_interrupted = action != Action::DeleteRecords && self.rng.percent(75);
         if is_interrupted {
             self.begin(action, partition, follower);
             let changes = self.rng.between(1, 3);
-            self.await_decisions(partition, changes);
+            if let Some(controller) = self.controller() {
+                self.await_changes(controller, partition, changes);
+            }
         }
         if let Some(leader) = leader(self, partition) {
             let controller = self.controller().filter(|_| action == Action::Options);
@@ -72,6 +77,43 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Lets the leader apply one action and then cuts it off from the controller, so that it keeps serving the follower
+    /// and learns of the next action late and all at once. Returns false if the nodes are not in a state for that.
+    fn outdate_leader(
+        &mut self,
+        action: Action,
+        partition: &Rc<Partition>,
+        follower: NodeId,
+    ) -> Checked<bool> {
+        let leader = self.state.metadata(partition).and_then(|it| it.leader);
+        let (Some(leader), Some(controller)) = (leader, self.controller()) else {
+            return Ok(false);
+        };
+        if [leader, follower].contains(&controller)
+            || !self.is_available(leader)
+            || !self.is_available(follower)
+        {
+            return Ok(false);
+        }
+        self.begin(action, partition, follower);
+        self.await_changes(leader, partition, 2);
+        self.cut_between(leader, controller, 2_500);
+        self.wait(300)?;
+        self.cut_between(follower, leader, 3_500);
+        self.begin(action, partition, follower);
+        self.await_changes(controller, partition, 2);
+        self.wait(50)?;
+        for (from, to) in [(leader, controller), (controller, leader)] {
+            let (from, to) = (self.fleet.handle(from), self.fleet.handle(to));
+            self.simulation.restore_link(&from, &to);
+        }
+        Ok(true)
+    }
+
+    fn cut_between(&mut self, node: NodeId, other: NodeId, most_ms: u64) {
+        self.cut_links(node, vec![(node, other), (other, node)], most_ms);
+    }
+
     fn begin(&mut self, action: Action, partition: &Rc<Partition>, follower: NodeId) {
         let focus = Some((Rc::clone(partition), follower));
         self.spawn(async move |mut operator| {
@@ -80,12 +122,10 @@ impl Run<'_> {
         });
     }
 
-    /// Runs until the instant at which the controller has changed a partition so many times. Other nodes have not
-    /// applied the last change yet.
-    fn await_decisions(&self, partition: &Partition, count: u64) {
-        let shards = self
-            .controller()
-            .and_then(|it| self.fleet.shards().remove(&it));
+    /// Runs until the instant at which a node has applied `count` changes of a partition. If it is the active
+    /// controller, other nodes have not applied the last change yet.
+    fn await_changes(&self, node: NodeId, partition: &Partition, count: u64) {
+        let shards = self.fleet.shards().remove(&node);
         let Some(controller) = shards.and_then(|it| it[0].try_service::<ControllerDriver>()) else {
             return;
         };

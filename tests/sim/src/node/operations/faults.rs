@@ -80,12 +80,17 @@ impl Run<'_> {
             .map(|&it| (node, it))
             .collect();
         pairs.extend(others.iter().filter(|_| incoming).map(|&it| (it, node)));
+        self.cut_links(node, pairs, 3_500);
+    }
+
+    /// Cuts each link in one direction for up to `most_ms`, as a fault of `node`.
+    pub(super) fn cut_links(&mut self, node: NodeId, pairs: Vec<(NodeId, NodeId)>, most_ms: u64) {
         self.trace(&format!("cut: {pairs:?}"));
         for &(from, to) in &pairs {
             self.simulation
                 .cut_link(&self.fleet.handle(from), &self.fleet.handle(to));
         }
-        self.repair_within(3_500, node, Repair::Join(pairs));
+        self.repair_within(most_ms, node, Repair::Join(pairs));
     }
 
     /// Crashes every node that runs.
