@@ -1,13 +1,13 @@
-//! Fetch (1): plans which partitions and how many bytes, gathers chunks from their owners, waits for
-//! data if there is too little.
+//! Fetch (1): plans the partitions and byte limits, reads from the shards that own the partitions,
+//! and waits if there is too little data.
 //!
 //! ```text
-//! request ─► session ─► plan ─► read at every owner ─► enough, an error, or time is up? ─► answer
+//! request ─► session ─► plan ─► read on each owner ─► enough data, error or timeout? ─► response
 //!                                  ▲                        │ no
 //!                                  └── wait for any owner ◄─┘
 //! ```
 //!
-//! No record passes through here: what crosses cores is shared memory and ranges of files.
+//! Records are not copied here. Only shared buffers and file ranges cross cores.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,30 +32,30 @@ use crate::config::Pool;
 use crate::partition::PartitionData;
 use crate::shard::Shard;
 
-/// The first version of the response that says where leaders are (KIP-951).
+/// The first version whose response includes the current leader (KIP-951).
 const NAMES_LEADERS_FROM: i16 = 16;
 
-/// From this version on topics are named by id.
+/// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 13;
 
-/// From this version on a consumer may read from a replica that does not lead (KIP-392).
+/// The first version that lets a consumer fetch from a follower (KIP-392).
 const ANY_REPLICA_VERSION: i16 = 11;
 
-/// The most that one answer carries, whatever a client asks for.
+/// The size limit of a response, regardless of the client's `max_bytes`.
 const RESPONSE_SIZE_MAX: ByteCount = ByteCount::mib(64);
 
-/// How long a fetch that wants more than one byte lets them gather: each look reads all that is there, and
-/// records may come one by one.
+/// The minimum time between two reads for a fetch with `min_bytes` above 1. Each attempt reads all
+/// available data again, and records may arrive one at a time.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The memory for one partition while a fetch is planned, read, waited for and written.
+/// The memory reserved per partition for planning, reading, waiting and encoding.
 const PARTITION_WORK_SIZE: usize = 400;
 
 /// The fetch state of one shard.
 pub(crate) struct FetchManager {
     /// The fetch sessions of this shard's connections.
     pub(crate) sessions: RefCell<Sessions>,
-    /// Fetches of other shards that wait for data here.
+    /// Fetches from other shards that are waiting for data on this shard.
     pub(crate) waits: Rc<Waits>,
 }
 
@@ -71,7 +71,7 @@ impl FetchManager {
     }
 }
 
-/// Serves one request.
+/// Handles a Fetch request.
 pub(crate) fn fetch(
     context: &RequestContext<'_>,
     manager: &Rc<FetchManager>,
@@ -85,7 +85,8 @@ pub(crate) fn fetch(
     let (meter, manager) = (context.meter.clone(), Rc::clone(manager));
     let deadline = deadline(&view, request.received);
     let room = request.budget;
-    // The plan is made when the fetch has its turn, so that a connection has one at a time.
+    // Planning is deferred until the reply is polled, so a connection holds only one plan at a
+    // time.
     Ok(Reply::later(async move {
         let context = RequestContext {
             shard: &shard,
@@ -105,9 +106,10 @@ pub(crate) fn fetch(
     }))
 }
 
-/// Counts the partitions that a request names or forgets; `None` if either are more than a cluster has.
+/// Counts the requested and forgotten partitions. Returns `None` if either count exceeds the
+/// cluster's partition limit.
 fn entry_count(view: &RequestView) -> Option<usize> {
-    // Names are compared for each partition, so one that no topic can have counts by its length.
+    // Topic names are compared once per partition, so an overlong name is weighted by its length.
     let weight = |topic: &WireTopicRef<'_>| match topic {
         WireTopicRef::Name(name) => name.len().div_ceil(TOPIC_NAME_LENGTH_MAX).max(1),
         WireTopicRef::Id(_) => 1,
@@ -171,7 +173,8 @@ fn deadline(view: &RequestView, received: Monotonic) -> Deadline {
     Deadline::new(received, Duration::from_millis(wait_ms))
 }
 
-/// Reads until there is enough, something failed, or time is up. Also returns the memory for the response.
+/// Reads until there is enough data, a partition fails, or the deadline passes. Also returns the
+/// memory reserved for the response.
 async fn gather(
     context: &RequestContext<'_>,
     waits: &Waits,
@@ -188,12 +191,12 @@ async fn gather(
         .unwrap_or(0)
         .min(RESPONSE_SIZE_MAX.min(allowed).0);
     let size_min = u64::try_from(view.min_bytes()).unwrap_or(0).min(size_max);
-    // Whatever the limit, the first batch is sent (KIP-74).
     let source = if view.version() < ANY_REPLICA_VERSION {
         ReadSource::Leader
     } else {
         ReadSource::AnyReplica
     };
+    // The first batch is sent regardless of the limit (KIP-74).
     let size_max = ByteCount(size_max.max(1));
     let reading = Reading::plan(shard, &plan.wants, source, view.rack_id(), size_max);
     loop {
@@ -213,7 +216,7 @@ async fn gather(
     }
 }
 
-/// Charges what was found and makes the answer.
+/// Charges the fetched bytes to the client's quota and builds the response.
 async fn respond(
     context: &RequestContext<'_>,
     manager: &FetchManager,
@@ -227,7 +230,7 @@ async fn respond(
     build_response(context, manager, view, plan, gathered, wait)
 }
 
-/// Writes the answer; an incremental one leaves out what the client knows already.
+/// Encodes the response. An incremental response omits unchanged partitions.
 fn build_response(
     context: &RequestContext<'_>,
     manager: &FetchManager,
@@ -293,7 +296,7 @@ fn head(
             let head = PartitionHead {
                 index,
                 high_watermark,
-                // Without transactions everything below the high watermark is stable.
+                // Without transactions, everything below the high watermark is stable.
                 last_stable_offset: high_watermark,
                 log_start_offset: portion.log_start.get(),
                 aborted_transactions: read_committed.then(Vec::new),
@@ -305,7 +308,7 @@ fn head(
             let head = PartitionHead {
                 index,
                 error_code: code.code(),
-                // Kafka has a list where metadata refuses, and null where reading fails.
+                // Kafka returns an empty list for an unknown partition, and null for a failed read.
                 aborted_transactions: is_unknown(code).then(Vec::new),
                 ..PartitionHead::default()
             };
@@ -316,7 +319,7 @@ fn head(
 
 type Entry<'a> = (&'a TopicRef, PartitionHead, Vec<Chunk>);
 
-/// Writes topics as runs of neighbouring partitions.
+/// Encodes the entries, with one topic for each run of adjacent partitions of the same topic.
 fn write(
     version: i16,
     head: ResponseHead,

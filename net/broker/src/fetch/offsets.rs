@@ -1,4 +1,4 @@
-//! ListOffsets (2), OffsetForLeaderEpoch (23), DeleteRecords (21): places in logs.
+//! ListOffsets (2), OffsetForLeaderEpoch (23) and DeleteRecords (21).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,16 +16,17 @@ use crate::config::is_internal;
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::Shard;
 
-/// What an answer says where there is no offset, time or epoch.
+/// The wire value for a missing offset, timestamp or epoch.
 const NONE: i64 = -1;
 
-/// ListOffsets tells leader epochs from this version on.
+/// The first version of ListOffsets that returns leader epochs.
 const LEADER_EPOCH_VERSION: i16 = 4;
 
-/// DeleteRecords: everything up to the high watermark.
+/// The DeleteRecords offset that stands for the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
 
-/// Finds a partition that this node leads by its name, and checks the epoch that the client names.
+/// Looks up a partition by topic name, and checks that this node leads it in the client's leader
+/// epoch.
 fn locate(
     shard: &Shard,
     topic: &str,
@@ -45,7 +46,8 @@ fn locate(
     })
 }
 
-/// Refuses partitions that the request has named before, but for a few: each entry may cost a read or a sync.
+/// Rejects duplicate partitions beyond a small budget, because each entry may cost a read or a
+/// sync.
 fn refuse_repeats(planned: &mut [Planned]) {
     let (mut seen, mut repeats) = (BTreeSet::new(), Budget::for_repeats());
     for entry in planned {
@@ -55,7 +57,7 @@ fn refuse_repeats(planned: &mut [Planned]) {
     }
 }
 
-/// Answers the offsets of times.
+/// Handles ListOffsets, which looks up offsets by timestamp.
 pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let shard = context.shard;
     let body: list_offsets::Request = decode(request)?;
@@ -95,9 +97,8 @@ pub(crate) async fn list_offsets(context: &RequestContext<'_>, request: &Request
     respond(&response, request.version, outcome(codes))
 }
 
-/// Returns the first version that knows a time by its name; times below zero are names.
-///
-/// *Source*: KIP-734, KIP-405, KIP-1005, KIP-1023.
+/// Returns the first version that supports `timestamp`. Negative timestamps are sentinels (KIP-734,
+/// KIP-405, KIP-1005, KIP-1023).
 fn first_version(timestamp: i64) -> Option<i16> {
     match timestamp {
         list_offsets::LATEST | list_offsets::EARLIEST => Some(0),
@@ -122,7 +123,7 @@ fn plan_time(shard: &Shard, topic: &str, asked: &list_offsets::Partition, versio
     let op = match asked.timestamp {
         list_offsets::MAX_TIMESTAMP => PartitionOp::MaxTimestamp,
         list_offsets::LATEST => PartitionOp::End,
-        // Without tiered storage the local start is the start.
+        // Without tiered storage, the local log start offset equals the log start offset.
         timestamp if timestamp < 0 => PartitionOp::Start,
         timestamp => PartitionOp::AtTimestamp(TimestampMs(timestamp)),
     };
@@ -138,7 +139,7 @@ fn time_found(
         ..Default::default()
     };
     match op_result {
-        // Nothing is tiered, and nothing waits to be.
+        // There is no tiered storage, so nothing is uploaded or pending upload.
         Ok(PartitionOpResult::Offset { .. })
             if matches!(
                 asked.timestamp,
@@ -160,7 +161,7 @@ fn time_found(
     response
 }
 
-/// Answers where leader epochs ended.
+/// Handles OffsetForLeaderEpoch, which looks up the end offsets of leader epochs.
 pub(crate) async fn offset_for_leader_epoch(
     context: &RequestContext<'_>,
     request: &Request,
@@ -221,13 +222,13 @@ fn epoch_found(
         }
         Ok(PartitionOpResult::EpochEnd(None)) => {}
         Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
-        // A negative epoch is no error: nothing is known of it.
+        // A negative epoch arrives here as `ErrorCode::None`. It is unknown, but not an error.
         Err(code) => response.error_code = code.code(),
     }
     response
 }
 
-/// Deletes the records below given offsets.
+/// Handles DeleteRecords, which advances log start offsets.
 pub(crate) async fn delete_records(
     context: &RequestContext<'_>,
     request: &Request,
@@ -290,7 +291,7 @@ pub(crate) async fn delete_records(
 
 fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) -> Planned {
     if asked.offset == delete_records::ONLY_LOST_RECORDS {
-        // Any replica of any topic may have lost records.
+        // Any replica of any topic may have lost records, so the checks below do not apply.
         let image = shard.image();
         let topic = resolve(&image, &TopicRef::Name(topic.into()))?.id;
         let partition = PartitionIndex::new(asked.partition_index);
@@ -299,7 +300,7 @@ fn plan_deletion(shard: &Shard, topic: &str, asked: &delete_records::Partition) 
     }
     let partition = locate(shard, topic, asked.partition_index, -1)?;
     if is_internal(topic) {
-        // The beginning may hold the only record of an offset.
+        // The start of the log may hold the only record of a committed offset.
         return Err(ErrorCode::InvalidTopic);
     }
     let config = shard.topic_config(partition.topic);

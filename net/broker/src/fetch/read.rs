@@ -1,9 +1,8 @@
-//! Reading at the owners: one request to each, all at once, put together in the client's order.
+//! The read path of a fetch. Each shard that owns some of the partitions gets one request, the
+//! shards read concurrently, and the results are merged in the client's order.
 //!
-//! Reads of many partitions of one shard, for one request.
-//!
-//! What is in memory is taken at once. What is on a disk is read several partitions at a time: one
-//! after the other, each would wait for its files alone.
+//! On the owning shard, data in memory is returned immediately. Disk reads run for several
+//! partitions at a time, so that their latencies overlap.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,41 +19,41 @@ use crate::api::{ByOwner, Group, check_epoch, check_leader, partition_error_code
 use crate::partition::{PartitionData, PartitionError};
 use crate::shard::{ReadBudget, ReadPart, Shard, ShardRequest, ShardResponse};
 
-/// The memory of one partition in a response, without its records.
+/// The memory that a partition needs in a response, excluding its records.
 const PARTITION_HEAD_SIZE: usize = 48;
 
-/// Which replicas a consumer may read.
+/// The replicas from which a consumer may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadSource {
     Leader,
-    /// The nearest one, perhaps (KIP-392).
+    /// The leader or a follower (KIP-392).
     AnyReplica,
 }
 
-/// What one fetch reads, checked and sorted by owner.
+/// The partitions of one fetch, validated and grouped by owning shard.
 pub(super) struct Reading {
-    /// The error of each wanted partition that cannot be read, in the client's order.
+    /// The validation error of each requested partition, in the client's order.
     refused: Vec<Option<ErrorCode>>,
-    /// The nearer replica from which each partition is to be read, if there is one.
+    /// The preferred read replica of each partition, if any.
     nearer: Vec<Option<NodeId>>,
     sorted: ByOwner<ReadPart>,
     size_max: ByteCount,
-    /// The sum of the limits of the partitions.
+    /// The sum of the per-partition byte limits.
     wanted: ByteCount,
 }
 
-/// What was read, in the client's order.
+/// The read results, in the client's order.
 pub(super) struct Gathered {
     pub(super) portions: Vec<Result<PartitionData, ErrorCode>>,
-    /// The nearer replica from which each partition is to be read, if there is one.
+    /// The preferred read replica of each partition, if any.
     pub(super) nearer: Vec<Option<NodeId>>,
     pub(super) size: ByteCount,
-    /// Whether something failed that is told at once.
+    /// Whether an error or a redirect requires an immediate response.
     pub(super) has_error: bool,
 }
 
 impl Reading {
-    /// Sorts the wanted partitions by owner.
+    /// Validates the requested partitions and groups them by owning shard.
     pub(super) fn plan(
         shard: &Shard,
         wants: &[(PartitionRef, Want)],
@@ -97,12 +96,12 @@ impl Reading {
         reading
     }
 
-    /// Returns whether there is nothing to wait for.
+    /// Returns whether there is no valid partition to wait for.
     pub(super) fn is_empty(&self) -> bool {
         self.sorted.groups().is_empty()
     }
 
-    /// Returns, for each owner, its partitions and from where on each has news.
+    /// Returns each owner's partitions, with the offset at which new data would start.
     pub(super) fn positions(
         &self,
         gathered: &Gathered,
@@ -121,7 +120,8 @@ impl Reading {
             .collect()
     }
 
-    /// Reads as much as there is memory for, and waits for memory only if the first batch does not fit.
+    /// Reads as much as fits in the available memory. Waits for more memory only if the first batch
+    /// does not fit.
     pub(super) async fn gather_within(
         &self,
         shard: &Rc<Shard>,
@@ -136,7 +136,8 @@ impl Reading {
                 .for_response(needed, self.wanted.min(self.size_max))
                 .await;
             let records = ByteCount(memory.size().0 - heads);
-            // Batches of the tail are in memory already, so they count only once it is known which are sent.
+            // Batches in the tail are already in memory, so they are charged only once it is known
+            // which of them will be sent.
             let budget = ReadBudget {
                 size_max: self.size_max,
                 shared_max: records.max(room.share()),
@@ -150,7 +151,7 @@ impl Reading {
         }
     }
 
-    /// Reads at every owner.
+    /// Reads on all owning shards concurrently.
     async fn gather(&self, shard: &Rc<Shard>, budget: ReadBudget) -> Gathered {
         let mut replies = Vec::new();
         for Group {
@@ -185,7 +186,7 @@ impl Reading {
         for (slots, reply) in replies {
             match reply.await {
                 Ok(ShardResponse::Read(results)) => place(&mut portions, slots, results),
-                // The owner is stopping.
+                // The owning shard is stopping.
                 Ok(_) | Err(_) => {
                     for &slot in slots {
                         portions[slot] = Some(Err(ErrorCode::NotLeaderOrFollower));
@@ -199,8 +200,8 @@ impl Reading {
         self.fit(portions.collect())
     }
 
-    /// Keeps to the limit of the whole answer: beyond it later partitions give nothing, except that
-    /// the first records of an answer are always sent (KIP-74).
+    /// Enforces the size limit of the response by dropping the records of partitions that do not
+    /// fit. The first records are always sent (KIP-74).
     fn fit(&self, mut portions: Vec<Result<PartitionData, ErrorCode>>) -> Gathered {
         let mut size = ByteCount::ZERO;
         let mut has_error = false;
@@ -222,16 +223,18 @@ impl Reading {
             portions,
             nearer: self.nearer.clone(),
             size,
-            // Who is sent elsewhere need not wait here.
+            // A client that is redirected to another replica should not wait here.
             has_error: has_error || self.nearer.iter().any(Option::is_some),
         }
     }
 }
 
 impl Gathered {
-    /// Drops what would take more than `memory_max` in memory: a client may hold it for long.
+    /// Drops the chunks that exceed `memory_max`, because a slow client may pin the memory for a
+    /// long time.
     ///
-    /// *Errors*: the memory that the first batch needs, if it does not fit. That one is never left out (KIP-74).
+    /// The first batch is never dropped (KIP-74). If it does not fit, this fails with the amount of
+    /// memory that it needs.
     fn within(mut self, mut memory_max: ByteCount) -> Result<Self, ByteCount> {
         self.size = ByteCount::ZERO;
         for portion in self.portions.iter_mut().flatten() {
@@ -255,10 +258,9 @@ fn place(
     }
 }
 
-/// Whether metadata does not know a partition. That is answered with the rest, and ends no wait: a client
-/// that reads other partitions, too, would else ask again and again while a topic is not there.
-///
-/// *Source*: `KafkaApis.handleFetchRequest`.
+/// Returns whether `code` means that the partition is not in the metadata. As in Kafka's
+/// `KafkaApis.handleFetchRequest`, this error does not end the wait. Otherwise a client that also
+/// reads other partitions would spin while a topic is missing.
 pub(super) fn is_unknown(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -266,9 +268,8 @@ pub(super) fn is_unknown(code: ErrorCode) -> bool {
     )
 }
 
-/// Returns the replica in sync in the rack of a client, if the leader, which is asked, is in another.
-///
-/// *Source*: KIP-392, `RackAwareReplicaSelector`.
+/// Returns an in-sync replica in the client's rack, if this node is the leader and is in a
+/// different rack. This matches Kafka's `RackAwareReplicaSelector` (KIP-392).
 fn nearer(image: &Image, id: TopicPartition, rack: &str, node: NodeId) -> Option<NodeId> {
     let entry = image.partition(id)?;
     let is_there = |node: NodeId| {
@@ -281,7 +282,7 @@ fn nearer(image: &Image, id: TopicPartition, rack: &str, node: NodeId) -> Option
     entry.isr().find(|&node| is_there(node))
 }
 
-/// Checks what metadata alone decides.
+/// Validates a requested partition against the metadata.
 fn check(
     image: &Image,
     named: &PartitionRef,
@@ -295,7 +296,7 @@ fn check(
     let entry = topic
         .partition(partition)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    // Here any negative epoch is none.
+    // Fetch treats any negative epoch as absent.
     let claimed = want.current_leader_epoch.max(-1);
     if source == ReadSource::Leader || entry.replica(node).is_none() {
         check_leader(entry, node, claimed)?;
@@ -312,24 +313,25 @@ fn check(
     ))
 }
 
-/// How many partitions are read from disks at a time: what is read comes before a commit round's write
-/// (docs/decisions/0001-fetch-path.md).
+/// The limit on concurrent disk reads for one request. Reads that are in flight delay the write of
+/// a commit round (docs/decisions/0001-fetch-path.md).
 const READS_MAX: usize = 4;
 
 type Read<'a> = Pin<Box<dyn Future<Output = Result<PartitionData, PartitionError>> + 'a>>;
 
-/// 1. `left` and `checked_left` are what the response may still hold, less what the reads under way may bring.
+/// The state of one request's reads on one shard. `left` and `checked_left` are the remaining
+/// budgets of the response, less the reservations of reads in flight.
 struct Reads<'a> {
     portions: Vec<Option<Result<PartitionData, PartitionError>>>,
     left: ByteCount,
     shared_left: ByteCount,
     checked_left: ByteCount,
-    /// Whether the memory is spent.
+    /// Whether the memory budget is exhausted.
     is_spent: bool,
     under_way: Vec<(usize, Reserved, Read<'a>)>,
 }
 
-/// The parts of `left` and `checked_left` that one read may use.
+/// The shares of `left` and `checked_left` that are reserved for one read.
 type Reserved = (ByteCount, ByteCount);
 
 /// Serves the reads that a fetch on another shard has sent to this one.
@@ -345,7 +347,7 @@ pub(crate) fn serve_read(
     });
 }
 
-/// Reads what is there of each partition, in order, until the budget is spent.
+/// Reads the available data of each partition, in order, until the budget is exhausted.
 async fn read_each(
     shard: &Shard,
     parts: &[ReadPart],
@@ -405,7 +407,7 @@ async fn read_each(
 impl Reads<'_> {
     fn put(&mut self, slot: usize, portion: Result<PartitionData, PartitionError>) {
         if let Ok(portion) = &portion {
-            // The first batch of a portion is whole, however large.
+            // A partition's first batch is returned whole, so it may exceed the budget.
             self.left.0 = self.left.0.saturating_sub(portion.size.0);
             self.shared_left.0 = self.shared_left.0.saturating_sub(portion.memory().0);
             let is_spent = self.shared_left == ByteCount::ZERO
@@ -417,7 +419,7 @@ impl Reads<'_> {
         self.portions[slot] = Some(portion);
     }
 
-    /// Waits for what is under way.
+    /// Waits for the reads in flight.
     async fn finish(&mut self) {
         let (mut places, mut reads) = (Vec::new(), Vec::new());
         for (slot, (size, memory), read) in self.under_way.drain(..) {

@@ -1,16 +1,16 @@
-//! Fetch sessions: a client names its partitions once, then only what changed.
+//! Incremental fetch sessions (KIP-227, and KIP-516 for topic IDs). A client lists its partitions
+//! once and then sends only changes.
 //!
-//! Pure state, one cache per shard. A session lives on the shard that its connection landed on; a
-//! client that reconnects to another shard gets "not found" and begins a new one, as it would after
-//! a restart of the broker.
-//!
-//! *Source*: KIP-227; KIP-516 for topic ids.
+//! Each shard has its own cache, which does no I/O. A session lives on the shard of its connection.
+//! A client that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND` and creates a new
+//! session, as it would after a broker restart.
 //!
 //! Invariants:
-//! 1. A session's epoch counts up by one with every answered fetch, from 1, and wraps to 1.
-//! 2. A session is used with names or with ids, never with both.
-//! 3. The cache holds at most its configured count and memory; a full cache answers without a session.
-//! 4. A session that goes on has partitions: one whose last is forgotten ends.
+//! 1. A session's epoch starts at 1, increases by one with each fetch, and wraps to 1.
+//! 2. A session uses either topic names or topic IDs, never both.
+//! 3. The cache stays within its count and memory limits. When it is full, fetches are served
+//!    without a session.
+//! 4. A session is closed when an incremental fetch leaves it without partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,20 +18,20 @@ use std::rc::Rc;
 use types::{ByteCount, ErrorCode, Monotonic, TopicId};
 use wire::messages::topic::TopicRef as WireTopicRef;
 
-/// The epoch that asks for a new session.
+/// The epoch that requests a new session.
 const EPOCH_INITIAL: i32 = 0;
-/// The epoch that ends a session, or asks for none.
+/// The epoch that closes a session, or requests a sessionless fetch.
 const EPOCH_FINAL: i32 = -1;
-/// The session id of an answer without a session.
+/// The session ID in a sessionless response.
 const NO_SESSION: i32 = 0;
 
-/// A session that was used within this time is not evicted for a new one.
+/// A session can be evicted only after it has been idle for this long.
 const EVICTABLE_AFTER: std::time::Duration = std::time::Duration::from_mins(2);
 
-/// The memory of one partition in a session, without the name of its topic.
+/// The memory of one partition in a session, excluding the topic name.
 const SLOT_SIZE: usize = 256;
 
-/// A topic as the client named it: by name up to version 12, by id from version 13.
+/// A topic as the client identified it: by name up to version 12, and by ID from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TopicRef {
     /// Shared by the partitions of one topic in a request.
@@ -40,7 +40,7 @@ pub(crate) enum TopicRef {
 }
 
 impl TopicRef {
-    /// Keeps what a request names.
+    /// Makes an owned copy of a topic reference from a request.
     pub(crate) fn of(topic: &WireTopicRef<'_>) -> Self {
         match topic {
             WireTopicRef::Name(name) => Self::Name(Rc::from(&**name)),
@@ -48,7 +48,7 @@ impl TopicRef {
         }
     }
 
-    /// Returns the topic as messages name it.
+    /// Returns the borrowed form that wire messages use.
     pub(super) fn on_wire(&self) -> WireTopicRef<'_> {
         match self {
             Self::Name(name) => WireTopicRef::Name((&**name).into()),
@@ -57,16 +57,17 @@ impl TopicRef {
     }
 }
 
-/// One partition of one topic as the client named it.
+/// A partition as the client identified it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartitionRef {
     pub(crate) topic: TopicRef,
-    /// The partition's index as sent; not checked yet.
+    /// The partition index as sent, not yet validated.
     pub(crate) partition: i32,
 }
 
 impl PartitionRef {
-    /// Returns its memory in a session, where it may be the only one that holds the name.
+    /// Returns the memory that the partition needs in a session, assuming that its topic name is
+    /// not shared.
     fn size(&self) -> u64 {
         let name = match &self.topic {
             TopicRef::Name(name) => name.len(),
@@ -76,25 +77,22 @@ impl PartitionRef {
     }
 }
 
-/// What a client wants of one partition; numbers as on the wire, not checked yet.
+/// The fetch parameters of one partition as sent, not yet validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Want {
-    /// The first offset wanted.
     pub(super) fetch_offset: i64,
-    /// How many bytes at most.
     pub(super) bytes_max: i32,
-    /// The leader epoch that the client knows, or -1.
+    /// The client's current leader epoch, or -1.
     pub(super) current_leader_epoch: i32,
-    /// The epoch of the last record that the client has, or -1.
+    /// The epoch of the last record that the client fetched, or -1.
     pub(super) last_fetched_epoch: i32,
 }
 
-/// What the client was told last of a partition; an unchanged partition is left out of an answer.
+/// The offsets last sent for a partition. An incremental response omits the partition if they are
+/// unchanged and there are no records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentMarks {
-    /// The high watermark, -1 at first.
     pub(crate) high_watermark: i64,
-    /// The log start, -1 at first.
     pub(crate) log_start: i64,
 }
 
@@ -111,11 +109,11 @@ struct Session {
     uses_ids: bool,
     used: Monotonic,
     partitions: BTreeMap<PartitionRef, Slot>,
-    /// Partitions in the order in which they are served; one that gave data goes to the end, so
-    /// that a response limit starves none.
+    /// The order in which partitions are served. A partition that returns data moves to the end, so
+    /// the response size limit cannot starve the others.
     turns: BTreeMap<u64, PartitionRef>,
     turn_next: u64,
-    /// The memory of its partitions.
+    /// The memory used by the session's partitions.
     size: u64,
 }
 
@@ -147,34 +145,33 @@ impl Session {
     }
 }
 
-/// What a fetch request says about its session.
+/// The session fields of a fetch request.
 #[derive(Debug)]
 pub(crate) struct Opening {
-    /// The session's id, 0 for none.
+    /// The session ID, or 0 for none.
     pub(crate) id: i32,
-    /// The session's epoch as the client counts it.
     pub(crate) epoch: i32,
-    /// Whether the request names topics by id.
+    /// Whether the request identifies topics by ID.
     pub(super) uses_ids: bool,
-    /// Partitions named in this request.
+    /// The partitions listed in this request.
     pub(super) wants: Vec<(PartitionRef, Want)>,
-    /// Partitions to leave out from now on.
+    /// The partitions to remove from the session.
     pub(crate) forgotten: Vec<PartitionRef>,
 }
 
-/// How one fetch is to be served.
+/// A fetch request after its session has been resolved.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// The session id of the answer.
+    /// The session ID for the response.
     pub(crate) id: i32,
-    /// Whether unchanged partitions are left out of the answer.
+    /// Whether the response omits unchanged partitions.
     pub(super) incremental: bool,
-    /// The partitions to read, in their order.
+    /// The partitions to read, in order.
     pub(super) wants: Vec<(PartitionRef, Want)>,
 }
 
 impl Plan {
-    /// An answer that tells every partition.
+    /// Plans a full fetch, whose response includes every partition.
     fn whole(id: i32, wants: Vec<(PartitionRef, Want)>) -> Self {
         Self {
             id,
@@ -184,7 +181,8 @@ impl Plan {
     }
 }
 
-/// Keeps one want of each partition: the last one, in the place of the first.
+/// Removes duplicate partitions. Each keeps the position of its first entry and the parameters of
+/// its last.
 fn once(wants: Vec<(PartitionRef, Want)>) -> Vec<(PartitionRef, Want)> {
     if wants.is_sorted_by(|(one, _), (next, _)| one < next) {
         return wants;
@@ -197,7 +195,7 @@ fn once(wants: Vec<(PartitionRef, Want)>) -> Vec<(PartitionRef, Want)> {
     wants.into_iter().filter_map(first).collect()
 }
 
-/// The sessions of one shard.
+/// The fetch session cache of one shard.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     by_id: BTreeMap<i32, Session>,
@@ -207,7 +205,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Makes an empty cache for at most `count_max` sessions that take `size_max` of memory together.
+    /// Creates an empty cache, limited to `count_max` sessions and `size_max` bytes in total.
     pub(crate) fn new(count_max: usize, size_max: ByteCount) -> Self {
         Self {
             by_id: BTreeMap::new(),
@@ -217,26 +215,25 @@ impl Sessions {
         }
     }
 
-    /// Returns how many sessions there are.
     pub(crate) fn count(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Returns the memory of all sessions.
+    /// Returns the memory used by all sessions.
     pub(crate) fn size(&self) -> ByteCount {
         ByteCount(self.size)
     }
 
-    /// Returns how many partitions a session has; none if there is no such session.
+    /// Returns the number of partitions in a session, or 0 if the session does not exist.
     pub(crate) fn partition_count(&self, id: i32) -> usize {
         self.by_id.get(&id).map_or(0, |it| it.partitions.len())
     }
 
-    /// Finds out what a fetch asks for.
+    /// Creates, updates or closes the request's session, and returns the partitions to read.
     ///
-    /// `id_candidate` is a random positive number: an id that another client cannot guess.
-    /// *Errors*: the session-level code of the answer: 70 unknown session, 71 wrong epoch, 106 names
-    /// and ids mixed.
+    /// `id_candidate` must be random and positive, so that other clients cannot guess the ID. Fails
+    /// with a top-level error code if the session is unknown (70), the epoch is wrong (71), or
+    /// topic names and IDs are mixed (106).
     pub(crate) fn open(
         &mut self,
         opening: Opening,
@@ -258,7 +255,8 @@ impl Sessions {
         }
     }
 
-    /// Takes note of what is answered for one partition; `false` if it may be left out.
+    /// Records the offsets returned for a partition. Returns `false` if an incremental response can
+    /// omit the partition.
     pub(crate) fn tell(
         &mut self,
         id: i32,
@@ -283,7 +281,7 @@ impl Sessions {
         changed || has_news
     }
 
-    /// Takes note that a partition was answered with an error: it is told anew when it is well.
+    /// Records that a partition returned an error, so that it is included again once it recovers.
     pub(super) fn tell_error(&mut self, id: i32, partition: &PartitionRef) {
         let slot = self
             .by_id
@@ -330,7 +328,8 @@ impl Sessions {
         self.size -= self.by_id.remove(&id).map_or(0, |it| it.size);
     }
 
-    /// Evicts unused sessions until `count` more sessions and `size` more bytes fit; returns whether they do.
+    /// Evicts idle sessions until `count` more sessions and `size` more bytes fit. Returns whether
+    /// they fit.
     fn make_room(&mut self, count: usize, size: u64, now: Monotonic) -> bool {
         if size > self.size_max {
             return false;
@@ -351,12 +350,12 @@ impl Sessions {
             .get_mut(&opening.id)
             .ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.uses_ids != opening.uses_ids {
-            return Err(ErrorCode::FetchSessionTopicIdError); // invariant 2
+            return Err(ErrorCode::FetchSessionTopicIdError); // Invariant 2.
         }
         if session.epoch != opening.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        session.epoch = session.epoch.checked_add(1).unwrap_or(1); // invariant 1
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1); // Invariant 1.
         session.used = now;
         self.size -= session.size;
         for (partition, want) in opening.wants {
@@ -379,9 +378,9 @@ impl Sessions {
             wants.push((partition.clone(), slot.want));
         }
         if !self.make_room(0, 0, now) {
-            // The client begins again, and then fetches without a session.
+            // The client retries with a full fetch, which is then served without a session.
             self.remove(opening.id);
-            return Err(ErrorCode::FetchSessionIdNotFound); // invariant 3
+            return Err(ErrorCode::FetchSessionIdNotFound); // Invariant 3.
         }
         Ok(Plan {
             id: opening.id,

@@ -1,4 +1,4 @@
-//! Waiting for data at any owner, until a deadline.
+//! Long polling: a fetch waits until any of its partitions has data, or until its deadline.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use types::{Monotonic, Offset, ShardId, TopicPartition};
 
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
-/// A fetch holds memory while it waits. If other requests need that, it waits no longer than this, which is what
-/// clients choose by default.
+/// The longest wait while other requests need the memory that a waiting fetch holds. This is the
+/// clients' default `fetch.max.wait.ms`.
 const CONTENDED_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Until when a fetch waits for data.
+/// The time until which a fetch waits for data.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     pub(super) requested: Monotonic,
@@ -50,8 +50,7 @@ impl Deadline {
     }
 }
 
-/// Returns when one of the partitions has more than up to the offset beside it, at the deadline, or when
-/// the node stops.
+/// Waits until a partition has data at its given offset, the deadline passes, or the node stops.
 pub(super) async fn for_data(
     shard: &Rc<Shard>,
     remote: &Waits,
@@ -71,7 +70,7 @@ pub(super) async fn for_data(
     runtime::race(first_of(waits), shard.stopping()).await;
 }
 
-/// Waits at another shard; whoever drops this future ends the wait there.
+/// Waits for data on another shard. Dropping the future cancels the remote wait.
 async fn there(
     shard: Rc<Shard>,
     waits: &Waits,
@@ -90,7 +89,7 @@ async fn there(
         .mesh
         .call(owner, ShardRequest::AwaitData { wait, parts })
         .await;
-    // An owner that is gone is stopping: the read that follows says so.
+    // If the owning shard has stopped, the next read reports the error.
     let _answered_or_gone = reply.await;
     ended.over = true;
 }
@@ -114,7 +113,7 @@ impl Drop for EndOnDrop {
     }
 }
 
-/// Waits until one of the partitions has more than the offset beside it, or is gone.
+/// Waits until a partition has data at its given offset, or is removed.
 async fn any_has_data(shard: &Shard, parts: &[(TopicPartition, Offset)]) {
     let mut waits: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::with_capacity(parts.len());
     for &(partition, from) in parts {
@@ -126,7 +125,7 @@ async fn any_has_data(shard: &Shard, parts: &[(TopicPartition, Offset)]) {
     first_of(waits).await;
 }
 
-/// The running waits of other shards here, each with the means to end it, and numbers for ours there.
+/// The waits that this shard serves for other shards, and the ID counter for its own remote waits.
 #[derive(Default)]
 pub(crate) struct Waits {
     next: Cell<u64>,
@@ -134,20 +133,21 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    /// Returns a number for a wait at another shard that no other wait of this shard has.
+    /// Returns a wait ID that is unique among this shard's remote waits.
     pub(crate) fn number(&self) -> u64 {
         self.next.replace(self.next.get() + 1)
     }
 
-    /// Ends a wait; one that is over already is no error.
+    /// Cancels a wait. Does nothing if the wait has already ended.
     pub(crate) fn end(&self, from: ShardId, wait: u64) {
         if let Some(end) = self.running.borrow_mut().remove(&(from, wait)) {
-            // The wait may have come to its end in the same turn.
+            // The wait may have just completed.
             let _over = end.send(());
         }
     }
 
-    /// Serves a wait of another shard: responds when a partition has data, or when [`Self::end`] is called.
+    /// Serves a wait from another shard. Responds when a partition has data or [`Self::end`] is
+    /// called.
     pub(crate) fn serve(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -156,7 +156,8 @@ impl Waits {
         parts: Vec<(TopicPartition, Offset)>,
         responder: Responder<ShardResponse>,
     ) {
-        // Registered before the task runs, because the next message of that shard may end the wait.
+        // Register the wait before the task runs, because the next message from that shard may
+        // cancel it.
         let (end, ended) = oneshot();
         self.running.borrow_mut().insert((from, wait), end);
         let (waits, owner) = (Rc::clone(self), Rc::clone(shard));
@@ -172,7 +173,7 @@ impl Waits {
     }
 }
 
-/// Waits until the first of several futures is ready; for ever if there are none.
+/// Waits until any of the futures is ready. Never completes if there are none.
 async fn first_of(mut futures: Vec<Pin<Box<dyn Future<Output = ()> + '_>>>) {
     std::future::poll_fn(|context| {
         let ready = futures

@@ -1,4 +1,4 @@
-//! DescribeGroups (15), ListGroups (16), DeleteGroups (42): groups as an administrator sees them.
+//! Group administration: DescribeGroups (15), ListGroups (16) and DeleteGroups (42).
 
 use std::collections::BTreeSet;
 
@@ -19,22 +19,21 @@ use crate::api::{
 };
 use crate::shard::Shard;
 
-/// The state of a group that is not there.
+/// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
 
-/// The type of every group: the protocol in which members assign.
+/// The type of every group. In the classic protocol, the members compute the assignment.
 const CLASSIC: &str = "classic";
 
-/// From this version on a group that is not there is an error (KIP-1043).
+/// The first version that returns an error for an unknown group (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
 
-/// What a client may do to a group when nobody forbids anything: a bit per operation.
-///
-/// *Source*: Kafka's `AclEntry.supportedOperations`: read, delete, describe, describe configs, alter
-/// configs.
+/// The authorized operations on a group when there are no ACLs, one bit each. As in Kafka's
+/// `AclEntry.supportedOperations`, they are Read, Delete, Describe, DescribeConfigs and
+/// AlterConfigs.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// Answers what groups are doing.
+/// Handles DescribeGroups.
 pub(crate) async fn describe_groups(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -85,7 +84,7 @@ pub(crate) async fn describe_groups(
     }))
 }
 
-/// Asks the coordinator of a group something that only names the group.
+/// Submits a request whose only argument is the group ID.
 async fn ask_about(
     shard: &Shard,
     coordinators: &Coordinators,
@@ -145,7 +144,7 @@ fn undescribed(group_id: String, error_code: i16) -> describe_groups::Group {
     }
 }
 
-/// Answers which groups there are.
+/// Handles ListGroups.
 pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request) -> HandlerResult {
     let shard = context.shard;
     let body: list_groups::Request = decode(request)?;
@@ -170,7 +169,7 @@ pub(crate) async fn list_groups(context: &RequestContext<'_>, request: &Request)
     respond(&response, request.version, codes)
 }
 
-/// Deletes groups that have no members.
+/// Handles DeleteGroups. Only empty groups can be deleted.
 pub(crate) async fn delete_groups(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -179,7 +178,7 @@ pub(crate) async fn delete_groups(
     let shard = context.shard;
     let body: delete_groups::Request = decode(request)?;
     let version = request.version;
-    // Who names a group twice means it once.
+    // Duplicate group names are ignored.
     let names: BTreeSet<String> = body.groups_names.into_iter().collect();
     let mut asked = Vec::with_capacity(names.len());
     for group in names {

@@ -1,4 +1,5 @@
-//! The coordinators of one shard, each at a partition of `__consumer_offsets`.
+//! The group coordinators of one shard, one for each partition of `__consumer_offsets` that it
+//! leads.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,13 +16,13 @@ use super::lag::Committed;
 use crate::config::{NodeConfig, OFFSETS_TOPIC};
 use crate::partition::{Partition, Role};
 
-/// The coordinators of one shard, by the partition that is their log.
+/// The coordinators of one shard, keyed by their partition of `__consumer_offsets`.
 #[derive(Default)]
 pub(crate) struct Coordinators(RefCell<BTreeMap<PartitionIndex, Rc<CoordinatorDriver>>>);
 
 impl Coordinators {
-    /// Coordinates the groups of a partition of `__consumer_offsets` exactly while this node leads it: from
-    /// when its log is read.
+    /// Starts or stops the coordinator of a `__consumer_offsets` partition, so that it runs exactly
+    /// while this node leads the partition. Other topics are ignored.
     pub(crate) fn follow(
         &self,
         partition: &Rc<Partition>,
@@ -50,7 +51,7 @@ impl Coordinators {
         }
     }
 
-    /// Stops the coordinator of a partition that is gone here, if there is one.
+    /// Stops the coordinator, if any, of a partition that was removed from this node.
     pub(crate) fn forget(&self, partition: &Rc<Partition>) {
         let index = partition.id().partition;
         let is_of = |driver: &Rc<CoordinatorDriver>| driver.is_of(partition);
@@ -66,16 +67,17 @@ impl Coordinators {
         }
     }
 
-    /// Stops all of them: whoever waits is told to look for another coordinator.
+    /// Stops all coordinators. Pending requests fail with `NOT_COORDINATOR`.
     pub(crate) fn resign(&self) {
         for driver in std::mem::take(&mut *self.0.borrow_mut()).into_values() {
             driver.resign();
         }
     }
 
-    /// Asks the coordinator of a partition, in the order of the calls; the answer may come much later.
+    /// Submits a request to the coordinator of a partition. Requests are processed in call order,
+    /// but the response may come much later.
     ///
-    /// *Errors*: that coordinator is not here, or has not read its log yet.
+    /// Fails if the coordinator is not on this shard or is still loading.
     pub(super) fn submit(
         &self,
         partition: PartitionIndex,
@@ -86,12 +88,10 @@ impl Coordinators {
         driver.submit(request)
     }
 
-    /// Lists the groups of all coordinators here. Where there is none, since its log cannot be read,
-    /// there are no groups to be told of.
+    /// Lists the groups of all coordinators on this shard.
     ///
-    /// *Errors*: a coordinator has not read its log yet.
-    ///
-    /// *Source*: Kafka's `GroupCoordinatorService.listGroups`.
+    /// As in Kafka's `GroupCoordinatorService.listGroups`, this skips a coordinator that failed to
+    /// load, and fails if one is still loading.
     pub(crate) async fn list(&self, list: &List) -> Result<Vec<Listed>, GroupError> {
         let mut all = Vec::new();
         for driver in self.drivers() {
@@ -105,9 +105,8 @@ impl Coordinators {
         Ok(all)
     }
 
-    /// Returns what the groups of all coordinators here have committed.
-    ///
-    /// *Cost*: linear in the offsets; others have their turn meanwhile.
+    /// Returns the committed offsets of all groups on this shard. Takes linear time and yields
+    /// periodically.
     pub(crate) async fn committed(&self) -> Vec<Committed> {
         let mut all = Vec::new();
         for driver in self.drivers() {
@@ -120,7 +119,7 @@ impl Coordinators {
         self.0.borrow().values().map(Rc::clone).collect()
     }
 
-    /// Lets every coordinator forget the offsets of topics that are gone.
+    /// Deletes the offsets of deleted topics in every coordinator.
     pub(crate) fn forget_topics(&self, deleted: &TopicsDeleted) {
         for driver in self.0.borrow().values() {
             driver.forget_topics(deleted.clone());
@@ -132,7 +131,7 @@ impl Coordinators {
 async fn listed(driver: &Rc<CoordinatorDriver>, list: &List) -> Result<Vec<Listed>, GroupError> {
     match driver.submit(Request::List(list.clone()))?.await {
         Ok(Response::List(listed)) => listed,
-        // It has resigned meanwhile.
+        // The coordinator resigned in the meantime.
         Ok(_) | Err(_) => Err(GroupError::NotCoordinator),
     }
 }

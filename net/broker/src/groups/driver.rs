@@ -1,14 +1,15 @@
-//! One coordinator with its log, its timers, and those who wait for its answers.
+//! Drives one group coordinator: its log, its timers and its pending requests.
 //!
 //! ```text
-//! ask ─► coordinator ─► Append ─► (appending) ─► the log's tail ─► (syncing) ─► committed ─► Reply
-//!             ▲                                                                    │
-//!             └────────────────────────────────────────────────────────────────────┘
+//! submit ─► coordinator ─► Append ─► (appending) ─► log tail ─► (syncing) ─► committed ─► Reply
+//!                ▲                                                               │
+//!                └───────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Invariants:
-//! 1. What the coordinator wants appended is appended in its order, each want as one batch.
-//! 2. It is told of each append in that order, when all replicas in sync have the batch or it failed.
+//! 1. Appends are executed in the order in which the coordinator issued them, each as one batch.
+//! 2. The coordinator gets their results in the same order, once the whole ISR has the batch or the
+//!    append has failed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,36 +33,35 @@ use super::load::{batch, load};
 use crate::causes::with_causes;
 use crate::partition::{Acks, AppendRefused, AppendedBatch, Partition, Role};
 
-/// How long until a log is read again that other replicas can repair.
+/// The delay before retrying a failed load, if other replicas can repair the log.
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What a group has committed of one topic.
+/// A group's committed offsets for one topic.
 type Partitions = BTreeMap<PartitionIndex, CommittedOffset>;
 
-/// A batch on its way to the disk.
+/// An append that is waiting to be committed.
 struct InFlight {
     append_id: AppendId,
-    /// Its place; else why it is not in the log.
     placed: Result<AppendedBatch, AppendFailure>,
 }
 
 pub(super) struct CoordinatorDriver {
     partition: Rc<Partition>,
-    /// What this node was to the partition when this began.
+    /// The partition's role when this driver started.
     role: Role,
     image: Rc<RefCell<Image>>,
-    /// `None` until the log is read, and after resigning.
+    /// `None` until the log is loaded, and after resigning.
     coordinator: RefCell<Option<Coordinator>>,
     state: Cell<State>,
     waiting: RefCell<BTreeMap<RequestId, Sender<Response>>>,
     request_id_next: Cell<u64>,
     appending: Line<(AppendId, Vec<RecordBytes>)>,
     syncing: Line<InFlight>,
-    /// Whether the last batch that was waited for is in the log.
+    /// Whether the most recently completed append succeeded.
     settled: Watch<bool>,
-    /// When the coordinator wants to be woken, as the alarm knows it.
+    /// The deadline for which the timer is armed.
     alarm: Watch<Option<Monotonic>>,
-    /// Keeps a log as it is that cannot be read.
+    /// Keeps compaction paused on a log that failed to load.
     left_alone: RefCell<Option<CompactionPause>>,
     tasks: TaskGroup,
 }
@@ -70,12 +70,14 @@ pub(super) struct CoordinatorDriver {
 enum State {
     Loading,
     Serving,
-    /// The log cannot be read: it is said once in our log, and to every client that asks.
+    /// The log cannot be loaded. The error is logged once, and requests fail with
+    /// `NOT_COORDINATOR`.
     Failed,
     Resigned,
 }
 
-/// A queue with a waiting reader. What bounds it is the coordinator, which bounds what it wants.
+/// A queue with an async reader. It needs no limit, because the coordinator bounds its outstanding
+/// appends.
 struct Line<T> {
     items: RefCell<VecDeque<T>>,
     pushed: Watch<()>,
@@ -106,7 +108,7 @@ impl<T> Line<T> {
 }
 
 impl CoordinatorDriver {
-    /// Begins to read the log; requests are served afterwards.
+    /// Starts loading the log. Requests are served once it is loaded.
     pub(super) fn start(
         partition: Rc<Partition>,
         image: Rc<RefCell<Image>>,
@@ -134,7 +136,8 @@ impl CoordinatorDriver {
         driver
     }
 
-    /// Returns whether it coordinates the groups of a partition for the leader that this node is.
+    /// Returns whether this driver was started for `partition` in `role`, which includes the leader
+    /// epoch.
     pub(super) fn leads(&self, partition: &Rc<Partition>, role: Role) -> bool {
         self.is_of(partition) && self.role == role
     }
@@ -143,7 +146,7 @@ impl CoordinatorDriver {
         Rc::ptr_eq(&self.partition, partition)
     }
 
-    /// Stops: whoever waits is told to look for another coordinator.
+    /// Stops the coordinator. Pending requests fail with `NOT_COORDINATOR`.
     pub(super) fn resign(&self) {
         self.state.set(State::Resigned);
         let coordinator = self.coordinator.borrow_mut().take();
@@ -157,14 +160,14 @@ impl CoordinatorDriver {
                     Action::Append { .. } => unreachable!("one who resigns writes nothing"),
                 }
             }
-            // A million offsets take a while.
+            // Freeing a million offsets would stall the shard.
             let free = runtime::offload(move || drop(coordinator));
             runtime::spawn(Queue::Background, free).detach();
         }
         self.tasks.cancel_all();
     }
 
-    /// Asks the coordinator; the answer comes when it is due.
+    /// Submits a request to the coordinator, and returns the receiver of its response.
     pub(super) fn submit(
         self: &Rc<Self>,
         request: Request,
@@ -181,10 +184,10 @@ impl CoordinatorDriver {
         Ok(receiver)
     }
 
-    /// Adds what its groups have committed; nothing as long as the log is not read.
+    /// Appends the committed offsets of all groups to `all`. Adds nothing until the log is loaded.
     pub(super) async fn committed(&self, all: &mut Vec<Committed>) {
         let add = |group: &GroupId, topic: &TopicName, partitions: &Partitions| {
-            // A client may commit an offset that is none.
+            // Clients can commit negative offsets, which are skipped here.
             let offsets = partitions
                 .iter()
                 .filter_map(|(&partition, it)| Some((partition, Offset::new(it.offset)?)));
@@ -198,7 +201,7 @@ impl CoordinatorDriver {
         self.visit_offsets(add).await;
     }
 
-    /// Shows the offsets of all groups topic by topic; others have their turn meanwhile.
+    /// Calls `visit` for each topic of each group, and yields periodically.
     async fn visit_offsets(&self, mut visit: impl FnMut(&GroupId, &TopicName, &Partitions)) {
         let names = |it: &Coordinator| it.persistent().groups().map(|(id, _)| id.clone()).collect();
         let groups: Option<Vec<GroupId>> = self.coordinator.borrow().as_ref().map(names);
@@ -212,7 +215,7 @@ impl CoordinatorDriver {
         }
     }
 
-    /// Shows a group's offsets of the first topic behind one; returns which that is.
+    /// Visits a group's offsets for the first topic after `after`, and returns that topic.
     fn visit_topic(
         &self,
         group: &GroupId,
@@ -227,9 +230,9 @@ impl CoordinatorDriver {
         Some(topic.clone())
     }
 
-    /// Lets the coordinator forget the offsets of topics that are gone.
+    /// Deletes the committed offsets of deleted topics.
     pub(super) fn forget_topics(self: &Rc<Self>, deleted: TopicsDeleted) {
-        // One that has not read its log looks for what was deleted when it has.
+        // A coordinator that is still loading checks for deleted topics once it has loaded.
         let (request_id, request) = (self.request_id(), Request::TopicsDeleted(deleted));
         self.step(|coordinator, now| coordinator.request(now, request_id, request));
     }
@@ -246,7 +249,7 @@ impl CoordinatorDriver {
                 Ok(coordinator) => break coordinator,
                 Err(error) => error,
             };
-            // Of a data directory out of service it is told once, and not for every partition.
+            // An offline data directory is logged once, not for each of its partitions.
             if !is_told && self.partition.is_in_service() {
                 let (partition, reason) = (self.partition.id(), with_causes(&error));
                 tracing::error!(%partition, reason, "the consumer groups of this partition are unavailable");
@@ -257,7 +260,7 @@ impl CoordinatorDriver {
                 *self.left_alone.borrow_mut() = Some(pause);
                 return;
             }
-            // What is damaged is repaired from another replica, unless compaction is kept away.
+            // Repair from another replica cannot run while compaction is paused.
             drop(pause);
             runtime::sleep(LOAD_AGAIN_AFTER).await;
         };
@@ -280,7 +283,7 @@ impl CoordinatorDriver {
         self.state.set(State::Serving);
     }
 
-    /// Lets another group run that the log has; returns whether there was one.
+    /// Activates the next group that was loaded from the log. Returns `false` if none is left.
     fn load_next(self: &Rc<Self>) -> bool {
         let mut is_done = true;
         self.step(|coordinator, now| {
@@ -291,16 +294,16 @@ impl CoordinatorDriver {
         !is_done
     }
 
-    /// Lets the coordinator forget the topics that were deleted while no coordinator ran here: one that is
-    /// made again under the name must not be read from where the old one was left.
+    /// Deletes the offsets of topics that were deleted while no coordinator was running here.
+    /// Otherwise consumers of a recreated topic would resume at the old topic's offsets.
     ///
-    /// The metadata has every topic that a commit in the log was for: a node replays all of it before
-    /// it opens a partition.
+    /// The image is recent enough for every commit in the log, because a node replays all metadata
+    /// before it opens a partition.
     async fn forget_deleted(self: &Rc<Self>) {
         self.look_for_deleted().await;
         loop {
             let settled = self.settled.changed();
-            // Where nothing can be written, the rest is served all the same.
+            // If the log is not writable, serve requests anyway.
             if !self.settled.get() || !self.is_writing() {
                 return;
             }
@@ -326,7 +329,7 @@ impl CoordinatorDriver {
         }
     }
 
-    /// Returns which of the topics that offsets were committed for are not there.
+    /// Returns the topics in `committed` that no longer exist.
     fn deleted(&self, committed: BTreeSet<(TopicName, TopicId)>) -> TopicsDeleted {
         let image = self.image.borrow();
         let deleted = committed.into_iter().filter_map(|(topic, topic_id)| {
@@ -341,7 +344,7 @@ impl CoordinatorDriver {
         deleted.collect()
     }
 
-    /// Has the coordinator do something, and does what it wants done.
+    /// Runs `step` on the coordinator and executes the resulting actions.
     fn step(self: &Rc<Self>, step: impl FnOnce(&mut Coordinator, Now) -> Vec<Action>) {
         let now = Now {
             monotonic: runtime::now(),
@@ -363,7 +366,8 @@ impl CoordinatorDriver {
                 } => self.reply(request_id, response),
             }
         }
-        // A later deadline is found when the earlier one has come: most requests only move it away.
+        // Most requests only postpone the deadline, so a later deadline is picked up when the timer
+        // fires.
         let is_earlier = match (deadline, self.alarm.get()) {
             (Some(wanted), Some(known)) => wanted < known,
             (Some(_), None) => true,
@@ -376,7 +380,7 @@ impl CoordinatorDriver {
 
     fn reply(&self, request_id: RequestId, response: Response) {
         if let Some(sender) = self.waiting.borrow_mut().remove(&request_id) {
-            // Whoever asked may be gone.
+            // The client may have disconnected.
             let _unwanted = sender.send(response).err();
         }
     }
@@ -393,13 +397,13 @@ impl CoordinatorDriver {
             if self.alarm.get() == Some(deadline) && runtime::now() >= deadline {
                 self.alarm.set(None);
                 self.step(Coordinator::expire);
-                // More may be due.
+                // More timers may be due.
                 runtime::yield_if_due().await;
             }
         }
     }
 
-    /// Puts what the coordinator wants appended into the log's tail (invariant 1).
+    /// Appends the coordinator's batches to the log (invariant 1).
     async fn append_in_order(self: Rc<Self>) {
         loop {
             let (append_id, records) = self.appending.pop().await;
@@ -417,7 +421,7 @@ impl CoordinatorDriver {
         appended.map_err(|refused| failure(&refused))
     }
 
-    /// Tells the coordinator what became of its appends (invariant 2).
+    /// Reports the result of each append to the coordinator (invariant 2).
     async fn commit_in_order(self: Rc<Self>) {
         loop {
             let InFlight { append_id, placed } = self.syncing.pop().await;
@@ -432,7 +436,7 @@ impl CoordinatorDriver {
                 Ok(()) => {
                     self.step(|coordinator, now| coordinator.committed(now, append_id));
                     if !self.settled.get() {
-                        // A topic may have been deleted while nothing could be written.
+                        // A topic may have been deleted while the log was not writable.
                         self.look_for_deleted().await;
                     }
                     self.settled.set(true);
@@ -446,7 +450,7 @@ impl CoordinatorDriver {
     }
 }
 
-/// Says what a refused append means to the coordinator.
+/// Maps an append error to the coordinator's failure type.
 fn failure(refused: &AppendRefused) -> AppendFailure {
     match refused {
         AppendRefused::Invalid(Invalid::TooLarge { .. })

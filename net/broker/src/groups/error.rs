@@ -1,9 +1,8 @@
-//! Kafka error codes for the errors of a coordinator, and for identifiers that cannot be parsed.
+//! Kafka error codes for coordinator errors and invalid identifiers.
 
 use coordinator::GroupError;
 use types::ErrorCode;
 
-/// Returns the code of a request to a group, or an item of one, that was refused.
 fn group_code(error: GroupError) -> ErrorCode {
     match error {
         GroupError::Loading => ErrorCode::CoordinatorLoadInProgress,
@@ -27,7 +26,7 @@ fn group_code(error: GroupError) -> ErrorCode {
     }
 }
 
-/// Returns the code of a result: 0 if it went well.
+/// Returns the error code of a result, or 0 on success.
 pub(super) fn code_of<T>(result: &Result<T, GroupError>) -> i16 {
     result.as_ref().err().map_or(0, |error| code(*error))
 }
@@ -36,14 +35,13 @@ pub(super) fn code(error: GroupError) -> i16 {
     group_code(error).code()
 }
 
-/// Reads a text that a client chose.
-///
-/// *Errors*: 42 if it is longer than a record could hold.
+/// Parses a client-supplied string. Fails with `INVALID_REQUEST` if it is too long to store in a
+/// record.
 pub(super) fn parse<T: std::str::FromStr>(text: &str) -> Result<T, ErrorCode> {
     text.parse().map_err(|_| ErrorCode::InvalidRequest)
 }
 
-/// Reads a text that a client may leave out.
+/// Like [`parse`], for a nullable string.
 pub(super) fn parse_optional<T: std::str::FromStr>(
     text: Option<&str>,
 ) -> Result<Option<T>, ErrorCode> {

@@ -1,4 +1,4 @@
-//! FindCoordinator (10): which broker keeps a group, or would keep a transaction.
+//! FindCoordinator (10): locates the coordinator of a group or a transactional ID.
 
 use std::rc::Rc;
 
@@ -16,10 +16,10 @@ use crate::api::{
 use crate::config::OFFSETS_TOPIC;
 use crate::shard::Shard;
 
-/// From this version on a request names many keys.
+/// The first version that takes several keys.
 const BATCHED_VERSION: i16 = 4;
 
-/// Answers where the coordinators of some keys are.
+/// Handles FindCoordinator.
 pub(crate) async fn find_coordinator(
     context: &RequestContext<'_>,
     request: &Request,
@@ -62,7 +62,7 @@ pub(crate) async fn find_coordinator(
 
 type Failure = (ErrorCode, Option<String>);
 
-/// Makes sure that coordinators of a kind can be found here.
+/// Checks the key type, and creates the offsets topic if a group needs it.
 async fn serve(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
     match key_type {
         KEY_GROUP if shard.image().topic_named(OFFSETS_TOPIC).is_some() => Ok(()),
@@ -76,13 +76,13 @@ async fn serve(shard: &Rc<Shard>, key_type: i8) -> Result<(), Failure> {
                 Err((ErrorCode::CoordinatorNotAvailable, Some(reason)))
             }
         },
-        // Where transactions would be kept; that there are none is for InitProducerId to say.
+        // Transactions are not supported, but InitProducerId is the request that reports this.
         KEY_TRANSACTION => Ok(()),
         _ => Err((ErrorCode::InvalidRequest, None)),
     }
 }
 
-/// Finds the node that leads the partition of a group.
+/// Finds the leader of a group's `__consumer_offsets` partition.
 fn leader(shard: &Shard, session: &Session, group: &GroupId) -> Result<(NodeId, Address), Failure> {
     let image = shard.image();
     let entry = partition_of(&image, group).and_then(|id| image.partition(id));

@@ -1,4 +1,4 @@
-//! How far groups are behind: what they committed, beside where the partitions stand.
+//! Computes consumer group lag from committed offsets and high watermarks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,41 +9,38 @@ use types::{Offset, OffsetRange, PartitionIndex, TopicName, TopicPartition};
 use crate::metrics::{PartitionReport, ROWS_AT_ONCE, ShardReport};
 use crate::partition::PartitionOffset;
 
-/// How far one group has read one partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) group: GroupId,
-    /// The topic's name.
     pub(crate) topic: TopicName,
     pub(crate) partition: PartitionIndex,
     /// The next offset to read.
     pub(crate) offset: Offset,
 }
 
-/// What one group has left to read of one partition.
+/// A group's lag on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupLag {
     pub(crate) committed: Committed,
-    /// The first offset that the group has not read and the log still has.
+    /// The first unread offset that is still in the log.
     pub(crate) next: PartitionOffset,
-    /// How many offsets there are from there on.
+    /// The number of offsets from `next` to the high watermark.
     pub(crate) records: u64,
-    /// How old the first of these records is; `None` as long as nobody has looked.
+    /// The age of the first unread record, or `None` if it has not been looked up.
     pub(crate) age: Option<Duration>,
 }
 
-/// What consumers may read of a partition that has no replica on this node.
+/// The readable range of a partition that has no replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RemoteLog {
-    /// The topic's name.
     pub(super) topic: String,
     pub(super) partition: TopicPartition,
     pub(super) log: OffsetRange,
 }
 
-/// Returns the lags of all groups; a partition that is gone has none.
-///
-/// *Cost*: linear in the offsets and the partitions; others have their turn meanwhile.
+/// Returns the lag of each committed offset whose partition still exists. Takes time linear in the
+/// offsets and partitions, and yields periodically.
 pub(super) async fn lags(
     committed: Vec<Committed>,
     reports: &[ShardReport],
@@ -75,7 +72,7 @@ pub(super) async fn lags(
     lags
 }
 
-/// Returns which partition it is, and what consumers may read of it.
+/// Returns a partition's ID and the offset range that consumers can read.
 fn readable(report: &PartitionReport) -> (TopicPartition, OffsetRange) {
     let partition = TopicPartition {
         topic: report.topic_id,

@@ -1,12 +1,11 @@
 //! Measures the lag of all groups.
 //!
-//! Records are counted from what shards report. For the seconds, the first record that a group has
-//! not read is looked at, by its leader if there is no replica here; groups that stand in one batch
-//! share the look. What was found is kept as long as the group stays where it is, and one page looks
-//! at so many places: if more groups are on the move, they are told by turns.
+//! Lag in records comes from the shard reports. Lag in seconds needs the timestamp of the first
+//! unread record, and groups within the same batch share one lookup. A timestamp stays cached until
+//! the group's offset moves. Each scrape does a bounded number of lookups, so if more offsets have
+//! moved, they are looked up round-robin.
 //!
-//! Logs that groups read and this node has no replica of: their leaders tell where they begin and end, and when
-//! records were stamped.
+//! For a partition without a replica on this node, the offsets and timestamps come from its leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,21 +25,21 @@ use crate::metrics::{ROWS_AT_ONCE, ShardReport};
 use crate::partition::PartitionOffset;
 use crate::shard::{Shard, timestamps_of_all};
 
-/// How many places are looked at for one page.
+/// The limit on timestamp lookups per scrape.
 const LOOKS_MAX: usize = 10_000;
 
-/// How many of them between two looks at the clock.
+/// The number of lookups between deadline checks.
 const LOOKS_AT_ONCE: usize = 100;
 
-/// After so much time no more places are looked at.
+/// The time limit for the lookups of one scrape.
 const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Measures, and keeps what need not be looked at again.
+/// Measures lag, and caches record timestamps between scrapes.
 #[derive(Default)]
 pub(crate) struct LagMonitor(Timestamps);
 
 impl LagMonitor {
-    /// Returns the lags of all groups of the node.
+    /// Returns the lag of every group that this node coordinates.
     pub(crate) async fn measure(&self, shard: &Shard, reports: &[ShardReport]) -> Vec<GroupLag> {
         let committed = committed(shard).await;
         let elsewhere = Box::pin(remote_logs(shard, &committed, reports)).await;
@@ -75,16 +74,17 @@ impl LagMonitor {
     }
 }
 
-/// When the records at places where groups stand were stamped.
+/// Cached timestamps of the records at the groups' offsets.
 #[derive(Debug, Default)]
 struct Timestamps {
     known: RefCell<BTreeMap<PartitionOffset, TimestampMs>>,
-    /// The place that was looked at last.
+    /// The last position looked up. The next scrape continues after it.
     last: Cell<Option<PartitionOffset>>,
 }
 
 impl Timestamps {
-    /// Forgets where nobody stands any more; returns the places to look at, each in its turn.
+    /// Evicts the positions that are not in `wanted`, and returns the next ones to look up in
+    /// round-robin order.
     async fn due(&self, wanted: &BTreeSet<PartitionOffset>) -> Vec<PartitionOffset> {
         self.forget_all_but(wanted).await;
         let last = self.last.get();
@@ -124,14 +124,15 @@ impl Timestamps {
         }
     }
 
-    /// Keeps what was found at places that were looked at.
+    /// Caches the timestamps in `found`, and advances the cursor past `positions`.
     fn learn(&self, places: &[PartitionOffset], found: Vec<(PartitionOffset, TimestampMs)>) {
         self.known.borrow_mut().extend(found);
         self.last
             .set(places.last().copied().or_else(|| self.last.get()));
     }
 
-    /// Returns how old a record is, if it has a timestamp that is known. One of the future is new.
+    /// Returns the age of a record if its timestamp is cached. A timestamp in the future gives an
+    /// age of zero.
     fn age(&self, place: &PartitionOffset, now: TimestampMs) -> Option<Duration> {
         let known = self.known.borrow();
         let stamped = known.get(place).filter(|stamped| stamped.0 >= 0)?;
@@ -140,13 +141,14 @@ impl Timestamps {
     }
 }
 
-/// The version that is asked in: every release that has clusters serves it.
+/// The ListOffsets version sent to leaders. Every release with clustering supports it.
 const VERSION: i16 = 7;
 
-/// The partitions of a leader that are asked for, by topic.
+/// The partitions to request from one leader, by topic.
 type PartitionsByTopic = BTreeMap<String, Vec<i32>>;
 
-/// Finds out where they stand; one whose leader does not answer is left out.
+/// Fetches the offset ranges of consumed partitions that have no local replica. Skips partitions
+/// whose leader does not respond.
 async fn remote_logs(
     shard: &Shard,
     committed: &[Committed],
@@ -182,8 +184,8 @@ async fn remote_logs(
     logs
 }
 
-/// Asks the leaders when the first record at or behind each place was stamped; a place where nobody tells in
-/// time is left out.
+/// Requests the timestamp of the first record at or after each position from its leader. Skips
+/// positions whose leader does not respond by the deadline.
 async fn remote_timestamps(
     shard: &Shard,
     places: &[PartitionOffset],
@@ -241,7 +243,7 @@ fn by_leader(
     leaders
 }
 
-/// Asks a leader for one end of each log.
+/// Requests the earliest or the latest offset of each partition from a leader.
 async fn offsets(
     shard: &Shard,
     leader: NodeId,
@@ -341,7 +343,7 @@ mod tests {
     #[test]
     fn what_one_page_cannot_look_at_comes_next() {
         let timestamps = Timestamps::default();
-        // Nothing is ever found, so that all are due again and again.
+        // No lookup finds anything, so all positions stay due.
         let wanted: BTreeSet<_> = (0..LOOKS_MAX + 300).map(|it| place(it, 0)).collect();
         let first = due(&timestamps, &wanted);
         assert_eq!(first.len(), LOOKS_MAX);

@@ -1,17 +1,18 @@
-//! A coordinator as its log says, and a log that says everything.
+//! Loads a group coordinator from its log, and migrates the snapshots of release 0.1.0.
 //!
-//! Release 0.1.0 kept a snapshot beside the log and deleted the log before it. From such a log, the state as
-//! of its end is appended to it before anybody is served; then the snapshot goes:
+//! Release 0.1.0 kept a snapshot next to the log and deleted the records that it covered. For such
+//! a log, the full state is appended before any request is served, and then the snapshot is
+//! removed:
 //!
 //! ```text
 //!              snapshot
 //!                 ▼
-//!   | deleted     | behind it         | the state as of here: the last value of each key |
+//!   | deleted     | later records     | appended state: the latest value of each key |
 //!   0          start                 end
 //! ```
 //!
-//! If the node stops in between, the next start finds the snapshot and the same state, however much of it
-//! was appended.
+//! If the node stops partway, the next start finds the snapshot again and computes the same state,
+//! however much of it was already appended.
 
 use std::time::Duration;
 
@@ -27,45 +28,43 @@ use types::{ByteCount, Offset, TimestampMs};
 use crate::causes::with_causes;
 use crate::partition::{AppendRefused, Partition};
 
-/// The size of the batches in which a state is appended, roughly.
+/// The approximate size of the batches in which a snapshot's state is appended.
 const PIECE_SIZE: usize = 64 * 1024;
 
-/// How long a log that does not take a batch, or keeps its snapshot, is left alone.
+/// The delay before retrying a failed append or snapshot removal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a coordinator cannot be made of its log. Its groups are not served, and nothing is lost.
+/// A failure to load a coordinator. Its groups are unavailable, but no data is lost.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// Whether there is a snapshot is not known, or it cannot be read.
+    /// Checking for the snapshot or reading it failed.
     #[error("the snapshot cannot be read")]
     State(#[from] storage::Error),
-    /// The snapshot is not what was written.
+    /// The snapshot is corrupt.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The log does not begin where the snapshot ends.
+    /// The snapshot's end offset is outside the log.
     #[error("the snapshot ends at offset {snapshot}, but the log has offsets {start} to {end}")]
     Apart {
-        /// The first offset that the snapshot does not hold.
+        /// The first offset that the snapshot does not cover.
         snapshot: Offset,
-        /// The first offset of the log.
         start: Offset,
-        /// The end of the log.
         end: Offset,
     },
-    /// What the log lacks cannot be appended to it, now or later.
+    /// Appending the snapshot's state failed permanently.
     #[error("the snapshot cannot be moved into the log")]
     Append(#[from] AppendRefused),
-    /// A record is larger than any batch.
+    /// A record exceeds the maximum batch size.
     #[error("a record of the snapshot is too large")]
     TooLarge(#[from] BuildError),
 }
 
-/// Makes a coordinator of a partition's log, which has all of its state when this returns.
+/// Loads a coordinator from a partition's log. On return, the log holds the complete state.
 ///
-/// Waits as long as the disk has no room for what the log lacks. Compaction must be paused: a tombstone may be
-/// for what the snapshot has, or what is read first.
+/// Migrating a snapshot waits while the disk is full. Compaction must be paused, because it could
+/// remove a tombstone for a key in the snapshot or in records that were already replayed.
 pub(super) async fn load(
     partition: &Partition,
     settings: Settings,
@@ -85,7 +84,7 @@ pub(super) async fn load(
     Ok(coordinator)
 }
 
-/// Makes sure that nothing is missing between a snapshot and its log.
+/// Checks that there is no gap between a snapshot and its log.
 fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
     let positions = log.positions();
     let (start, end) = (positions.start, positions.end);
@@ -99,7 +98,7 @@ fn check_place(log: &Log, snapshot: Offset) -> Result<(), LoadError> {
     })
 }
 
-/// Appends a state as records; they are committed when this returns.
+/// Appends a state as records, and waits until they are committed.
 async fn append(partition: &Partition, persistent: &PersistentState) -> Result<(), LoadError> {
     let mut piece: Vec<RecordBytes> = Vec::new();
     let mut size = 0;
@@ -148,7 +147,7 @@ async fn remove_snapshot(partition: &Partition) -> Result<(), LoadError> {
     }
 }
 
-/// Says what is in the way, and gives somebody time to remove it.
+/// Logs why the migration is blocked, with rate limiting, and sleeps until the next attempt.
 async fn wait(partition: &Partition, told: &LogRateLimiter, reason: &dyn std::error::Error) {
     if told.is_due() {
         let (partition, reason) = (partition.id(), with_causes(reason));
@@ -157,38 +156,35 @@ async fn wait(partition: &Partition, told: &LogRateLimiter, reason: &dyn std::er
     runtime::sleep(RETRY_INTERVAL).await;
 }
 
-/// How much of the log is read at a time: the coordinators of a shard read theirs side by side.
+/// The size of each read. It is small because all coordinators of a shard load concurrently.
 const READ_SIZE: ByteCount = ByteCount::kib(256);
 
-/// Why a log cannot be replayed.
+/// A failure to replay a log.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReplayError {
-    /// The log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A file of the log cannot be read.
     #[error("the log cannot be read")]
     Io(#[from] std::io::Error),
-    /// A batch is not what was written.
+    /// A batch is corrupt.
     #[error("the batch at {offset} is damaged")]
     Batch {
-        /// Where it begins, or the one before it ends.
+        /// The end offset of the previous batch, or the offset at which the read started.
         offset: Offset,
     },
-    /// A record is not one that a coordinator wrote.
+    /// A record cannot be decoded as a coordinator record.
     #[error("the record at {offset} cannot be read")]
     Record {
         offset: Offset,
-        /// Why.
         #[source]
         source: DecodeError,
     },
 }
 
-/// Applies every record from an offset on that the log has now.
+/// Applies all records from `from` to the current log end offset.
 ///
-/// Waits until they are committed: what a former leader has left may still be lost with this node.
-/// *Cost*: linear in the records; others have their turn meanwhile.
+/// First waits until they are committed, because uncommitted records of a previous leader could
+/// still be lost with this node. Yields periodically.
 async fn replay(log: &Log, coordinator: &mut Coordinator, from: Offset) -> Result<(), ReplayError> {
     let until = log.positions().end;
     log.committed_to(until).await.map_err(ReadError::from)?;
@@ -203,7 +199,7 @@ async fn replay(log: &Log, coordinator: &mut Coordinator, from: Offset) -> Resul
         for chunk in read.chunks {
             apply(coordinator, &bytes_of(chunk).await?, next).await?;
         }
-        // A log that was cut between two batches may end without one.
+        // A truncated log may have no batch between `next` and its end.
         next = read.end.unwrap_or(until);
     }
     Ok(())
@@ -223,7 +219,7 @@ async fn bytes_of(chunk: Chunk) -> std::io::Result<Bytes> {
     }
 }
 
-/// Applies the records of whole batches that are at `from` or behind: the first batch may begin before it.
+/// Applies the records at or after `from`. The first batch may start before that offset.
 async fn apply(
     coordinator: &mut Coordinator,
     batches: &[u8],
@@ -261,7 +257,7 @@ async fn apply(
     Ok(())
 }
 
-/// Writes records as one batch.
+/// Encodes records as one batch.
 pub(super) fn batch(records: &[RecordBytes], now: TimestampMs) -> Result<Bytes, BuildError> {
     let mut builder = BatchBuilder::new(Compression::None);
     for record in records {
@@ -294,11 +290,11 @@ mod tests {
     use super::*;
     use crate::config::{NodeConfig, OFFSETS_TOPIC, TopicConfig};
 
-    /// A state up to offset 17.
+    /// A snapshot that ends at offset 17.
     const SNAPSHOT: &[u8] =
         include_bytes!("../../../../replication/coordinator/tests/golden/state.v1.snapshot");
 
-    /// At how many moments of an upgrade the power fails.
+    /// The number of points during an upgrade at which a power failure is injected.
     const MOMENTS: u32 = 40;
 
     struct Node {
@@ -307,7 +303,7 @@ mod tests {
         partition: Partition,
     }
 
-    /// The partition of a cluster of one node.
+    /// The metadata of a partition in a single-node cluster.
     fn alone() -> image::Partition {
         image::Partition {
             leader: Some(NodeId(1)),
@@ -373,7 +369,7 @@ mod tests {
         }
     }
 
-    /// Commits of one group, with notes that fill several pieces.
+    /// Offset commits of one group, with enough metadata to fill several batches.
     fn commits(count: i32) -> Vec<Record> {
         let commit = |index| Record::Offset {
             group: "busy".parse().unwrap(),
@@ -391,7 +387,7 @@ mod tests {
         (0..count).map(commit).collect()
     }
 
-    /// Leaves what release 0.1.0 does: a snapshot, and the log behind it.
+    /// Writes a snapshot and the log after it, as release 0.1.0 did.
     async fn prepare() {
         let node = open().await;
         let log = node.partition.log();
@@ -409,7 +405,7 @@ mod tests {
         runtime::write_file_durably(&path, SNAPSHOT).await.unwrap();
     }
 
-    /// What the log was like before a coordinator was loaded, and how long that took.
+    /// Whether a load found a partial migration, and how long the load took.
     #[derive(Clone, Copy)]
     struct Upgrade {
         was_begun: bool,
@@ -439,7 +435,7 @@ mod tests {
         }
     }
 
-    /// Makes a node that release 0.1.0 has left.
+    /// Creates a stopped node with the data of release 0.1.0.
     fn prepared(simulation: &Simulation) -> NodeHandle {
         let node = simulation.spawn_node("node", 1, |_: Mesh<(), ()>| prepare());
         simulation.join(&node);

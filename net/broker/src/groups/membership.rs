@@ -1,4 +1,4 @@
-//! JoinGroup (11), Heartbeat (12), LeaveGroup (13), SyncGroup (14): who is in a group.
+//! Group membership: JoinGroup (11), Heartbeat (12), LeaveGroup (13) and SyncGroup (14).
 
 use bytes::Bytes;
 use coordinator::{
@@ -17,18 +17,18 @@ use crate::api::{
     HandlerResult, RequestContext, Requester, affinity, decode, outcome, respond, respond_later,
 };
 
-/// From this version on a client without a member id is given one to join with (KIP-394).
+/// The first version in which a new member must rejoin with an assigned member ID (KIP-394).
 const KNOWN_MEMBER_VERSION: i16 = 4;
-/// From this version on an answer without a protocol says null for it.
+/// The first JoinGroup version whose protocol name is nullable.
 const NULL_PROTOCOL_VERSION: i16 = 7;
-/// From this version on a leader can be told not to assign (KIP-814).
+/// The first version that lets the group leader skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
-/// From this version on a member that asks for its part says of which kind and protocol (KIP-559).
+/// The first SyncGroup version that must include the protocol type and name (KIP-559).
 const PROTOCOL_SAID_VERSION: i16 = 5;
-/// From this version on a request names many members that leave.
+/// The first LeaveGroup version that takes several members.
 const LEAVE_MANY_VERSION: i16 = 3;
 
-/// Lets a client join its group; answered when the group is complete.
+/// Handles JoinGroup. The response is delayed until the join phase completes.
 pub(crate) async fn join_group(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -63,7 +63,7 @@ pub(crate) async fn join_group(
                 ErrorCode::UnknownServerError.code(),
                 version,
             ),
-            // As Kafka, where the group was not reached.
+            // Like Kafka, return an empty member ID if the request did not reach the group.
             Err(error) => refused_join(String::new(), code(error), version),
         };
         respond_later(&response, version, outcome([response.error_code]))
@@ -150,7 +150,7 @@ fn text(text: &Text) -> String {
     text.as_str().to_owned()
 }
 
-/// Reads who a member says it is.
+/// Parses the identity and generation that a member claims.
 fn claim(member: &str, instance: Option<&str>, generation: i32) -> Result<Claim, ErrorCode> {
     Ok(Claim {
         member: parse(member)?,
@@ -159,7 +159,7 @@ fn claim(member: &str, instance: Option<&str>, generation: i32) -> Result<Claim,
     })
 }
 
-/// Gives a member its assignment; answered when the leader has brought it.
+/// Handles SyncGroup. The response is delayed until the group leader has sent the assignment.
 pub(crate) async fn sync_group(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -184,7 +184,7 @@ pub(crate) async fn sync_group(
     }))
 }
 
-/// Checks that a request says all that its version is to say.
+/// Checks that the protocol type and name are present if the version requires them.
 fn complete(body: &sync_group::Request, version: i16) -> Result<(), ErrorCode> {
     if version >= PROTOCOL_SAID_VERSION
         && (body.protocol_type.is_none() || body.protocol_name.is_none())
@@ -232,7 +232,7 @@ fn refused_sync(error_code: i16) -> sync_group::Response {
     }
 }
 
-/// Notes that a member is alive.
+/// Handles Heartbeat.
 pub(crate) async fn heartbeat(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -249,7 +249,7 @@ pub(crate) async fn heartbeat(
         Err(code) => return heartbeat_answer(code.code(), version),
     };
     affinity::note_group(context, request, Requester::Member, asked.owner(shard));
-    // Mostly the answer is there: one task less on its way.
+    // The result is already known, so respond without a deferred reply.
     if let PendingResponse::Refused(error) = asked {
         return heartbeat_answer(heartbeat_code(Err(error)), version);
     }
@@ -278,7 +278,7 @@ fn alive(body: &heartbeat::Request) -> Result<Heartbeat, ErrorCode> {
     })
 }
 
-/// A coordinator that is still reading its log takes every member to be alive, as Kafka's does.
+/// As in Kafka, heartbeats succeed while the coordinator is loading.
 fn heartbeat_code(result: Result<(), GroupError>) -> i16 {
     match result {
         Err(GroupError::Loading) => 0,
@@ -294,7 +294,7 @@ fn heartbeat_answer(error_code: i16, version: i16) -> HandlerResult {
     respond(&response, version, outcome([error_code]))
 }
 
-/// Lets members leave.
+/// Handles LeaveGroup.
 pub(crate) async fn leave_group(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,

@@ -14,7 +14,7 @@ families! {
         "exceeds what the application tolerates";
 }
 
-/// Writes both families: a group, topic and partition a sample.
+/// Writes both lag families, with one sample per group, topic and partition.
 pub(crate) async fn write_group_metrics(page: &mut Exposition, lags: &[GroupLag]) {
     let mut samples = page.family(&GROUP_LAG_RECORDS);
     for rows in lags.chunks(ROWS_AT_ONCE) {

@@ -1,4 +1,4 @@
-//! OffsetCommit (8), OffsetDelete (47): how far a group has read, and that it does not count any more.
+//! OffsetCommit (8) and OffsetDelete (47).
 
 use controller::Image;
 use coordinator::{
@@ -18,12 +18,12 @@ use crate::api::{
     respond_later,
 };
 
-/// From this version on topics are named by id.
+/// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
-/// From this version on a member of a group that is not there is told so.
+/// The first version that returns `GROUP_ID_NOT_FOUND` for an unknown group.
 const MISSING_GROUP_VERSION: i16 = 9;
 
-/// What becomes of one partition of a request: it goes to the coordinator, or its code is known.
+/// The validation result of one partition. Only valid partitions are sent to the coordinator.
 type Verdict = Result<(), ErrorCode>;
 
 pub(crate) async fn offset_commit(
@@ -67,7 +67,7 @@ pub(crate) async fn offset_commit(
     }))
 }
 
-/// A commit without a generation is of a tool, or of a consumer that is in no group.
+/// A commit without a generation comes from a tool or a standalone consumer.
 fn requester(body: &offset_commit::Request) -> Requester {
     if body.generation_id_or_member_epoch >= 0 {
         Requester::Member
@@ -99,7 +99,7 @@ fn commit(
     })
 }
 
-/// Finds the topics and partitions of a commit; those that are not there never reach the coordinator.
+/// Resolves the partitions of a commit. Unknown partitions never reach the coordinator.
 fn judge(
     image: &Image,
     body: &offset_commit::Request,
@@ -140,7 +140,7 @@ fn existing(topic: &controller::image::Topic, partition: i32) -> Result<Partitio
         .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Puts what the coordinator said beside what was known before, partition by partition.
+/// Builds the response by merging the coordinator's results with the validation errors.
 fn committed(
     topics: Vec<offset_commit::Topic>,
     verdicts: Vec<Verdict>,

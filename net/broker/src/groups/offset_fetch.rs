@@ -1,6 +1,7 @@
-//! OffsetFetch (9): how far groups have read.
+//! OffsetFetch (9): returns committed offsets.
 //!
-//! Up to version 7 a request names one group, from 8 on many: one form inside, two on the wire.
+//! A request names one group up to version 7, and several from version 8. The handler converts the
+//! old form to the new one.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,14 +28,15 @@ use crate::api::{
 };
 use crate::shard::Shard;
 
-/// From this version on a request names many groups (KIP-709).
+/// The first version that takes several groups (KIP-709).
 const MANY_GROUPS_VERSION: i16 = 8;
-/// From this version on topics are named by id.
+/// The first version that identifies topics by ID.
 const TOPIC_ID_VERSION: i16 = 10;
-/// From this version on an error stands beside the topics; before, in every partition.
+/// The first version with a group-level error code. Older versions repeat the error in every
+/// partition.
 const GROUP_ERROR_VERSION: i16 = 2;
 
-/// Answers the offsets of groups.
+/// Handles OffsetFetch.
 pub(crate) async fn offset_fetch(
     context: &RequestContext<'_>,
     coordinators: &Coordinators,
@@ -100,7 +102,7 @@ pub(crate) async fn offset_fetch(
     }))
 }
 
-/// The one group of an early version, in the form of the later ones.
+/// Converts a single-group request to the batched form.
 fn single(body: Body) -> Group {
     let topic = |topic: wire::messages::offset_fetch::Topic| GroupTopic {
         name: topic.name,
@@ -134,13 +136,15 @@ async fn ask_one(
     Ok(submit(shard, coordinators, &id, GroupRequest::OffsetFetch(fetch)).await)
 }
 
-/// What of a request a coordinator can know: topics that can be named, partitions that can be.
+/// Converts the requested topics for the coordinator. Drops unknown topic IDs, invalid names and
+/// negative partition indexes.
 fn wanted(image: &Image, topics: &[GroupTopic], version: i16) -> Vec<WantedTopic> {
     let wanted = |topic: &GroupTopic| {
         let (name, id) = if version >= TOPIC_ID_VERSION {
             (image.topic(topic.topic_id)?.name.clone(), topic.topic_id)
         } else {
-            // What was committed for an earlier topic of the name does not count.
+            // Pass the current ID, so that offsets of a deleted topic with the same name are
+            // ignored.
             let known = image.topic_named(&topic.name);
             let id = known.map_or(TopicId::ZERO, |known| known.id);
             (topic.name.parse().ok()?, id)
@@ -168,7 +172,7 @@ fn result(
         Err(code) => (code, Vec::new()),
     };
     let topics = match group.topics {
-        // Offsets of a topic that is gone have no id to be told by.
+        // Offsets of a deleted topic are omitted if the response needs a topic ID.
         None => (fetched.into_iter())
             .filter_map(|topic| whole_topic(image, topic, version))
             .collect(),
@@ -195,7 +199,7 @@ fn whole_topic(image: &Image, topic: FetchedTopic, version: i16) -> Option<Group
     } else {
         TopicId::ZERO
     };
-    // What was committed for an earlier topic of the name does not count.
+    // Ignore offsets that were committed for a deleted topic with the same name.
     let is_of_earlier = |committed: &CommittedOffset| {
         known.is_some_and(|known| !committed.topic_id.is_zero() && committed.topic_id != known)
     };
@@ -210,7 +214,7 @@ fn whole_topic(image: &Image, topic: FetchedTopic, version: i16) -> Option<Group
     })
 }
 
-/// What a coordinator found, by the names of topics and partitions.
+/// The coordinator's results, by topic name and partition index.
 type Known = BTreeMap<String, BTreeMap<i32, CommittedOffset>>;
 
 fn known(fetched: Vec<FetchedTopic>) -> Known {
@@ -306,7 +310,7 @@ mod tests {
 
     const ID: TopicId = TopicId([2; 16]);
 
-    /// A cluster in which the name `t` is a topic's, and was an earlier one's.
+    /// An image with a topic named `t`, whose ID is `ID`.
     fn image() -> Image {
         let mut image = Image::empty();
         let created = TopicCreated {

@@ -14,18 +14,17 @@ use crate::config::OFFSETS_TOPIC;
 use crate::replication::still_leads;
 use crate::shard::{Shard, ShardRequest, ShardResponse};
 
-/// A question to a coordinator that was asked and not answered yet.
+/// The pending response to a request that was submitted to a coordinator.
 pub(super) enum PendingResponse {
-    /// Of this shard.
+    /// The coordinator is on this shard.
     Here(Receiver<Response>),
-    /// Of another one.
+    /// The coordinator is on another shard.
     There(ShardId, runtime::Reply<ShardResponse>),
-    /// It cannot be asked.
+    /// The request could not be submitted.
     Refused(GroupError),
 }
 
 impl PendingResponse {
-    /// Waits for the answer.
     pub(super) async fn response(self) -> Result<Response, GroupError> {
         match self {
             Self::Here(answer) => answer.await.map_err(|_| GroupError::NotCoordinator),
@@ -47,8 +46,8 @@ impl PendingResponse {
     }
 }
 
-/// Asks the coordinator of a group, whichever shard it is on. When this returns, the question has its
-/// place behind those asked before.
+/// Submits a request to a group's coordinator on any shard. On return, the request is ordered after
+/// those submitted earlier.
 pub(super) async fn submit(
     shard: &Shard,
     coordinators: &Coordinators,
@@ -92,10 +91,10 @@ pub(crate) fn serve_request(
     }
 }
 
-/// Makes sure that this node coordinates groups, as it does if it leads their partitions: one that is cut off from
-/// the others may have been replaced, and does not know what was committed since.
+/// Confirms that this node still leads the `__consumer_offsets` partitions of `groups`. An isolated
+/// node may have been replaced, and would then return stale offsets.
 ///
-/// To be called after their answers were found, and before they are given.
+/// Call this after reading the offsets and before responding.
 pub(super) async fn still_coordinates(
     shard: &Shard,
     groups: impl Iterator<Item = GroupId>,
@@ -123,7 +122,7 @@ pub(super) async fn still_coordinates(
     true
 }
 
-/// Lists the groups of the whole node.
+/// Lists the groups of all shards.
 pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, GroupError> {
     let replies = shard.run_on_all(Queue::Latency, |shard| async move {
         shard.service::<Coordinators>().list(&list).await
@@ -135,7 +134,7 @@ pub(super) async fn list(shard: &Shard, list: List) -> Result<Vec<Listed>, Group
     Ok(all)
 }
 
-/// Returns what the groups of the whole node have committed; a shard that is gone is left out.
+/// Returns the committed offsets of all groups on this node. Skips shards that have stopped.
 pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
     let replies = shard.run_on_all(Queue::Background, |shard| async move {
         shard.service::<Coordinators>().committed().await
@@ -147,7 +146,7 @@ pub(super) async fn committed(shard: &Shard) -> Vec<Committed> {
     all
 }
 
-/// Returns the partition that is the log of a group's coordinator; `None` before the topic is there.
+/// Returns a group's `__consumer_offsets` partition, or `None` if the topic does not exist yet.
 pub(super) fn partition_of(image: &Image, group: &GroupId) -> Option<TopicPartition> {
     let topic = image.topic_named(OFFSETS_TOPIC)?;
     let count = i32::try_from(topic.partitions.len()).ok()?;

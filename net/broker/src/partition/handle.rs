@@ -1,7 +1,7 @@
-//! A partition: its log, and the rules of its topic. Append, read, look up.
+//! The local replica of a partition: appends, reads and lookups under its topic's config.
 //!
-//! One shard owns it. A log that is the only replica moves the high watermark itself; otherwise
-//! `replication` does, and says which part this node has.
+//! Each partition is owned by one shard. The log of a sole replica advances its own high watermark.
+//! Otherwise `replication` advances it and sets the role.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -22,33 +22,37 @@ use super::validator::{BatchValidator, ValidationError};
 use crate::config::TopicConfig;
 use crate::mutants::{self, Mutant};
 
-/// A replica whose log is damaged gets so much of a healthy one at a time, or one batch.
+/// The size limit of one read for a peer that is repairing its log. At least one batch is returned.
 const BATCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// One partition that this shard owns.
+/// A partition that this shard owns.
 pub struct Partition {
     log: Rc<Log>,
     blocking_work: BlockingWork,
     role: Watch<Role>,
-    /// The epoch that this node led last, and the high watermark when it ended.
+    /// The last epoch in which this node was the leader, and the high watermark when that epoch
+    /// ended.
     last_led: Cell<Option<(LeaderEpoch, Offset)>>,
-    /// Whether nobody else has a replica.
+    /// Whether this is the only replica.
     is_alone: Cell<bool>,
-    /// Whether enough replicas are in sync for records to be committed.
+    /// Whether the ISR is large enough to commit records.
     has_minimum: Cell<bool>,
-    /// What replication has met since the repair looked last.
+    /// The stall that replication has reported since the repair task last checked.
     stall: Cell<Option<Stall>>,
-    /// A new leader knows everything that earlier ones committed once the high watermark is here.
+    /// The start offset of the leader's epoch. Until the high watermark reaches it, earlier leaders
+    /// may have committed more than this one knows.
     known_from: Cell<Offset>,
-    /// Below it no replica of a running broker has records, as far as a leader knows.
+    /// The lowest log start offset among the replicas on live brokers, as known to the leader.
     low_watermark: Watch<Offset>,
-    /// Called when a batch has its place, or the log another start: followers want to know at once.
+    /// Called after an append or a change of the log start offset, so that followers are notified
+    /// immediately.
     when_moved: RefCell<Option<Box<dyn Fn()>>>,
     config: RefCell<Rc<TopicConfig>>,
     traffic: Cell<Traffic>,
 }
 
-/// What clients wrote to a partition and read of it since this node has it, in bytes of record batches.
+/// The record batch bytes that clients have produced and fetched since this node opened the
+/// partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traffic {
     pub(crate) received: ByteCount,
@@ -57,89 +61,88 @@ pub(crate) struct Traffic {
 
 pub(crate) type PartitionOffset = (TopicPartition, Offset);
 
-/// A batch in its place.
+/// A batch that has been appended and assigned its offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendedBatch {
     /// The offset of its first record.
     pub(crate) first: Offset,
-    /// The offset behind its last record.
+    /// The offset after its last record.
     pub(crate) end: Offset,
-    /// The time that was stamped, on topics of log append time.
+    /// The assigned timestamp, if the topic uses `LogAppendTime`.
     pub(crate) log_append_time: Option<TimestampMs>,
-    /// The first offset of the log.
+    /// The log start offset.
     pub(crate) log_start: Offset,
-    /// Whether an earlier attempt had put it there.
+    /// Whether the batch is a retry that was already in the log.
     pub(crate) duplicate: Duplicate,
-    /// The epoch in which this node led when it took the batch: in any other, other records may stand there.
+    /// The leader epoch at the time of the append. In a later epoch, these offsets may hold
+    /// different records.
     pub(super) taken_in: LeaderEpoch,
 }
 
-/// Who must have a batch before it is acknowledged.
+/// The replicas that must have a batch before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// This node.
+    /// Only this node.
     Leader,
-    /// All replicas in sync.
+    /// The whole ISR.
     InSync,
-    /// The same, if they have it by this time.
+    /// The whole ISR, by the given deadline.
     InSyncBy(Monotonic),
 }
 
-/// Why a batch was not appended, or may not be acknowledged.
+/// The reason why a batch was not appended or cannot be acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendRefused {
-    /// Its topic was deleted.
+    /// The topic was deleted.
     #[error("the partition no longer exists")]
     Gone,
-    /// Another node takes appends, or none.
     #[error("this node does not lead the partition")]
     NotLeader,
-    /// It would not be committed before more replicas are in sync.
+    /// The ISR is smaller than `min.insync.replicas`, so the batch was not appended.
     #[error("too few replicas are in sync")]
     TooFewInSync,
-    /// It is in the log, and may still be committed.
+    /// The batch is in the log and may still be committed.
     #[error("the batch was not committed in time")]
     TimedOut,
-    /// The same, and the high watermark stands still.
+    /// Like `TimedOut`, but the high watermark cannot advance because the ISR is too small.
     #[error("the batch was not committed in time: too few replicas are in sync")]
     TooFewInSyncAfterAppend,
-    /// The batch is not what a producer may send.
+    /// The batch failed validation.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The batch cannot be put into the compression of the topic.
+    /// The batch cannot be recompressed with the topic's codec.
     #[error(transparent)]
     Recompress(#[from] RecompressError),
-    /// The log did not take it.
+    /// The log rejected the batch.
     #[error(transparent)]
     Storage(#[from] AppendError),
-    /// The log is out of service: the file and the cause.
+    /// The log is offline. The message names the file and the cause.
     #[error("{0}")]
     OutOfService(String),
 }
 
-/// What a read found.
+/// The result of reading a partition.
 #[derive(Debug)]
 pub struct PartitionData {
     /// Whole batches in offset order.
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) size: ByteCount,
-    /// Below it consumers may read.
     pub(crate) high_watermark: Offset,
-    /// The first offset of the log.
     pub(crate) log_start: Offset,
-    /// The bytes that were read from the disk and checked.
+    /// The number of bytes that were read from disk and verified.
     pub(crate) checked: ByteCount,
-    /// The memory that the next batch needs, if it was left out for lack of it.
+    /// The memory that the next batch needs, if it was omitted for lack of memory.
     pub(crate) needs_memory: ByteCount,
 }
 
 impl PartitionData {
-    /// Returns the memory that it holds.
+    /// Returns the memory that the chunks hold.
     pub(crate) fn memory(&self) -> ByteCount {
         ByteCount(self.chunks.iter().map(memory_of).sum())
     }
 
-    /// Drops what would take more than `left` in memory, and takes off `left` what stays.
+    /// Keeps the leading chunks that fit in `left` bytes of memory, and subtracts their memory from
+    /// `left`.
     pub(crate) fn fit_memory(&mut self, left: &mut ByteCount) {
         let mut kept = 0;
         for chunk in &self.chunks {
@@ -157,7 +160,7 @@ impl PartitionData {
 }
 
 fn memory_of(chunk: &Chunk) -> u64 {
-    /// Its place in the lists that lead to the response.
+    /// The cost of a chunk's entries in the vectors that build the response.
     const OVERHEAD: u64 = 96;
     match chunk {
         Chunk::Memory(bytes) => OVERHEAD + ByteCount::of(bytes).0,
@@ -165,92 +168,85 @@ fn memory_of(chunk: &Chunk) -> u64 {
     }
 }
 
-/// Something to look up in a partition, or to cut off it.
+/// An operation on a partition other than an append or a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionOp {
-    /// Its first offset, which is known even while the high watermark is not.
+    /// Gets the log start offset, which is available even while the high watermark is not.
     Start,
-    /// Its high watermark.
+    /// Gets the high watermark.
     End,
-    /// The first record at or after a time.
+    /// Finds the first record at or after a timestamp.
     AtTimestamp(TimestampMs),
-    /// The record with the largest timestamp.
+    /// Finds the record with the largest timestamp.
     MaxTimestamp,
     EpochEnd(LeaderEpoch),
-    /// Who produces to it.
+    /// Lists the active producers.
     Producers,
-    /// How many bytes it takes, and where.
+    /// Gets the log's size and data directory.
     Size,
-    /// What is wrong with it.
+    /// Gets the log's fault, if any.
     Fault,
-    /// Delete everything below this offset; `None` is the high watermark.
+    /// Deletes the records below this offset, or below the high watermark if `None`.
     DeleteBelow(Option<Offset>),
-    /// Give up the damaged and missing records of this replica that no other one has.
+    /// Accepts the loss of damaged or missing records that no other replica has.
     AcceptLoss,
-    /// Wait until the followers have deleted what lies below `start`.
+    /// Waits until the followers have deleted the records below `start`.
     DeletedByAll {
         start: Offset,
         deadline: Monotonic,
     },
-    /// Batches for another replica whose own are damaged.
+    /// Reads batches for a replica that is repairing its log.
     Batches {
         from: Offset,
-        /// Only those that begin below it.
+        /// Only batches that start below this offset are returned.
         until: Offset,
     },
 }
 
-/// What was found.
+/// The result of a [`PartitionOp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionOpResult {
-    /// To [`PartitionOp::Start`] and [`PartitionOp::End`].
+    /// The result of [`PartitionOp::Start`] and [`PartitionOp::End`].
     Offset {
         offset: Offset,
-        /// The epoch of the last record.
+        /// The latest leader epoch of the log.
         epoch: LeaderEpoch,
     },
-    /// To [`PartitionOp::AtTimestamp`] and [`PartitionOp::MaxTimestamp`].
+    /// The result of [`PartitionOp::AtTimestamp`] and [`PartitionOp::MaxTimestamp`].
     At(Option<TimestampOffset>),
-    /// To [`PartitionOp::EpochEnd`]; `None` if no such epoch is known.
+    /// The result of [`PartitionOp::EpochEnd`], or `None` if the epoch is unknown.
     EpochEnd(Option<EpochEnd>),
-    /// To [`PartitionOp::Producers`].
     Producers(Vec<ActiveProducer>),
-    /// To [`PartitionOp::Size`].
     Size {
-        /// The data directory that it is in.
+        /// The data directory that holds the log.
         directory: PathBuf,
-        /// How much it takes.
         size: ByteCount,
     },
-    /// To [`PartitionOp::Fault`]: the file and the cause, in one line.
+    /// One line that names the file and the cause of the fault.
     Fault(Option<String>),
-    /// To [`PartitionOp::DeleteBelow`] and [`PartitionOp::DeletedByAll`]: the new start.
+    /// The new log start offset after [`PartitionOp::DeleteBelow`] or
+    /// [`PartitionOp::AwaitLowWatermark`].
     Start(Offset),
-    /// To [`PartitionOp::Batches`].
     Batches(FoundBatches),
 }
 
-/// Why a partition could not be read or asked.
+/// A failed read or [`PartitionOp`].
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
-    /// Its topic was deleted.
+    /// The topic was deleted.
     #[error("the partition no longer exists")]
     Gone,
-    /// Another node decides on it, or none.
     #[error("this node does not lead the partition")]
     NotLeader,
-    /// The read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The log failed.
     #[error(transparent)]
     Storage(#[from] storage::Error),
     #[error("the other replicas have not confirmed it in time")]
     TimedOut,
-    /// What is committed is not known here yet.
+    /// This replica's high watermark has not caught up yet.
     #[error("the offset is not available yet")]
     NotAvailable,
-    /// The offset lies beyond the high watermark.
     #[error("offset {offset} is beyond the high watermark {high_watermark}")]
     BeyondHighWatermark {
         offset: Offset,
@@ -259,7 +255,7 @@ pub enum PartitionError {
 }
 
 impl Partition {
-    /// Makes a partition of an open log, without a part in it.
+    /// Wraps an open log. The partition is a follower until it is given a role.
     pub(crate) fn new(log: Rc<Log>, config: Rc<TopicConfig>, blocking_work: BlockingWork) -> Self {
         log.set_config(config.log());
         Self {
@@ -293,7 +289,7 @@ impl Partition {
         self.role.get()
     }
 
-    /// Takes the part that the metadata gives to a node that has a replica.
+    /// Takes the role that the metadata assigns to `node`.
     pub(crate) fn follow(&self, partition: &image::Partition, node: NodeId) {
         let is_alone = partition.replicas.len() == 1;
         self.is_alone.set(is_alone);
@@ -311,7 +307,8 @@ impl Partition {
         self.set_role(Role::of(partition, node));
     }
 
-    /// Makes it one of several replicas. What its part is, its driver says.
+    /// Switches to replicated mode, in which the replica driver sets the role and the high
+    /// watermark.
     pub(crate) fn replicate(&self, when_moved: impl Fn() + 'static) {
         self.is_alone.set(false);
         self.log.set_watermark(Watermark::Replicated);
@@ -327,12 +324,12 @@ impl Partition {
         }
     }
 
-    /// Returns whether other nodes have replicas.
+    /// Returns whether other nodes have replicas of this partition.
     pub(crate) fn has_others(&self) -> bool {
         !self.is_alone.get()
     }
 
-    /// Notes whether enough replicas are in sync for records to be committed.
+    /// Sets whether the ISR is large enough to commit records.
     pub(crate) fn set_enough_in_sync(&self, is_enough: bool) {
         self.has_minimum.set(is_enough);
     }
@@ -341,14 +338,12 @@ impl Partition {
         self.stall.set(Some(stall));
     }
 
-    /// Returns the stall that was noted since the last call, if one was.
+    /// Returns and clears the stall recorded since the last call.
     pub(crate) fn take_stall(&self) -> Option<Stall> {
         self.stall.take()
     }
 
-    /// Checks that enough replicas are in sync for records to be committed soon.
-    ///
-    /// *Errors*: [`AppendRefused::TooFewInSync`].
+    /// Fails with [`AppendRefused::NotEnoughReplicas`] if the ISR is too small to commit records.
     pub(crate) fn check_in_sync(&self) -> Result<(), AppendRefused> {
         let is_enough = self.has_minimum.get();
         is_enough.then_some(()).ok_or(AppendRefused::TooFewInSync)
@@ -362,22 +357,23 @@ impl Partition {
         self.log.id().partition
     }
 
-    /// Returns whether its log takes part in anything.
     pub(crate) fn is_in_service(&self) -> bool {
         self.log.check_online().is_ok()
     }
 
-    /// Notes where the epoch of this leader started: earlier ones may have committed so much.
+    /// Sets the start offset of this leader's epoch. Earlier leaders may have committed up to that
+    /// offset.
     pub(crate) fn set_known_from(&self, start: Offset) {
         self.known_from.set(start);
     }
 
-    /// Returns whether old records are to be deleted here: followers delete what their leader has.
+    /// Returns whether this replica enforces retention. Followers adopt the leader's log start
+    /// offset instead.
     pub(crate) fn keeps_retention(&self) -> bool {
         self.is_in_service() && (self.is_alone.get() || self.role() != Role::Follower)
     }
 
-    /// Deletes the records that have expired, and lets the followers know the new log start.
+    /// Deletes expired records, and notifies the followers of the new log start offset.
     pub(crate) async fn apply_retention(&self, now: TimestampMs) -> Result<(), storage::Error> {
         let applied = self.log.apply_retention(now).await;
         if !mutants::is_on(Mutant::NewLogStartNotSent) {
@@ -386,21 +382,20 @@ impl Partition {
         applied.map(drop)
     }
 
-    /// Obeys other rules from now on.
     pub(crate) fn set_config(&self, config: &Rc<TopicConfig>) {
         self.log.set_config(config.log());
         *self.config.borrow_mut() = Rc::clone(config);
     }
 
-    /// Returns the end of what consumers may read.
+    /// Returns the offset below which consumers can read.
     pub fn high_watermark(&self) -> Offset {
         self.log.positions().high_watermark
     }
 
-    /// Checks what a client sent and puts it into the log's tail: its place is fixed.
+    /// Validates a client's batch and appends it to the log's tail, which assigns its offsets.
     ///
-    /// Waits while the shard's tail memory is spent, and for a large batch to be decompressed. Call in
-    /// the order in which batches came, the next when this one is done.
+    /// Waits while the shard's tail memory is exhausted, and while a large batch is decompressed.
+    /// To preserve order, await each call before making the next.
     pub(crate) async fn append(
         &self,
         records: &Bytes,
@@ -443,7 +438,7 @@ impl Partition {
                     let room = self.log.until_writable().await;
                     room.map_err(|why| self.refused(why.into()))?;
                 }
-                // The log has to know of a leader before it has a batch of it.
+                // The log must record a new leader epoch before the first batch of that epoch.
                 Err(AppendError::LeaderEpoch { got, current }) if got > current => {
                     let started = self.log.start_epoch(got).await;
                     started.map_err(|_| self.refused(Offline::Failed.into()))?;
@@ -465,7 +460,8 @@ impl Partition {
         }
     }
 
-    /// Waits until the other replicas have deleted what lies below `start`: else the next leader would serve it.
+    /// Waits until the other replicas have deleted the records below `start`. Otherwise the next
+    /// leader could serve them again.
     async fn deleted_by_all(
         &self,
         start: Offset,
@@ -483,7 +479,7 @@ impl Partition {
         }
     }
 
-    /// Says what is wrong with a log that takes nothing any more.
+    /// Converts an append error, adding the fault's description if the log has failed.
     fn refused(&self, error: AppendError) -> AppendRefused {
         match self.log.fault() {
             Some(fault) if error == AppendError::Offline(Offline::Failed) => {
@@ -504,7 +500,7 @@ impl Partition {
         }
     }
 
-    /// Waits until a batch in its place may be acknowledged.
+    /// Waits until an appended batch can be acknowledged.
     pub(crate) async fn acknowledged(
         &self,
         placed: AppendedBatch,
@@ -524,7 +520,8 @@ impl Partition {
             }
             .map_err(|why| self.refused(why.into()))
         };
-        // Answers are waited for one after the other: by now another node may lead, or have led.
+        // Acknowledgements are awaited one at a time, so leadership may have changed since the
+        // append, possibly more than once.
         let leads = |role: &Role| *role == Role::Leader(placed.taken_in);
         let reached = if self.is_alone.get() {
             reached.await
@@ -549,8 +546,9 @@ impl Partition {
         }
     }
 
-    /// Acknowledges a batch that was committed before its leader's epoch ended. Its response may have waited for
-    /// another partition meanwhile, and an error would have its producer write it twice.
+    /// Acknowledges a batch if it was committed before its leader epoch ended. Its response may
+    /// have been waiting for another partition, and an error would make the producer write the
+    /// batch twice.
     fn acknowledged_earlier(&self, placed: AppendedBatch) -> Result<AppendedBatch, AppendRefused> {
         match self.last_led.get() {
             Some((epoch, end)) if epoch == placed.taken_in && placed.end <= end => Ok(placed),
@@ -558,9 +556,10 @@ impl Partition {
         }
     }
 
-    /// Says where the partition stands, and nothing of what it holds.
+    /// Returns the partition's offsets without any records.
     ///
-    /// *Errors*: it is out of service, and may never have been read: where it stands is not known.
+    /// Fails if the log is offline, because it may never have been loaded and its offsets are
+    /// unknown.
     pub(crate) fn nothing(&self) -> Result<PartitionData, PartitionError> {
         self.log.check_online()?;
         let positions = self.log.positions();
@@ -574,14 +573,14 @@ impl Partition {
         })
     }
 
-    /// Returns whether what a read begins with is in memory.
+    /// Returns whether a read at `from` starts in memory.
     pub(crate) fn is_in_memory(&self, from: Offset) -> bool {
         self.log.is_in_memory(from)
     }
 
-    /// Reads whole batches from `from` up to the high watermark: at least one if there is one, and
-    /// beyond that at most `size_max`. Between the high watermark and the log's end there is nothing
-    /// to read yet. At most `memory_max` of what comes from the disk is kept in memory.
+    /// Reads whole batches from `from` up to the high watermark, limited to `size_max` except for
+    /// the first batch. An offset between the high watermark and the log end offset gives an empty
+    /// result. At most `memory_max` bytes from disk are kept in memory.
     pub(crate) async fn read(
         &self,
         from: Offset,
@@ -590,7 +589,8 @@ impl Partition {
     ) -> Result<PartitionData, PartitionError> {
         let nothing = self.nothing()?;
         if self.role() == Role::Follower && from > nothing.high_watermark {
-            // Only the leader knows whether an offset is out of range, which makes a consumer begin anew.
+            // Only the leader may report an offset as out of range, because that makes the consumer
+            // reset its position.
             return Err(if from > self.log.positions().end {
                 PartitionError::NotLeader
             } else {
@@ -613,7 +613,8 @@ impl Partition {
         })
     }
 
-    /// Reads batches as another replica would have them: replicas agree on what is committed.
+    /// Reads batches for another replica's repair. Only committed batches are returned, because all
+    /// replicas agree on those.
     async fn committed_batches(
         &self,
         from: Offset,
@@ -640,10 +641,9 @@ impl Partition {
         })
     }
 
-    /// Returns the timestamp of the first record at or behind each of these offsets, which ascend; one
-    /// that no record is behind is left out.
-    ///
-    /// *Cost*: each batch that has such records is read and decompressed once.
+    /// Returns the timestamp of the first record at or after each offset, omitting offsets without
+    /// such a record. `offsets` must be ascending. Each batch is read and decompressed at most
+    /// once.
     pub(crate) async fn timestamps(
         &self,
         offsets: &[Offset],
@@ -663,7 +663,7 @@ impl Partition {
         Ok(all)
     }
 
-    /// Waits until there is something to read at `from`, or the log is gone.
+    /// Waits until there is data to read at `from`, or the log goes offline.
     pub(crate) async fn has_data(&self, from: Offset) {
         self.log
             .progress()
@@ -671,12 +671,11 @@ impl Partition {
             .await;
     }
 
-    /// Answers an inquiry.
     pub(crate) async fn execute(
         &self,
         op: PartitionOp,
     ) -> Result<PartitionOpResult, PartitionError> {
-        // What is wrong is told of a log out of service, and nothing else.
+        // An offline log can only report its fault.
         if op != PartitionOp::Fault {
             self.log.check_online()?;
         }
@@ -688,7 +687,7 @@ impl Partition {
             op,
             PartitionOp::End | PartitionOp::AtTimestamp(_) | PartitionOp::MaxTimestamp
         );
-        // Metadata may say that this node leads before its replica does.
+        // The metadata may name this node as the leader before its replica has taken that role.
         let does_not_lead_yet = self.has_others() && self.role() == Role::Follower;
         if is_about_the_end && (does_not_lead_yet || until < self.known_from.get()) {
             return Err(PartitionError::NotAvailable);
@@ -727,7 +726,7 @@ impl Partition {
                         high_watermark: until,
                     });
                 }
-                // Consumers may read what is about to be synced.
+                // The high watermark can be ahead of the durable end.
                 self.log.durable_to(offset).await?;
                 let start = self.log.delete_prefix(offset).await?;
                 self.note_moved();
@@ -736,7 +735,7 @@ impl Partition {
             PartitionOp::AcceptLoss => {
                 self.log.inspect_files().await?;
                 self.log.accept_loss();
-                // No follower has to confirm anything.
+                // Offset zero means that there is no deletion for the followers to confirm.
                 PartitionOpResult::Start(Offset::ZERO)
             }
             PartitionOp::DeletedByAll { start, deadline } => {

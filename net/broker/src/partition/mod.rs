@@ -1,4 +1,4 @@
-//! A partition: its log, and the rules of its topic.
+//! The local replica of a partition, with its log, its role and batch validation.
 
 mod handle;
 mod role;

@@ -1,19 +1,19 @@
-//! What this node is to a partition that it has a replica of.
+//! The role of the local replica.
 
 use controller::image;
 use types::{LeaderEpoch, NodeId};
 
-/// Changes with the metadata, while the partition is in use.
+/// Leader or follower. Metadata updates can change the role while the partition is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes appends, in this epoch.
+    /// This node accepts appends in the given epoch.
     Leader(LeaderEpoch),
-    /// Another node does, or none.
+    /// Another node is the leader, or there is no leader.
     Follower,
 }
 
 impl Role {
-    /// Returns the role that the metadata gives to a node.
+    /// Returns the role that the metadata assigns to `node`.
     pub(crate) fn of(partition: &image::Partition, node: NodeId) -> Self {
         if partition.leader == Some(node) {
             Self::Leader(partition.leader_epoch)
@@ -23,12 +23,14 @@ impl Role {
     }
 }
 
-/// How damage in a log keeps an eligible replica from getting in sync. Until one does, the partition is below
-/// `min.insync.replicas`, and the high watermark that a repair needs stands still.
+/// A way in which log damage keeps an eligible replica out of the ISR. Until one joins, the
+/// partition is below `min.insync.replicas`, so the high watermark cannot reach the offset that a
+/// repair needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stall {
-    /// This node leads, and cannot read what a follower needs.
+    /// This node is the leader and cannot read the records that a follower needs.
     Leader { follower: NodeId },
-    /// This node follows, and may not remove the damage within which it diverges from its leader.
+    /// This node is a follower whose log diverges inside a damaged range, which it may not truncate
+    /// yet.
     Follower,
 }

@@ -1,4 +1,4 @@
-//! Roles change while a partition is in use.
+//! Tests of role changes while a partition is in use.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ fn batch() -> Bytes {
     batch.build().unwrap()
 }
 
-/// Opens the log of a partition that nobody has written to.
+/// Opens a partition with an empty log.
 async fn open(path: PathBuf) -> (DataDir, ShardStore, Partition) {
     let directory = DataDir::open(&path, NodeId(1)).await.unwrap();
     directory.persist_ends(&Replayed::default()).await.unwrap();
@@ -125,7 +125,7 @@ fn what_others_do_not_have_is_not_committed() {
         partition.acknowledged(placed, Acks::Leader).await.unwrap();
         assert_eq!(partition.high_watermark(), Offset::ZERO);
 
-        // Who waits for the others is told when another node leads.
+        // A pending acknowledgement fails when another node becomes the leader.
         let waiting = partition.acknowledged(placed, Acks::InSync);
         let elected = async { partition.follow(&entry(Some(2), 1, &[1, 2]), node) };
         let both: Vec<std::pin::Pin<Box<dyn Future<Output = bool> + '_>>> = vec![
@@ -169,7 +169,7 @@ fn a_batch_of_an_earlier_epoch_is_never_acknowledged() {
             .await
             .unwrap();
 
-        // By the time that its answer is due, others have led, and committed as much.
+        // Before the acknowledgement, later leaders commit up to the same offset.
         for (leader, epoch) in [(2, 1), (1, 2)] {
             partition.follow(&entry(Some(leader), epoch, &[1, 2]), node);
             partition.log().advance_high_watermark(placed.end);

@@ -1,8 +1,8 @@
-//! What a producer sent, made into what a log takes: checked, and in the codec of the topic.
+//! Validates produced batches and converts them to the topic's codec.
 //!
-//! Small batches in place; large ones beside the shard, which would stand still meanwhile: a batch of a
-//! few KiB may hold millions of headers. Those are copied there for the log, too. Who awaits one after the
-//! other keeps their order.
+//! Small batches are processed inline. Large ones are processed, and copied for the log, on a
+//! worker thread. They would stall the shard, because a compressed batch of a few KiB can hold
+//! millions of headers. Batches stay ordered if the caller awaits each in turn.
 
 use bytes::Bytes;
 use record::{
@@ -13,30 +13,30 @@ use runtime::BlockingWork;
 use types::ByteCount;
 use types::limits::DECOMPRESSED_IN_PLACE_MAX;
 
-/// What a topic asks of the batches that are produced to it.
+/// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchValidator {
-    /// What must hold.
     pub(super) rules: Rules,
-    /// The codec that batches are stored in; `None` is the producer's.
+    /// The codec in which batches are stored. `None` keeps the producer's codec.
     pub(super) compression: Option<Compression>,
 }
 
-/// A batch is not what a log takes.
+/// The reason why a batch was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ValidationError {
-    /// The batch is not what a producer may send.
+    /// The batch is malformed or violates the topic's rules.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The batch cannot be put into the compression of the topic.
+    /// The batch cannot be recompressed with the topic's codec.
     #[error(transparent)]
     Recompress(#[from] RecompressError),
 }
 
 impl BatchValidator {
-    /// Checks what a client sent, and puts it into the topic's codec.
+    /// Validates a batch and converts it to the topic's codec.
     ///
-    /// *Cost*: one that is large once it is decompressed is begun in place, and begun again beside it.
+    /// A batch that turns out to be large when it is decompressed inline is processed again on a
+    /// worker thread.
     pub(super) async fn take(
         self,
         records: &Bytes,
@@ -56,12 +56,12 @@ impl BatchValidator {
         .await
     }
 
-    /// Returns to how much a batch may decompress for the shard to take it in place; `None` if it has
-    /// more already.
+    /// Returns the largest decompressed size to process inline, or `None` if the body already
+    /// exceeds it.
     fn in_place_max(&self, records: &[u8]) -> Option<ByteCount> {
         let batch = match Batch::split_first(records) {
             Ok((batch, _)) if ByteCount::of(batch.bytes()) <= self.rules.batch_size_max => batch,
-            // Refused at its header.
+            // The header alone is enough to reject this batch.
             _ => return Some(ByteCount::ZERO),
         };
         let source = batch.header().attributes().compression();
@@ -83,18 +83,18 @@ impl BatchValidator {
             None => None,
         };
         match recompressed {
-            // It may be larger than the topic takes.
+            // Recompression may push the batch over the topic's size limit.
             Some(bytes) => Ok(validate_owned(&bytes, &self.rules, DECOMPRESSED_SIZE_MAX)?),
             None => Ok(batch),
         }
     }
 }
 
-/// Returns how large a body may be for its recompression to take about 200 microseconds at most.
+/// Returns the largest body that can be recompressed in about 200 microseconds.
 ///
-/// Measured on lines of text of 100 bytes, on one core of an EPYC VM: gzip makes 16 KiB in 0.2 ms; the
-/// others make 64 KiB in 0.05 to 0.15 ms, whatever the source; taking 256 KiB out of gzip, the slowest
-/// source, takes 0.2 ms.
+/// The limits were measured with 100-byte lines of text on one core of an EPYC VM. gzip compresses
+/// 16 KiB in 0.2 ms, and the other codecs compress 64 KiB in 0.05 to 0.15 ms from any source codec.
+/// Decompressing 256 KiB of gzip, the slowest source, takes 0.2 ms.
 fn recompressed_in_place_max(target: Compression) -> ByteCount {
     match target {
         Compression::None => ByteCount::kib(256),
@@ -137,7 +137,7 @@ mod tests {
         batch.build().unwrap()
     }
 
-    /// Whether another task of the shard has its turn before the batch is taken.
+    /// Returns whether validation yields to other tasks before it completes.
     async fn lets_others_run(validator: BatchValidator, records: &Bytes) -> bool {
         let work = BlockingWork::new();
         let taken = race(validator.take(records, &work), async {}).await;
@@ -148,7 +148,7 @@ mod tests {
     fn what_takes_long_to_check_or_to_recompress_lets_others_run() {
         on_uring("intake", |_| async {
             use Compression::{Gzip, Lz4, None as Plain, Snappy, Zstd};
-            // The codec that came, the topic's, and the most that is recompressed in place, in KiB.
+            // The producer's codec, the topic's codec, and the inline size limit in KiB.
             let cases = [
                 (Plain, None, 1_024),
                 (Zstd, None, 1_024),

@@ -1,4 +1,4 @@
-//! Appends to many partitions of one shard, for one request.
+//! Executes the appends of one request on the shard that owns the partitions.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use types::TopicPartition;
 use crate::partition::{Acks, AppendRefused, AppendedBatch};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardResponse};
 
-/// Appends of other shards that wait for their turn.
+/// The capacity of the queue of appends from other shards.
 const APPENDS_MAX: usize = 1_024;
 
 struct QueuedAppend {
@@ -51,7 +51,7 @@ impl AppendQueue {
     }
 }
 
-/// Takes queued appends one by one: their places are fixed in the order in which they were sent.
+/// Executes queued appends one at a time, so that offsets are assigned in the order of sending.
 async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>) {
     while let Some(QueuedAppend {
         parts,
@@ -75,7 +75,7 @@ async fn append_in_order(shard: Rc<Shard>, appends: Rc<LocalQueue<QueuedAppend>>
     }
 }
 
-/// Puts each batch in its place, in order.
+/// Appends each batch, in order.
 pub(super) async fn append_each(
     shard: &Shard,
     parts: &[AppendPart],
@@ -98,7 +98,7 @@ pub(super) async fn append_each(
     outcomes
 }
 
-/// Waits until each batch in its place may be acknowledged.
+/// Waits until each appended batch can be acknowledged.
 pub(super) async fn acknowledge_each(
     shard: &Shard,
     partitions: &[TopicPartition],

@@ -6,7 +6,7 @@ use types::ErrorCode;
 
 use crate::partition::AppendRefused;
 
-/// Returns the code of a batch that was not appended.
+/// Returns the Kafka error code of a failed append.
 pub(super) fn append_code(refused: &AppendRefused) -> ErrorCode {
     match refused {
         AppendRefused::Gone => ErrorCode::UnknownTopicOrPartition,
@@ -34,7 +34,8 @@ fn invalid_code(invalid: &Invalid) -> ErrorCode {
         Invalid::TooLarge { .. } | Invalid::DecompressedTooLarge { .. } => {
             ErrorCode::MessageTooLarge
         }
-        // As Kafka, which takes the versions before for what they are.
+        // Like Kafka, treat only an unknown magic as corruption. The older formats are invalid
+        // records.
         Invalid::Malformed(
             Malformed::UnknownMagic { magic: 3.. } | Malformed::LengthTooSmall { .. },
         )
@@ -53,7 +54,7 @@ fn invalid_code(invalid: &Invalid) -> ErrorCode {
     }
 }
 
-/// Returns the records that made a batch fail, if single records did.
+/// Returns the per-record errors, if individual records caused the rejection.
 pub(super) fn record_errors(refused: &AppendRefused) -> Option<&RecordErrors> {
     match refused {
         AppendRefused::Invalid(Invalid::Timestamps(errors) | Invalid::KeysMissing(errors)) => {

@@ -1,7 +1,7 @@
-//! Produce (0): checks what a request may do, puts every batch in its place, answers when it may.
+//! Produce (0): validates a request, appends its batches, and responds once they are acknowledged.
 //!
-//! Stage one (`produce`) returns when every batch has its place or its error; stage two, the
-//! [`Reply`], resolves when all of them may be acknowledged.
+//! There are two stages. `produce` returns once every batch has been appended, queued on its owning
+//! shard, or rejected. The [`Reply`] then resolves when all batches can be acknowledged.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,20 +28,21 @@ use crate::config::is_internal;
 use crate::partition::{Acks, AppendRefused, AppendedBatch};
 use crate::shard::{AppendAck, AppendPart, Shard, ShardRequest, ShardResponse};
 
-/// Produce below this version cannot carry zstd.
+/// The first version that allows zstd.
 const ZSTD_VERSION: i16 = 7;
 
-/// So many partitions of a request are not looked at for repetitions.
+/// This many partitions of a request are exempt from the duplicate check and the memory
+/// reservation.
 const FEW_PARTITIONS: usize = 16;
 
-/// The owner of a partition applies the request's timeout. One that has not replied this much later is still waiting
-/// to append.
+/// The extra time allowed for the owning shard, which enforces the request's timeout itself. A
+/// shard that has not replied by then is still waiting to append.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
 
 /// The memory for one partition of a request until its response is built.
 const PARTITION_WORK_SIZE: usize = 256;
 
-/// A group whose batches have their places.
+/// The batches for one shard, either appended locally or sent to their owner.
 enum Placing {
     Here {
         group: Vec<TopicPartition>,
@@ -50,7 +51,7 @@ enum Placing {
     There(runtime::Reply<ShardResponse>),
 }
 
-/// Serves one request.
+/// Handles a Produce request.
 pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> HandlerResult {
     let RequestContext {
         shard,
@@ -80,7 +81,8 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     {
         placings.push((slots, place(shard, owner, parts, ack).await));
     }
-    // Here and not with the answer: the next request is not read before it is known to be allowed.
+    // Charge the quota now rather than with the response, so that throttling applies before the
+    // next request is read.
     let wait = meter.produced(size).await;
     let (shard, session, meter) = (Rc::clone(shard), Rc::clone(session), meter.clone());
     Ok(Reply::later(async move {
@@ -107,7 +109,8 @@ pub(crate) async fn produce(context: &RequestContext<'_>, request: Request) -> H
     }))
 }
 
-/// Reserves memory for a request that takes more of it than its frame of `size` bytes, which is charged already.
+/// Reserves working memory if the request needs more than its frame of `size` bytes, which is
+/// already charged.
 async fn reserve_work(
     view: &RequestView,
     size: ByteCount,
@@ -121,8 +124,8 @@ async fn reserve_work(
     Some(room.for_produce(work).await)
 }
 
-/// Returns what `acks=all` waits for. Other replicas have until the request's timeout; without any, the disk takes
-/// as long as it takes.
+/// Returns the wait condition for `acks=all`. The request's timeout applies only in a cluster. A
+/// single node waits for its disk without a limit.
 fn in_sync(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
     if !shard.is_clustered() {
         return Acks::InSync;
@@ -131,9 +134,9 @@ fn in_sync(shard: &Shard, view: &RequestView, received: Monotonic) -> Acks {
     Acks::InSyncBy(received.after(Duration::from_millis(timeout)))
 }
 
-/// Sorts the request's partitions by owner; those that cannot be served get their error here.
+/// Groups the request's partitions by owning shard, and sets the error codes of invalid ones.
 ///
-/// *Errors*: more partitions than a cluster has.
+/// Fails if the request has more partitions than a cluster can have.
 fn plan(
     shard: &Shard,
     session: &Session,
@@ -149,7 +152,7 @@ fn plan(
     for topic in view.topics() {
         let resolved = resolve(&image, &topic.topic).and_then(|topic| {
             if is_internal(topic.name.as_str()) {
-                // The broker alone writes there.
+                // Only the broker writes to internal topics.
                 Err(ErrorCode::InvalidTopic)
             } else {
                 Ok(topic)
@@ -176,7 +179,8 @@ fn plan(
                 Ok(topic) => locate(topic, partition.index, shard.node()),
                 Err(code) => Err(*code),
             };
-            // Each is remembered with what was wrong with it, until all are answered.
+            // Limit duplicates, because each entry holds its result in memory until the response is
+            // sent.
             let known = known.and_then(|id| {
                 if slot >= FEW_PARTITIONS && !seen.insert(id) && !repeats.take() {
                     return Err(ErrorCode::InvalidRequest);
@@ -201,7 +205,7 @@ fn plan(
     Ok((outcomes, sorted))
 }
 
-/// Finds a partition that this node leads.
+/// Looks up a partition and checks that this node leads it.
 fn locate(topic: &Topic, index: i32, node: NodeId) -> Result<TopicPartition, ErrorCode> {
     let index = PartitionIndex::new(index);
     let found = index.and_then(|index| Some((index, topic.partition(index)?)));
@@ -213,16 +217,16 @@ fn locate(topic: &Topic, index: i32, node: NodeId) -> Result<TopicPartition, Err
     })
 }
 
-/// The error that the whole request deserves, if it does.
+/// Returns the error, if any, that applies to every partition of the request.
 fn refusal_of_all(view: &RequestView) -> Option<ErrorCode> {
     if !matches!(view.acks(), -1..=1) {
         return Some(ErrorCode::InvalidRequiredAcks);
     }
-    // Transactions are not served: nothing is in one.
+    // Transactions are not supported, so no transaction can be open.
     view.transactional_id().map(|_| ErrorCode::InvalidTxnState)
 }
 
-/// Checks what the partition's metadata and the batch's header alone decide.
+/// Runs the checks that need only the metadata and the batch header.
 fn checked_records(
     shard: &Shard,
     view: &RequestView,
@@ -240,7 +244,7 @@ fn checked_records(
             return Err(ErrorCode::UnsupportedCompressionType);
         }
         if attributes.is_transactional() {
-            // Nobody writes to a transaction without naming it.
+            // A transactional batch requires a transactional ID in the request.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
     }
@@ -250,9 +254,8 @@ fn checked_records(
     Ok(records)
 }
 
-/// Returns whether as many replicas are in sync as `min.insync.replicas` asks for, or all of them.
-///
-/// *Source*: `Partition.effectiveMinIsr`: no more can be asked for than there are replicas.
+/// Returns whether the ISR satisfies `min.insync.replicas`. As in Kafka's
+/// `Partition.effectiveMinIsr`, the minimum is capped at the replication factor.
 fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
     let image = shard.image();
     let topic = image.topic(id.topic);
@@ -262,7 +265,7 @@ fn enough_in_sync(shard: &Shard, id: TopicPartition) -> bool {
     })
 }
 
-/// Puts the batches of one owner in their places.
+/// Appends the batches for one shard, or sends them there if it is another shard.
 async fn place(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, ack: AppendAck) -> Placing {
     if owner == shard.id() {
         let placed = append_each(shard, &parts).await;
@@ -279,7 +282,8 @@ async fn place(shard: &Shard, owner: ShardId, parts: Vec<AppendPart>, ack: Appen
     )
 }
 
-/// Waits for what `ack` asks for. *Errors*: the code for all batches of an owner that is gone or stuck.
+/// Waits for the acknowledgement that `ack` requires. Fails with one code for all batches if their
+/// shard has stopped or is stuck.
 async fn finish(
     shard: &Shard,
     placing: Placing,
@@ -302,14 +306,14 @@ async fn finish(
             };
             match reply {
                 Ok(ShardResponse::Appended(results)) => Ok(results),
-                // It is stopping.
+                // The owning shard is stopping.
                 Ok(_) | Err(_) => Err(ErrorCode::NotLeaderOrFollower),
             }
         }
     }
 }
 
-/// Writes the results of one owner to their slots.
+/// Writes one shard's results into their slots in the response.
 fn settle(
     outcomes: &mut [PartitionResponse],
     slots: &[usize],
@@ -354,7 +358,8 @@ fn refuse(outcome: &mut PartitionResponse, refused: &AppendRefused, texts: &mut 
     }
 }
 
-/// Says who leads the partitions that others lead; returns where those are reached.
+/// Adds the current leader to each partition that failed with `NOT_LEADER_OR_FOLLOWER`, and returns
+/// those leaders' endpoints (KIP-951).
 fn name_leaders(
     shard: &Shard,
     session: &Session,
@@ -393,7 +398,7 @@ fn respond(
     Response::from(body).with_outcome(outcome)
 }
 
-/// Ends a request with acks=0: nothing is said, and a failure closes the connection.
+/// Completes a request with `acks=0`. There is no response, so a failure closes the connection.
 fn unanswered(outcomes: &[PartitionResponse]) -> DeferredReply {
     let failed = outcomes.iter().find(|outcome| outcome.error_code != 0);
     match failed.and_then(|outcome| ErrorCode::from_wire(outcome.error_code)) {

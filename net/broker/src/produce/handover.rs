@@ -1,8 +1,9 @@
-//! Produce at a node that is about to stop: others take over its partitions, and what still comes for those
-//! is passed on to them. The answer names the new leader, so a producer goes there without an error.
+//! Forwards Produce requests to the new leaders during a controlled shutdown. The response names
+//! the new leader, so the producer switches to it without seeing an error.
 //!
-//! A client whose request fails waits before it sends again, librdkafka for about 100 ms. A version that cannot
-//! name the leader gets that error all the same: nothing else makes its client leave before the connection closes.
+//! This avoids the client's retry backoff, which is about 100 ms in librdkafka. Versions that
+//! cannot name the leader still get the error, because nothing else makes the client switch before
+//! the connection closes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,22 +24,23 @@ use crate::controller::BrokerLifecycle;
 use crate::rpc::CallError;
 use crate::shard::Shard;
 
-/// A larger request gets an error, which names the new leader too.
+/// A larger request is not forwarded. It gets an error that also names the new leader.
 const SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// How long a request waits for a new leader.
+/// The time that a request waits for a new leader.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long the new leader may wait for its followers. It responds before the call to it times out, so that one
-/// late partition does not fail the others.
+/// The cap on the timeout of a forwarded request. The new leader must respond before the RPC times
+/// out, so that one slow partition does not fail the others.
 const TIMEOUT_MS_MAX: i32 = 1_500;
 
-/// How soon a leader is asked again that does not know yet that it is one.
+/// The delay before retrying a new leader that has not yet learned of its election.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 
-/// Passes a request on if all its partitions get the same new leader; `None` if it is to be served here.
+/// Forwards a request if all its partitions move to the same new leader. Returns `None` if the
+/// request must be handled locally.
 ///
-/// Whoever awaits one request after the other keeps their order.
+/// Requests stay ordered if the caller awaits each in turn.
 pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> Option<Reply> {
     let RequestContext { shard, session, .. } = *context;
     if !shard.hands_over() || shard.is_stopping() || ByteCount::of(&request.body) > SIZE_MAX {
@@ -46,7 +48,7 @@ pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> 
     }
     let view = RequestView::parse(request.body.clone(), request.version).ok()?;
     if view.acks() == 0 {
-        return None; // There is no answer that could name the leader.
+        return None; // There is no response that could name the leader.
     }
     let deadline = runtime::now().after(PATIENCE);
     loop {
@@ -62,7 +64,7 @@ pub(crate) async fn pass_on(context: &RequestContext<'_>, request: &Request) -> 
             Err(CallError::Lost | CallError::TimedOut | CallError::Malformed) => None,
             Err(_) => return None,
         };
-        // Without an answer nobody knows whether it was done.
+        // Without a response, it is unknown whether the batches were appended.
         let response = answered.unwrap_or_else(|| failed(&view, ErrorCode::RequestTimedOut));
         if is_refused(&response) && runtime::now() < deadline {
             runtime::sleep(ASK_AGAIN_AFTER).await;
@@ -92,8 +94,8 @@ fn respond(
     DeferredReply::Response(Response::from(body.into_bytes()).with_outcome(outcome))
 }
 
-/// Waits until this node leads none of a request's partitions; returns who leads all of them. `None` if they
-/// have several leaders, or nobody could take one over.
+/// Waits until this node leads none of the request's partitions, and returns their new leader.
+/// Returns `None` if they have different leaders or one of them cannot be handed over.
 async fn next_leader(shard: &Shard, view: &RequestView) -> Option<NodeId> {
     loop {
         let changed = shard.metadata_changed();
@@ -106,13 +108,13 @@ async fn next_leader(shard: &Shard, view: &RequestView) -> Option<NodeId> {
     }
 }
 
-/// Who leads all partitions of a request.
+/// The common leader of a request's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leader {
     Another(NodeId),
-    /// For one of them it is nobody, or this node until another one takes over.
+    /// Some partition has no leader, or is still being handed over by this node.
     Leaving,
-    /// They have several, or one of them cannot be taken over.
+    /// The partitions have different leaders, or one of them cannot be handed over.
     None,
 }
 
@@ -168,7 +170,7 @@ fn errors(response: &produce::Response) -> impl Iterator<Item = i16> {
     topics.flat_map(|topic| topic.partition_responses.iter().map(|it| it.error_code))
 }
 
-/// Returns whether nothing was done because the other node does not lead yet.
+/// Returns whether every partition failed because the other node is not the leader yet.
 fn is_refused(response: &produce::Response) -> bool {
     errors(response).all(|code| code == ErrorCode::NotLeaderOrFollower.code())
 }
@@ -197,7 +199,7 @@ fn failed(view: &RequestView, code: ErrorCode) -> produce::Response {
     }
 }
 
-/// Says who leads now, beside what succeeded too.
+/// Adds the current leader to every partition, including those that succeeded.
 fn name_leaders(
     shard: &Shard,
     session: &Session,

@@ -1,7 +1,7 @@
-//! InitProducerId (22) and DescribeProducers (61): who produces.
+//! InitProducerId (22) and DescribeProducers (61).
 //!
-//! Producer ids to give out: a block of them at a time, durable at the controller before the first
-//! is used, so that no id is ever given twice.
+//! Producer IDs are allocated in blocks. The controller makes a block durable before its first ID
+//! is used, so no ID is ever issued twice.
 
 use std::cell::Cell;
 
@@ -21,11 +21,11 @@ use crate::controller::{CONTROLLER_WAIT, ControlError, control_code, control_unt
 use crate::partition::{PartitionOp, PartitionOpResult};
 use crate::shard::{Shard, ShardMesh};
 
-/// What a client says that has no producer id yet, and no epoch.
+/// The producer ID that a client sends when it has none yet.
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// Gives an idempotent producer an id; transactions are not served.
+/// Assigns an ID to an idempotent producer. Transactional producers are rejected.
 pub(crate) async fn init_producer_id(
     context: &RequestContext<'_>,
     ids: &ProducerIds,
@@ -36,8 +36,9 @@ pub(crate) async fn init_producer_id(
     let given = if is_contradictory(&body) {
         Err(ErrorCode::InvalidRequest)
     } else if let Some(transactional_id) = &body.transactional_id {
-        // The answer has no text, and this is the one code that names transactions and that every
-        // client takes as final: librdkafka asks again for ever after most others.
+        // The response has no error message, so the reason is logged. This is the only code that
+        // mentions transactions and is fatal in every client. librdkafka retries most others
+        // forever.
         let client_id = request.client_id.as_str();
         tracing::warn!(
             client_id,
@@ -49,7 +50,7 @@ pub(crate) async fn init_producer_id(
         match ids.take(&shard.mesh, shard.node()).await {
             Ok(id) => Ok(id),
             Err(error) => Err(match control_code(&error) {
-                // As in Kafka: older clients treat the other two as fatal here.
+                // Like Kafka, return a retriable code. Older clients treat these two as fatal here.
                 ErrorCode::NotController | ErrorCode::RequestTimedOut => {
                     ErrorCode::CoordinatorLoadInProgress
                 }
@@ -77,13 +78,13 @@ pub(crate) async fn init_producer_id(
     respond(&response, request.version, outcome)
 }
 
-/// Whether a transactional id is empty, or a producer has an id without an epoch or the reverse.
+/// Returns whether the transactional ID is empty, or only one of the producer ID and epoch is set.
 fn is_contradictory(body: &init_producer_id::Request) -> bool {
     body.transactional_id.as_deref() == Some("")
         || (body.producer_id == NO_PRODUCER_ID) != (body.producer_epoch == NO_PRODUCER_EPOCH)
 }
 
-/// Answers which producers partitions remember.
+/// Handles DescribeProducers.
 pub(crate) async fn describe_producers(
     context: &RequestContext<'_>,
     request: &Request,
@@ -105,7 +106,7 @@ pub(crate) async fn describe_producers(
     });
     let faults = faults.collect();
     let mut op_results = execute_all(shard, planned).await.into_iter();
-    // Some of a partition may be damaged while its producers are known.
+    // A partition can be partly damaged even though its producer state is available.
     let mut faults = execute_all(shard, faults).await.into_iter();
     let mut texts = Budget::for_texts();
     let mut codes = Vec::new();
@@ -184,11 +185,11 @@ fn described(
     result
 }
 
-/// What is left of this shard's block.
+/// The unused part of this shard's block of producer IDs.
 pub(crate) struct ProducerIds {
     next: Cell<i64>,
     end: Cell<i64>,
-    /// One shard asks for one block at a time.
+    /// Limits the shard to one block request at a time.
     refill: Semaphore,
 }
 
@@ -199,7 +200,6 @@ impl Default for ProducerIds {
 }
 
 impl ProducerIds {
-    /// Starts without a block.
     pub(crate) fn new() -> Self {
         Self {
             next: Cell::new(0),
@@ -208,13 +208,14 @@ impl ProducerIds {
         }
     }
 
-    /// Takes an id that nobody ever had.
+    /// Returns a producer ID that has never been issued.
     pub(crate) async fn take(
         &self,
         mesh: &ShardMesh,
         node: NodeId,
     ) -> Result<ProducerId, ControlError> {
-        // Set before the wait for the turn, so that the waits of many producers do not add up.
+        // Compute the deadline before waiting for the permit, so that the timeouts of queued
+        // producers do not add up.
         let deadline = runtime::now().after(CONTROLLER_WAIT);
         let _turn = self.refill.acquire(1).await;
         if self.next.get() == self.end.get() {

@@ -1,5 +1,5 @@
-//! What becomes of a producer's batches behind one that was refused ([`server::FirstBatches`],
-//! [`server::RejectedBatches`]).
+//! Handles the batches that a producer has pipelined after a rejected one. See
+//! [`server::FirstBatches`] and [`server::RejectedBatches`].
 
 use record::{BatchHeader, Producer};
 use server::Session;
@@ -11,8 +11,8 @@ use wire::messages::topic::TopicRef;
 use crate::api::resolve;
 use crate::shard::Shard;
 
-/// Returns what to ask of a batch if the log does not know its producer. Must see the requests of a connection in
-/// their order, also those for partitions that are not here.
+/// Returns the sequence number that a batch must have if the log does not know its producer. Call
+/// this for a connection's requests in order, even for partitions that are not on this node.
 pub(super) fn first_sequence(
     session: &Session,
     topic: &TopicRef<'_>,
@@ -35,9 +35,9 @@ pub(super) fn first_sequence(
     FirstSequence::Any
 }
 
-/// Corrects the codes of a response.
+/// Adjusts the error codes of batches that follow a rejected batch.
 ///
-/// Must see the responses of a connection in their order, so it belongs in a [`server::Reply::Later`].
+/// This must see a connection's responses in order, so call it from a [`server::Reply::Later`].
 pub(super) fn explain<'a>(
     shard: &Shard,
     session: &Session,

@@ -1,6 +1,6 @@
-//! The memory of one shard for records on their way between replicas.
+//! Limits a shard's memory for records in transit between replicas.
 //!
-//! Besides this, each connection between two shards holds the one frame that it sends or receives.
+//! In addition to this memory, each connection holds the one frame that it is sending or receiving.
 
 use std::rc::Rc;
 
@@ -8,23 +8,24 @@ use bytes::Bytes;
 use runtime::{Either, Permit, Semaphore, Watch, race};
 use types::ByteCount;
 
-/// Half of the memory is for the partitions that the shard follows, and half for those that it leads.
+/// The memory is split evenly between the partitions that the shard follows and those that it
+/// leads.
 #[derive(Debug)]
 pub(super) struct Buffers {
-    /// The bytes of received frames with records that no log has taken yet.
+    /// The size of received frames whose records have not all been appended.
     received: Rc<Watch<u64>>,
-    /// Records that were read from the disk and are not sent yet.
+    /// Permits for records that have been read from disk but not yet sent.
     read: Semaphore,
 }
 
-/// A frame that counts as received until the last of its records is dropped.
+/// A received frame, which is charged until all of its records are dropped.
 #[derive(Debug)]
 pub(super) struct Frame {
     received: Rc<Watch<u64>>,
     size: u64,
 }
 
-/// The records of one partition, which keep their whole frame in memory.
+/// The records of one partition. They keep their whole frame in memory.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) bytes: Bytes,
@@ -44,7 +45,8 @@ impl Buffers {
         ByteCount(self.received.get() + self.read.capacity() - self.read.available())
     }
 
-    /// Waits until another frame may be received. Meanwhile TCP holds the leader back.
+    /// Waits until there is memory for another frame. Meanwhile, TCP applies backpressure to the
+    /// leader.
     pub(super) async fn room_to_receive(&self) {
         let size_max = self.read.capacity();
         self.received.wait_until(|&size| size <= size_max).await;
@@ -59,8 +61,8 @@ impl Buffers {
         })
     }
 
-    /// Waits for the memory of one read for a follower. `own` holds one read of its connection, so that a follower
-    /// that takes nothing cannot stop the others.
+    /// Waits for the memory for one disk read. `own` is the connection's private reserve for one
+    /// read, so a stalled follower cannot block the others.
     pub(super) async fn room_to_read(&self, own: &Semaphore) -> Permit {
         let size = own.capacity();
         let shared = self.read.acquire(size.min(self.read.capacity()));

@@ -1,4 +1,4 @@
-//! The condition of the local logs at a start, which decides whether their replicas stay in the ISR.
+//! Classifies the local logs at startup, which determines whether their replicas stay in the ISR.
 
 use controller::Image;
 use replica::{BrokerEpoch, Loss, Recovered, Shutdown, check_recovered_log};
@@ -7,20 +7,20 @@ use types::{Incarnation, NodeId};
 use crate::config::{NodeConfig, TopicConfig};
 use crate::shard::Directories;
 
-/// The logs of a node by what became of them, each by its incarnation.
+/// The incarnations of a node's logs, grouped by condition.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) intact: Vec<i64>,
-    /// They may lack records.
+    /// Logs that may be missing records.
     pub(crate) lost: Vec<i64>,
-    /// Their directory is out of service.
+    /// Logs whose data directory is offline.
     pub(crate) offline: Vec<i64>,
-    /// They may lack what was not synced before a power failure.
+    /// Logs that may have lost unsynced records in a power failure.
     pub(crate) unsynced: Vec<i64>,
 }
 
 impl Conditions {
-    /// Judges every log that metadata places on a node.
+    /// Classifies every log that the metadata assigns to `node`.
     pub(crate) fn of(
         image: &Image,
         (node, config): (NodeId, &NodeConfig),
@@ -34,7 +34,8 @@ impl Conditions {
                 let Some(log) = partition.replica(node).map(|it| it.incarnation) else {
                     continue;
                 };
-                // A log without its folder keeps its end. It need not give way if there is no other replica.
+                // A log whose directory is missing keeps its end offset. That counts as damage only
+                // if another replica can take over.
                 let is_damaged = directories.has_twice(log)
                     || (directories.has_lost(log) && partition.replicas.len() > 1);
                 conditions.judge(log, is_damaged, durability, directories);
@@ -57,18 +58,19 @@ impl Conditions {
                     high_watermark: end.high_watermark(),
                     is_damaged,
                     durability,
-                    // The directory remembers the power failure until it was reported; whatever else is lost
-                    // is found again by every start.
+                    // The data directory records a power failure until it is reported, and any
+                    // other loss is detected again at every start.
                     has_unreported_loss: false,
                 };
-                // The controller itself recognizes a directory that may be an older copy (`restored.rs`).
+                // The controller detects a directory that may be an older copy (see `restored.rs`).
                 let shutdown = Shutdown::Unclean {
                     is_same_boot: !has_lost_power,
                 };
                 check_recovered_log(shutdown, BrokerEpoch(0), Some(&recovered))
             }
             None if directories.is_complete => {
-                // It was never begun, or nothing of it outlived a power failure: nobody can tell.
+                // Either the log was never created, or a power failure erased it. The two cases
+                // look the same.
                 if directories.have_lost_power() && durability == replica::Durability::Written {
                     self.unsynced.push(log.0.cast_signed());
                 }
@@ -88,7 +90,7 @@ impl Conditions {
     }
 }
 
-/// Returns what a replica has done before it acknowledges.
+/// Converts a log's durability setting to the `replica` crate's type.
 pub(super) fn durability(of_log: storage::Durability) -> replica::Durability {
     match of_log {
         storage::Durability::Group => replica::Durability::Synced,
@@ -109,7 +111,7 @@ mod tests {
     use crate::config::Schema;
     use crate::shard::Directory;
 
-    /// Returns what is said of a log that no directory knows.
+    /// Classifies a log that is in no data directory.
     fn judged(durability: &str, has_lost_power: bool) -> Conditions {
         let settings = [format!("durability={durability}")];
         let config = Arc::new(NodeConfig::parse("", &settings).unwrap());
@@ -138,7 +140,7 @@ mod tests {
             list: vec![Directory {
                 path: "/data".into(),
                 has_lost_power,
-                // What else it holds does not matter: it does not know the log.
+                // The directory's contents do not matter, as long as the log is not among them.
                 found: Err(String::new()),
             }],
             is_complete: true,
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn a_log_without_a_trace_may_have_been_lost_with_the_power() {
         assert_eq!(judged("os", true).unsynced.len(), 1);
-        // What was acknowledged would be there.
+        // With `group` durability, any acknowledged record would have survived.
         assert_eq!(judged("group", true).unsynced.len(), 0);
         assert_eq!(judged("os", false).unsynced.len(), 0);
     }

@@ -1,4 +1,5 @@
-//! A node that leads partitions which are followed here: fetches go out, records come in.
+//! The replica fetcher, which sends this shard's fetches to one leader node and receives the
+//! records.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,49 +18,51 @@ use super::messages::{FetchRequest, fetch_message, read_answer};
 use crate::rpc::Dialer;
 use crate::shard::Router;
 
-/// How long until a leader is tried again that cannot be reached.
+/// The delay before reconnecting to an unreachable leader.
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 
-/// So many fetches go into one frame.
+/// The limit on fetches per frame.
 const FETCHES_MAX: usize = 1_000;
 
-/// The largest frame that is taken: records of any partition, at least one batch of each.
+/// The largest response frame accepted. It can hold at least one batch each from many partitions.
 const FRAME_SIZE_MAX: ByteCount = ByteCount::mib(256);
 
-/// Who fetches: the replicas of the shard.
+/// Callbacks from a fetcher to the shard's follower replicas.
 pub(super) trait Followers {
-    /// The broker's present registration.
+    /// Returns the epoch of this broker's current registration.
     fn broker_epoch(&self) -> i64;
 
     fn answered(&self, asked: &FetchRequest, answer: &FetchResponse, records: Records);
 
-    /// The leader refuses a fetch, or the connection was lost.
+    /// Called when the leader rejects a fetch or the connection is lost.
     fn refused(&self, asked: &FetchRequest);
 }
 
-/// One node that leads.
+/// Fetches from one leader node.
 pub(super) struct ReplicaFetcher {
     node: NodeId,
     dialer: Rc<Dialer>,
     buffers: Rc<Buffers>,
     followers: Weak<dyn Followers>,
-    /// How many shards the node has, as far as it is known.
+    /// The last known shard count of the leader node.
     shards: Cell<u16>,
     links: RefCell<BTreeMap<ShardId, Rc<Link>>>,
     tasks: TaskGroup,
 }
 
-/// The connection to one of its shards.
+/// The connection to one shard of the leader node.
 struct Link {
     shard: ShardId,
-    /// What is to be asked: for each partition the latest fetch that wants records, and what is promised.
+    /// The latest unsent fetch for records of each partition. Fetches that only report progress are
+    /// in `progress_reports`.
     waiting: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     promises: RefCell<BTreeMap<TopicPartition, FetchRequest>>,
     filled: Watch<()>,
-    /// The fetches that have no answer yet, each with its number on the wire.
+    /// The fetches in flight, each with its number on the wire.
     sent: RefCell<BTreeMap<TopicPartition, (u64, FetchRequest)>>,
-    /// Numbers the fetches on the wire. Each follower counts its own from one, so with those numbers a late
-    /// response to an earlier replica of the partition would pass for one to the present replica.
+    /// Numbers the fetches on the wire. Followers number their own fetches from 1, so with those
+    /// numbers a late response to a previous replica could be mistaken for a response to the
+    /// current one.
     sent_count: Cell<u64>,
 }
 
@@ -82,7 +85,7 @@ impl ReplicaFetcher {
         })
     }
 
-    /// Sends a fetch to the shard that has the partition.
+    /// Queues a fetch for the leader's shard that owns the partition.
     pub(super) fn ask(self: &Rc<Self>, asked: FetchRequest) {
         let shard = Router::new(self.shards.get()).owner(asked.id);
         let link = {
@@ -124,7 +127,8 @@ impl ReplicaFetcher {
                 )
                 .await;
             }
-            // What was on its way is asked again, of the shard that has it now.
+            // Fail all outstanding fetches. The followers retry them on the shard that now owns the
+            // partition.
             let Some(followers) = self.followers.upgrade() else {
                 return;
             };
@@ -214,8 +218,8 @@ impl Link {
         }
     }
 
-    /// Has a fetch sent. What the leader hears last must be the latest promise: of two fetches that wait for
-    /// one partition, one is left.
+    /// Queues a fetch. Two unsent fetches for one partition are merged, because the leader must
+    /// receive the latest persisted end last.
     fn add(&self, asked: FetchRequest) {
         let (mut waiting, mut promises) = (self.waiting.borrow_mut(), self.promises.borrow_mut());
         if asked.fetch.wants_records {
@@ -246,7 +250,8 @@ impl Link {
         }
     }
 
-    /// Takes fetches for one frame. What is promised goes first: producers wait for it.
+    /// Takes the fetches for one frame. Progress reports go first, because producers are waiting
+    /// for them.
     fn take(&self) -> Vec<FetchRequest> {
         let mut taken = Vec::new();
         for place in [&self.promises, &self.waiting] {
@@ -260,7 +265,8 @@ impl Link {
         taken
     }
 
-    /// Gives a fetch its number on the wire. A promise has that of the fetch that waits for records.
+    /// Assigns a fetch its number on the wire. A progress report reuses the number of the fetch in
+    /// flight.
     fn numbered(&self, mut asked: FetchRequest) -> FetchRequest {
         let mut sent = self.sent.borrow_mut();
         if asked.fetch.wants_records {

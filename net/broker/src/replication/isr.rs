@@ -12,7 +12,8 @@ use crate::controller::{BrokerLifecycle, with_lifecycle};
 use crate::partition::Role;
 use crate::shard::{Shard, run_on};
 
-/// Starts replication on a shard of a cluster, with the tasks that send ISR proposals and log ends to the controller.
+/// Starts replication on a shard, including the tasks that send ISR proposals and log ends to the
+/// controller. Does nothing outside a cluster.
 pub(crate) fn start_replication(shard: &Shard) {
     let Some(dialer) = shard.dialer() else {
         return;
@@ -23,7 +24,7 @@ pub(crate) fn start_replication(shard: &Shard) {
     shard.tasks.spawn(Queue::Latency, async move {
         loop {
             let proposals = replicas.proposals().await;
-            // If this fails, the leaders propose them again.
+            // If this fails, the leaders repeat their proposals.
             with_lifecycle(&mesh, |it| async move { it.propose(proposals).await }).await;
         }
     });
@@ -31,13 +32,14 @@ pub(crate) fn start_replication(shard: &Shard) {
     shard.tasks.spawn(Queue::Background, async move {
         loop {
             let ends = replicas.log_ends().await;
-            // They are reported again until the partitions have leaders.
+            // Log ends are reported repeatedly until the partitions have leaders.
             with_lifecycle(&mesh, |it| async move { it.report_log_ends(ends).await }).await;
         }
     });
 }
 
-/// Makes sure that this shard leads a partition, whatever other nodes have done meanwhile.
+/// Confirms that this node still leads a partition, checking with other nodes if it has other
+/// replicas.
 pub(crate) async fn still_leads(shard: &Shard, partition: TopicPartition) -> bool {
     let Some(leadership_check) = shard.service::<Replicas>().leadership_check(partition) else {
         let partition = shard.partition(partition);
@@ -73,7 +75,7 @@ pub(crate) fn announce_offline(shard: &Shard) -> impl Future<Output = ()> + use<
     }
 }
 
-/// Has other brokers take over partitions whose logs are out of service here.
+/// Reports offline logs to the controller, so that other brokers take over their partitions.
 fn report_offline(shard: &Shard, partitions: &[TopicPartition]) {
     let Some(broker) = shard.try_service::<BrokerLifecycle>() else {
         return;
@@ -84,7 +86,7 @@ fn report_offline(shard: &Shard, partitions: &[TopicPartition]) {
         Some(replica.incarnation.0.cast_signed())
     });
     let logs = logs.collect();
-    // The controller may have to be looked for.
+    // Finding the controller may take a while.
     shard.tasks.spawn(Queue::Latency, async move {
         broker.take_offline(logs).await;
     });

@@ -11,10 +11,9 @@ use wire::cluster::replication::{
     DIVERGES, MATCHES, PartitionFetch, PartitionFetchResponse, REFUSED, STARTS_LATER,
 };
 
-/// Stands for no epoch.
 const NO_EPOCH: i32 = -1;
 
-/// A follower's question, and which log asks.
+/// A follower's fetch, with the partition and the incarnation of the log that sent it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FetchRequest {
     pub(super) id: TopicPartition,
@@ -61,7 +60,7 @@ pub(super) fn read_fetch(message: &PartitionFetch) -> Option<FetchRequest> {
     })
 }
 
-/// Answers a fetch, but for its records.
+/// Builds the response to a fetch, without its records. `None` builds a rejection.
 pub(super) fn answer_message(
     id: TopicPartition,
     fetch: &Fetch,
@@ -94,7 +93,7 @@ pub(super) fn answer_message(
     message
 }
 
-/// Reads an answer; `None` for a refusal, and for what cannot be.
+/// Decodes a response. Returns `None` for a rejection or an out-of-range value.
 pub(super) fn read_answer(message: &PartitionFetchResponse) -> Option<FetchResponse> {
     let relation = match message.relation {
         MATCHES => Relation::Matches,
@@ -114,18 +113,19 @@ pub(super) fn read_answer(message: &PartitionFetchResponse) -> Option<FetchRespo
     Some(FetchResponse { relation, leader })
 }
 
-/// An answer, or where to get it.
+/// An entry in a follower's response queue.
 #[derive(Debug)]
 pub(super) enum Ready {
-    /// The fetch of this partition that waits can be answered.
+    /// The parked fetch for this partition can be completed.
     Parked(TopicPartition),
-    /// With its records.
+    /// A complete response with its records.
     FetchResponse(PartitionFetchResponse, Vec<Chunk>),
-    /// With records from the disk, and the memory for them.
+    /// A response with records from disk, and the permit for their memory.
     Read(PartitionFetchResponse, Vec<Chunk>, Permit),
 }
 
-/// Bounded by the fetches that wait: one for each partition.
+/// The response queue of one follower connection. It is bounded by the outstanding fetches, of
+/// which there is one per partition.
 #[derive(Debug)]
 pub(super) struct Mailbox {
     ready: RefCell<VecDeque<Ready>>,

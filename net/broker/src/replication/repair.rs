@@ -1,5 +1,5 @@
-//! What a node does about its disks with the help of others: it repairs damaged logs, and hands leaderships over
-//! while a repair fails or a disk is full.
+//! Repairs damaged logs from other replicas, and hands over leadership while a repair keeps failing
+//! or a disk is full or hung.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,30 +18,31 @@ use crate::partition::{Partition, Role, Stall};
 use crate::rpc::Calls;
 use crate::shard::{GATHER_TIME, Shard};
 
-/// A repair is tried again after a quarter of the time for which it has failed, within these bounds.
+/// A repair is retried after a quarter of the time since its first attempt, within these bounds.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
-/// A leader whose repair fails for so long has another replica lead.
+/// A leader resigns once its repair has been failing for this long.
 const RESIGN_AFTER: Duration = Duration::from_millis(150);
 
-/// So many leaderships are given up for one damage: the others may have it too, and hand them back.
+/// The limit on resignations for the same damage. The other replicas may be damaged too, and would
+/// keep handing leadership back.
 const RESIGNATIONS_MAX: usize = 3;
 
-/// How long another node may take to read what is missing.
+/// The timeout for reading the missing batches from another node.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often a disk is looked at.
+/// The interval between disk health checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A write to the journal that takes longer shows that the disk hangs.
+/// The disk is considered hung if a journal write takes longer than this.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The attempts to repair one log.
+/// The retry state of one log's repair.
 struct Attempts {
     began: Monotonic,
     next: Monotonic,
-    /// The last reason for a failure that was logged.
+    /// The last failure reason that was logged.
     told: String,
     resigned: BTreeSet<LeaderEpoch>,
 }
@@ -56,7 +57,8 @@ impl Attempts {
         }
     }
 
-    /// Notes a failure, and a stall that was there before the attempt; returns what this replica gives up.
+    /// Records a failed attempt, and returns the resignation to send, if any. `stall` must predate
+    /// the attempt.
     fn failed(&mut self, role: Role, stall: Option<Stall>, now: Monotonic) -> Option<Resignation> {
         let failing = now.since(self.began);
         self.next = now.after((failing / 4).clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX));
@@ -75,7 +77,7 @@ impl Attempts {
     }
 }
 
-/// Repairs the logs of a store whenever damage is met, for ever.
+/// Repairs a store's logs whenever damage is detected, until the store goes offline.
 pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     let calls = shard.dialer().map(|dialer| Calls::new(Rc::clone(dialer)));
     let mut left = BTreeMap::new();
@@ -89,7 +91,7 @@ pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
             if !segments.is_empty() {
                 let attempts = earlier.remove(&incarnation);
                 let mut attempts = attempts.unwrap_or_else(|| {
-                    // It may be left from earlier damage.
+                    // Discard any stall left over from earlier damage.
                     partition.take_stall();
                     Attempts::new(now)
                 });
@@ -111,7 +113,7 @@ pub(crate) async fn keep_repaired(shard: Rc<Shard>, store: ShardStore) {
     }
 }
 
-/// Repairs segments with batches of other replicas. If none can be repaired, this replica may resign.
+/// Repairs segments with batches from other replicas. If damage remains, this replica may resign.
 async fn repair(
     shard: &Rc<Shard>,
     calls: Option<&Calls>,
@@ -120,7 +122,8 @@ async fn repair(
     attempts: &mut Attempts,
 ) {
     let (id, log) = (partition.id(), partition.log());
-    // Only an attempt that begins after a stall shows that a repair does not end it.
+    // Take the stall first. Only an attempt that starts after a stall proves that repair cannot
+    // resolve it.
     let stall = partition.take_stall();
     let others = others(shard, id);
     let find = async |from, until| find(calls?, &others, id, (from, until)).await;
@@ -136,7 +139,8 @@ async fn repair(
             Ok(()) => {
                 has_progressed = true;
                 let topic = topic.clone();
-                // The log tells of the damage a moment after it was met.
+                // The damage itself is logged after a short delay, and this message should follow
+                // it.
                 shard.tasks.spawn(Queue::Background, async move {
                     runtime::sleep(GATHER_TIME * 2).await;
                     tracing::info!(topic, partition = %id.partition, %segment, "repaired a damaged segment with records of other replicas");
@@ -163,7 +167,7 @@ async fn repair(
     }
 }
 
-/// Tells the controller. The callers tell it again as long as they have a reason.
+/// Sends resignations to the controller. Callers repeat them for as long as the cause persists.
 async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>) {
     with_lifecycle(&shard.mesh, |lifecycle| async move {
         lifecycle.resign(partitions).await;
@@ -171,7 +175,7 @@ async fn resign(shard: Rc<Shard>, partitions: Vec<(TopicPartition, Resignation)>
     .await;
 }
 
-/// Lists the other nodes that have a replica, those in sync first.
+/// Lists the other active brokers that have a replica, with ISR members first.
 fn others(shard: &Shard, id: TopicPartition) -> Vec<NodeId> {
     let image = shard.image();
     let replicas = image.partition(id).into_iter().flat_map(|it| &it.replicas);
@@ -210,7 +214,8 @@ async fn find(
     None
 }
 
-/// Has other nodes lead the partitions of a store while its disk is full or stands still, for ever.
+/// Hands over the leadership of a store's partitions while its disk is full or hung. Runs until the
+/// store goes offline.
 pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
     if !shard.is_clustered() {
         return;
@@ -218,7 +223,7 @@ pub(crate) async fn keep_led(shard: Rc<Shard>, store: ShardStore) {
     let mut was_full = false;
     while store.offline().is_none() {
         runtime::sleep(LOOK_INTERVAL).await;
-        // Often something is deleted at once.
+        // Space is often freed immediately, so the disk must be full in two consecutive checks.
         let is_full = store.is_full();
         let is_stuck = (is_full && was_full) || store.pending_write_age() > WRITE_TIME_MAX;
         was_full = is_full;

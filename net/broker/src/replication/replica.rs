@@ -1,8 +1,9 @@
-//! One replica of a partition that has others: its log, and what leads or follows for it.
+//! Drives the local replica of a replicated partition, connecting its log to the leader or follower
+//! state machine.
 //!
 //! Invariants:
-//! 1. The role changes only while nothing is being done to the log that must come to its end.
-//! 2. The log's high watermark is what the leader or the follower says.
+//! 1. The role does not change during a log operation that must run to completion.
+//! 2. The state machine determines the log's high watermark.
 
 mod leader;
 
@@ -30,48 +31,49 @@ use super::truncation;
 use crate::causes::with_causes;
 use crate::partition::{Partition, Role, Stall};
 
-/// The connection tells of a lost leader. This is for an answer that was lost in a leader.
+/// A failed leader is detected through its connection. The response timeout only covers a fetch
+/// that a live leader has dropped.
 const FETCH_TIMEOUTS: FetchTimeouts = FetchTimeouts {
     response: Duration::from_mins(1),
     initial_backoff: Duration::from_millis(2),
 };
 
-/// Records that wait longer for their log are dropped and fetched again, because other partitions may need their
-/// memory.
+/// Records that wait longer than this for their log are dropped and fetched again, because other
+/// partitions may need the memory.
 const KEEP_RECORDS_MAX: Duration = Duration::from_secs(2);
 
-/// How long until a log is tried again that took nothing.
+/// The delay before retrying after the log rejected records or could not be read.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// How long until a log is cut again where that failed.
+/// The delay before retrying a failed truncation.
 const RESHAPE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What a replica wants done by others.
+/// The services that a replica driver needs from its shard.
 pub(super) trait Outlet {
-    /// Asks the leader.
+    /// Sends a fetch to the leader.
     fn ask(&self, leader: NodeId, asked: FetchRequest);
 
-    /// Asks the controller for other in-sync replicas.
+    /// Proposes an ISR change to the controller.
     fn propose(&self, id: TopicPartition, proposal: &Proposal);
 
-    /// Calls [`ReplicaDriver::drive`] at a time.
+    /// Schedules a call of [`ReplicaDriver::drive`].
     fn wake_at(&self, id: TopicPartition, at: Monotonic);
 
-    /// Whether the partition has no leader, anywhere.
+    /// Records whether the partition has no leader on any node.
     fn note_leaderless(&self, id: TopicPartition, is_leaderless: bool);
 
-    /// The partition has another part now.
+    /// Called after the partition's role has changed.
     fn role_changed(&self, partition: &Rc<Partition>);
 }
 
 enum Machine {
-    /// The broker has not registered yet, or the log is not read.
+    /// The broker has not registered yet, or the log is not loaded.
     Waiting,
     Leader(Leader),
     Follower(Follower),
 }
 
-/// A fetch that waits for something to tell.
+/// A fetch that waits for new records or a new high watermark.
 struct Parked {
     fetch: Fetch,
     mailbox: Rc<Mailbox>,
@@ -85,17 +87,17 @@ pub(super) struct ReplicaDriver {
     lag_time_max: Duration,
     outlet: Weak<dyn Outlet>,
     machine: RefCell<Machine>,
-    /// Whether the epochs of the log are known.
+    /// Whether the log's leader epochs are loaded.
     is_read: Cell<bool>,
-    /// Whether something is being done to the log that must come to its end.
+    /// Whether a log operation that must run to completion is in progress.
     is_busy: Cell<bool>,
     is_deleting: Rc<Cell<bool>>,
     parked: RefCell<BTreeMap<NodeId, Parked>>,
-    /// What each follower was told last, and when.
+    /// The offsets last sent to each follower, and when they were sent.
     told: RefCell<BTreeMap<NodeId, (LeaderMarks, Monotonic)>>,
-    /// When this driver is woken, as it asked for.
+    /// The time of the next scheduled wakeup.
     alarm: Cell<Option<Monotonic>>,
-    /// Why a cut failed last.
+    /// The reason for the last failed truncation.
     failure: Cell<String>,
     tasks: TaskGroup,
 }
@@ -133,7 +135,7 @@ impl ReplicaDriver {
         driver
     }
 
-    /// Begins to take part: the broker has registered.
+    /// Starts replicating. Call this once the broker has registered.
     pub(super) fn start(self: &Rc<Self>) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
@@ -154,13 +156,13 @@ impl ReplicaDriver {
         });
     }
 
-    /// Ends what is under way: the replica is gone, or alone.
+    /// Cancels the driver's tasks, because the replica was removed or is now the only one.
     pub(super) fn stop(&self) {
         self.tasks.cancel_all();
         self.log().keep_tombstones_from(None);
     }
 
-    /// Takes no role any more. A change of the log that is under way goes on to its end.
+    /// Gives up any role permanently. A log operation in progress still runs to completion.
     pub(super) fn resign(&self) {
         self.is_read.set(false);
         self.machine.replace(Machine::Waiting);
@@ -192,13 +194,14 @@ impl ReplicaDriver {
             end: positions.end,
             persisted_end: positions.acknowledged,
             record_epoch,
-            // A new log says that it has come to the first epoch, though no leader has begun it.
+            // A new log reports epoch 0 even though no leader has started that epoch.
             reached_epoch: record_epoch.max((latest > LeaderEpoch::ZERO).then_some(latest)),
             tombstones_removed_to: self.log().tombstones_removed(),
         }
     }
 
-    /// Takes the part that committed metadata gives to this node, as soon as it can.
+    /// Takes the role that the committed metadata assigns to this node, as soon as invariant 1
+    /// allows.
     pub(super) fn follow(self: &Rc<Self>) {
         self.settle();
         self.drive();
@@ -206,7 +209,7 @@ impl ReplicaDriver {
 
     fn settle(&self) {
         if !self.is_read.get() || self.is_busy.get() {
-            return; // invariant 1
+            return; // Invariant 1.
         }
         let now = runtime::now();
         let (marks, high_watermark) = (self.marks(), self.partition.high_watermark());
@@ -291,16 +294,18 @@ impl ReplicaDriver {
         }
     }
 
-    /// Writes the start of an epoch to the log, so that it shows a leader without records too.
+    /// Records the start of an epoch in the log, so that the epoch is visible even if it has no
+    /// records.
     fn begin_epoch(&self, epoch: LeaderEpoch) {
         let log = Rc::clone(self.log());
         self.tasks.spawn(Queue::Latency, async move {
-            // A log that fails is told of by its store.
+            // The store reports log failures.
             let _offline = log.start_epoch(epoch).await;
         });
     }
 
-    /// Shows the partition as committed metadata has it; `None` if it is not there any more.
+    /// Calls `f` with the partition's committed metadata. Returns `None` if the partition or the
+    /// local replica was removed.
     fn with_state<T>(&self, take: impl FnOnce(&replica::Partition<'_>) -> T) -> Option<T> {
         let image = self.image.borrow();
         let id = self.id();
@@ -320,7 +325,7 @@ impl ReplicaDriver {
             }
         };
         let replicas: Vec<replica::Replica> = entry.replicas.iter().map(replica).collect();
-        // It is about to be removed here.
+        // If the local replica is missing, this driver is about to be stopped.
         let own = entry.replica(self.node)?;
         Some(take(&replica::Partition {
             leader: entry.leader,
@@ -334,7 +339,7 @@ impl ReplicaDriver {
         }))
     }
 
-    /// Says how far the log reaches, for an election; `None` while the partition has a leader.
+    /// Returns the log's end for a leader election, or `None` if the partition has a leader.
     pub(super) fn log_end(&self) -> Option<LogEnd> {
         let id = self.id();
         let leader_epoch = {
@@ -355,7 +360,7 @@ impl ReplicaDriver {
         })
     }
 
-    /// Does what the leader or the follower wants done, after whatever has happened.
+    /// Polls the state machine and executes its outputs. Call this after every event.
     pub(super) fn drive(&self) {
         let Some(outlet) = self.outlet.upgrade() else {
             return;
@@ -395,7 +400,7 @@ impl ReplicaDriver {
                 follower.deadline()
             }
         };
-        // A later time is found when the earlier one has come.
+        // A later deadline is picked up when the earlier timer fires.
         if let Some(deadline) = deadline
             && self.alarm.get().is_none_or(|known| deadline < known)
         {
@@ -404,13 +409,12 @@ impl ReplicaDriver {
         }
     }
 
-    /// The time has come that was asked for.
     pub(super) fn woken(&self) {
         self.alarm.set(None);
         self.drive();
     }
 
-    /// The leader has answered.
+    /// Handles the leader's response to a fetch.
     pub(super) fn answered(
         self: &Rc<Self>,
         fetch: &Fetch,
@@ -454,7 +458,7 @@ impl ReplicaDriver {
         }
     }
 
-    /// Reads what is needed to compare the logs, and then takes the answer.
+    /// Loads the epoch history needed to compare the logs, and then handles the response.
     fn read_epochs(self: &Rc<Self>, epoch: LeaderEpoch, fetch: Fetch, answer: FetchResponse) {
         let driver = Rc::clone(self);
         self.tasks.spawn(Queue::Latency, async move {
@@ -463,18 +467,19 @@ impl ReplicaDriver {
                 return;
             };
             if !driver.cut_off_damage(&error, fetch.leader_epoch).await {
-                // The log is told of, and this replica falls behind.
+                // The store reports the fault. Meanwhile, this replica falls behind.
                 runtime::sleep(RETRY_AFTER).await;
                 driver.refused(&fetch);
             }
         });
     }
 
-    /// Cuts the log before damage within which it diverges from that of the leader of an epoch; returns whether
-    /// it has.
+    /// Truncates the log at the start of a damaged range in which it diverges from the leader of
+    /// `epoch`. Returns whether truncation was attempted.
     ///
-    /// That cannot be repaired, since no other replica has the records. Committed ones may go with them and
-    /// are copied again, so this waits until the replica cannot be elected.
+    /// Such damage cannot be repaired, because no other replica has the records. The truncation may
+    /// also remove committed records, which are then fetched again, so it is done only once this
+    /// replica cannot be elected.
     async fn cut_off_damage(self: &Rc<Self>, error: &ReadError, epoch: LeaderEpoch) -> bool {
         let &ReadError::Corrupt { segment, position } = error else {
             return false;
@@ -490,7 +495,7 @@ impl ReplicaDriver {
         if state != Some(ReplicaState::OutOfSync) || self.is_busy.replace(true) {
             return false;
         }
-        // Answers that are under way are for the longer log.
+        // Reset the follower, because responses in flight refer to the log before truncation.
         self.machine.replace(Machine::Waiting);
         if let Err(error) = truncation::remove_damaged_end(self.log(), from).await {
             self.tell_failure(&error);
@@ -501,14 +506,14 @@ impl ReplicaDriver {
         true
     }
 
-    /// Returns the partition's leader epoch, and what the replica of a node is known to hold.
+    /// Returns the partition's leader epoch and the state of the replica on `node`.
     fn state_of(&self, node: NodeId) -> Option<(LeaderEpoch, ReplicaState)> {
         let image = self.image.borrow();
         let partition = image.partition(self.id())?;
         Some((partition.leader_epoch, partition.replica(node)?.state))
     }
 
-    /// The leader refuses a fetch, or cannot be reached.
+    /// Handles a fetch that the leader rejected or that was lost with its connection.
     pub(super) fn refused(&self, fetch: &Fetch) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             follower.fetch_failed(fetch, runtime::now());
@@ -516,7 +521,7 @@ impl ReplicaDriver {
         self.drive();
     }
 
-    /// Has the log take over what that of its leader has besides records.
+    /// Adopts the leader's log start offset, epoch and tombstone removal offset.
     fn inherit(&self, follower: &mut Follower) {
         let inherited_state = follower.inherited_state();
         self.log()
@@ -539,7 +544,7 @@ impl ReplicaDriver {
         }
     }
 
-    /// Copies the leader's records, at once if the log takes them.
+    /// Appends the leader's records, immediately if the log can accept them.
     fn copy(self: &Rc<Self>, records: Records) {
         if let Machine::Follower(follower) = &mut *self.machine.borrow_mut() {
             self.inherit(follower);
@@ -563,7 +568,8 @@ impl ReplicaDriver {
         });
     }
 
-    /// Copies records as soon as the log takes them; returns whether there is a log.
+    /// Appends records once the log can accept them, or drops them to be fetched again. Returns
+    /// `false` if the log is offline.
     async fn copy_later(&self, records: Records) -> bool {
         loop {
             match self.log().copy(&records.bytes, runtime::wall_clock()) {
@@ -581,12 +587,13 @@ impl ReplicaDriver {
                 }
                 Err(CopyError::Offline(_)) => return false,
                 Err(CopyError::Full) => {
-                    // Not kept meanwhile: the leadership may come here, and has to be passed on.
+                    // Do not stay busy while the disk is full. This node may be elected, and must
+                    // then be able to resign.
                     drop(records);
                     runtime::sleep(RETRY_AFTER).await;
                     return true;
                 }
-                // The leader's log begins inside a batch, which is copied whole.
+                // The leader's log start offset is inside a batch, which is copied whole.
                 Err(CopyError::Offset { first, end })
                     if first < end && self.log().positions().start == end =>
                 {
@@ -605,7 +612,7 @@ impl ReplicaDriver {
         }
     }
 
-    /// Cuts the log, or begins it anew, for the leader of an epoch.
+    /// Truncates or restarts the log to match the leader of `epoch`.
     fn reshape(self: &Rc<Self>, step: Step, epoch: LeaderEpoch) {
         self.is_busy.set(true);
         let driver = Rc::clone(self);
@@ -626,7 +633,8 @@ impl ReplicaDriver {
         });
     }
 
-    /// The log could not be cut: the leader is asked again after a pause, in which the role may change.
+    /// Handles a failed truncation by fetching again after a backoff, during which the role can
+    /// change.
     async fn failed(&self, error: &dyn std::error::Error, pause: Duration) {
         self.tell_failure(error);
         self.settle();
@@ -636,7 +644,8 @@ impl ReplicaDriver {
         }
     }
 
-    /// Logs why the log cannot be cut, once for each reason: the attempts may go on for long.
+    /// Logs a truncation failure only if its reason has changed, because retries may continue for a
+    /// long time.
     fn tell_failure(&self, error: &dyn std::error::Error) {
         let reason = with_causes(error);
         if self.failure.replace(reason.clone()) != reason {

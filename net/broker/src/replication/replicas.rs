@@ -1,4 +1,5 @@
-//! The replicas of one shard that are not alone.
+//! The replicated partitions of one shard, with their drivers, fetchers, timers and follower
+//! connections.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,36 +25,36 @@ use crate::partition::Partition;
 use crate::rpc::Dialer;
 use crate::shard::ShardMesh;
 
-/// A frame is sent when it has so many bytes of records.
+/// A response frame is sent once it holds this many bytes of records.
 const FRAME_SIZE: ByteCount = ByteCount::mib(4);
 
-/// One answer has so many bytes of a partition, or one batch.
+/// The size limit of one partition's response. At least one batch is returned.
 const ANSWER_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// The largest frame with fetches.
+/// The size limit of a request frame.
 const FETCHES_SIZE_MAX: ByteCount = ByteCount::mib(1);
 
-/// So many partitions are read from disk for one follower at a time.
+/// The limit on concurrent disk reads per follower connection.
 const DISK_READS_MAX: u64 = 2;
 
-/// How often a controller is told how far logs reach whose partitions have no leader.
+/// The interval at which the log ends of leaderless partitions are reported to the controller.
 const LOG_ENDS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay of the first report. After a crash of all replicas, the election waits for it.
 const LOG_ENDS_DELAY: Duration = Duration::from_millis(50);
 
-/// Told that a partition has another role.
+/// The callback for a change of a partition's role.
 pub(crate) type WhenRoleChanges = Box<dyn Fn(&Rc<Partition>)>;
 
-/// The reads from the disk for one shard of a follower.
+/// The disk reads for one follower connection.
 struct DiskReads {
     places: Semaphore,
-    /// The memory that this connection has for itself.
+    /// This connection's private memory reserve.
     memory: Semaphore,
     tasks: TaskGroup,
 }
 
-/// All that a shard has of partitions with several replicas.
+/// A shard's state for all partitions that have more than one replica.
 pub(crate) struct Replicas {
     this: Weak<Self>,
     node: NodeId,
@@ -61,16 +62,16 @@ pub(crate) struct Replicas {
     image: Rc<RefCell<Image>>,
     lag_time_max: Duration,
     when_role_changes: WhenRoleChanges,
-    /// How often a replica here has changed its role.
+    /// The number of role changes of this shard's replicas.
     leader_changes: Cell<u64>,
-    /// Once the shard knows the cluster.
+    /// Set when replication starts.
     dialer: OnceCell<Rc<Dialer>>,
     is_started: Cell<bool>,
     drivers: RefCell<BTreeMap<TopicPartition, Rc<ReplicaDriver>>>,
     fetchers: RefCell<BTreeMap<NodeId, Rc<ReplicaFetcher>>>,
     proposals: RefCell<Vec<calls::Proposal>>,
     has_proposals: Watch<()>,
-    /// Partitions here that have no leader.
+    /// The local partitions that have no leader.
     leaderless: RefCell<BTreeSet<TopicPartition>>,
     has_leaderless: Watch<()>,
     alarms: RefCell<BTreeSet<(Monotonic, TopicPartition)>>,
@@ -113,7 +114,7 @@ impl Replicas {
         })
     }
 
-    /// Begins to take part: the broker has registered, and other nodes can be reached.
+    /// Starts replication. Call this once the broker has registered and can reach other nodes.
     pub(crate) fn start(self: &Rc<Self>, dialer: Rc<Dialer>) {
         let is_first = self.dialer.set(dialer).is_ok();
         assert!(is_first, "a shard starts once");
@@ -128,7 +129,8 @@ impl Replicas {
         });
     }
 
-    /// Starts drivers between other work: the broker must go on sending heartbeats, however many there are.
+    /// Starts the drivers, yielding in between so that a large number of them cannot delay broker
+    /// heartbeats.
     async fn start_each(&self, waiting: Vec<Rc<ReplicaDriver>>) {
         for driver in waiting {
             let present = self.drivers.borrow().get(&driver.partition().id()).cloned();
@@ -143,13 +145,13 @@ impl Replicas {
         self.drivers.borrow().values().map(Rc::clone).collect()
     }
 
-    /// Returns the replica that sent a fetch, unless another log has replaced it.
+    /// Returns the driver that sent a fetch, unless its log has since been replaced.
     fn sender_of(&self, asked: &FetchRequest) -> Option<Rc<ReplicaDriver>> {
         let driver = self.drivers.borrow().get(&asked.id).map(Rc::clone);
         driver.filter(|it| it.partition().log().id().incarnation == asked.incarnation)
     }
 
-    /// Lets a partition follow what metadata says of its replicas.
+    /// Applies the current metadata to a partition's driver, creating the driver if necessary.
     pub(crate) fn follow(self: &Rc<Self>, partition: &Rc<Partition>) {
         let id = partition.id();
         let known = self.drivers.borrow().get(&id).map(Rc::clone);
@@ -174,15 +176,16 @@ impl Replicas {
         }
     }
 
-    /// Returns whether a partition needs its driver even without other replicas: a truncation that is dropped
-    /// half-way takes the log offline.
+    /// Returns whether a partition's driver must be kept even without other replicas. Cancelling a
+    /// truncation halfway would take the log offline.
     pub(crate) fn is_busy(&self, partition: &Rc<Partition>) -> bool {
         let drivers = self.drivers.borrow();
         let driver = drivers.get(&partition.id());
         driver.is_some_and(|it| Rc::ptr_eq(it.partition(), partition) && it.is_busy())
     }
 
-    /// Forgets a partition that is gone here, or has one replica.
+    /// Stops the driver of a partition that was removed from this node or has only one replica
+    /// left.
     pub(crate) fn forget(&self, id: TopicPartition) {
         let former = self.drivers.borrow_mut().remove(&id);
         if let Some(former) = former {
@@ -191,25 +194,25 @@ impl Replicas {
         self.note_leaderless(id, false);
     }
 
-    /// Returns who has to be asked before a leader can be sure that there is no newer one; `None` if this node
-    /// does not lead the partition, or has its only replica.
+    /// Returns the check that confirms that there is no newer leader. Returns `None` if this node
+    /// is not the leader or has the only replica.
     pub(crate) fn leadership_check(&self, id: TopicPartition) -> Option<LeadershipCheck> {
         self.drivers.borrow().get(&id)?.leadership_check()
     }
 
-    /// Stops leading, so that requests that wait for followers get an error: the node stops.
+    /// Resigns all roles at shutdown, so that requests waiting for followers fail.
     pub(crate) fn resign(&self) {
         for driver in self.all() {
             driver.resign();
         }
     }
 
-    /// Returns the memory of the records that are on their way between replicas.
+    /// Returns the memory used by records in transit between replicas.
     pub(crate) fn memory(&self) -> ByteCount {
         self.buffers.size()
     }
 
-    /// Tells the replicas that `is_outdated` selects that brokers have changed.
+    /// Applies changed broker metadata to the replicas that `is_outdated` selects.
     pub(crate) fn brokers_changed(&self, is_outdated: impl Fn(TopicPartition) -> bool) {
         let outdated: Vec<Rc<ReplicaDriver>> = {
             let drivers = self.drivers.borrow();
@@ -221,7 +224,7 @@ impl Replicas {
         }
     }
 
-    /// Waits for in-sync replicas that leaders propose, and takes them.
+    /// Waits for ISR proposals from this shard's leaders, and takes them.
     pub(crate) async fn proposals(&self) -> Vec<calls::Proposal> {
         loop {
             let changed = self.has_proposals.changed();
@@ -233,14 +236,14 @@ impl Replicas {
         }
     }
 
-    /// Waits until partitions have no leader, and returns how far their logs reach here. To be told again and again:
-    /// a new controller knows nothing of it.
+    /// Waits until some partitions have no leader, and returns their local log ends. These must be
+    /// reported repeatedly, because a new controller has not seen earlier reports.
     pub(crate) async fn log_ends(&self) -> Vec<calls::LogEnd> {
         loop {
             let noted = self.has_leaderless.changed();
             if self.leaderless.borrow().is_empty() {
                 noted.await;
-                // Most often another replica leads in a moment.
+                // Usually a new leader is elected within this delay.
                 runtime::sleep(LOG_ENDS_DELAY).await;
             } else {
                 runtime::sleep(LOG_ENDS_INTERVAL).await;
@@ -254,7 +257,7 @@ impl Replicas {
         }
     }
 
-    /// Calls drivers when it is time.
+    /// Wakes the drivers at their deadlines.
     async fn keep_time(&self) {
         loop {
             let set = self.alarm_set.changed();
@@ -285,7 +288,7 @@ impl Replicas {
         }
     }
 
-    /// Serves one shard of a follower until its connection ends.
+    /// Serves the connection from one follower shard until it closes.
     pub(crate) async fn serve(self: Rc<Self>, connected: Connected) {
         let Connected {
             peer,
@@ -388,7 +391,8 @@ impl Replicas {
         }
     }
 
-    /// Answers a fetch that waited; what has to be read from a disk comes later, so that nobody waits for it.
+    /// Completes a parked fetch from memory. A disk read runs in a separate task that queues the
+    /// response later, so it does not delay other partitions.
     async fn answer(
         &self,
         node: NodeId,
@@ -426,7 +430,8 @@ impl Replicas {
         None
     }
 
-    /// Returns how many bytes per second this node may read for a follower; `None`: as many as it can.
+    /// Returns the throttle rate for a follower in bytes per second, or `None` if it is not
+    /// throttled.
     fn rate(&self, follower: NodeId, id: TopicPartition) -> Option<u64> {
         let image = self.image.borrow();
         let replica = image.partition(id)?.replica(follower)?;

@@ -1,7 +1,8 @@
-//! The start of a node whose data directories may be older copies.
+//! Startup of a node whose data directories may have been restored from older copies.
 //!
-//! The controller decides what such a node is trusted with (`Registration::may_be_restored`). This file gives it the
-//! evidence, and lets the node register although a later run has.
+//! The controller decides how far to trust such a node (`Registration::may_be_restored`). This
+//! module collects the evidence, and lets the node register even though a later run has already
+//! registered.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,12 +18,13 @@ use crate::controller::ControllerDriver;
 use crate::mutants::{self, Mutant};
 use crate::shard::Shard;
 
-/// While a broker is down, the partitions are looked through at most this often.
+/// The minimum interval between scans for partitions whose only in-sync replica is on this node.
 const RECORD_INTERVAL: Duration = Duration::from_millis(50);
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns, for each data directory in service, the ID of the run that shut it down cleanly; zeros if none did.
+/// Returns, for each online data directory, the ID of the run that shut it down cleanly, or zeros
+/// after an unclean shutdown.
 pub(crate) async fn stopped_runs(data: &DataDirs) -> Vec<[u8; 16]> {
     let mut runs = Vec::new();
     if !mutants::is_on(Mutant::RestoredDiskTrusted) {
@@ -33,7 +35,8 @@ pub(crate) async fn stopped_runs(data: &DataDirs) -> Vec<[u8; 16]> {
     runs
 }
 
-/// Keeps recording in every data directory which partitions have no other in-sync replica than this node's.
+/// Continuously records in every data directory the partitions whose only in-sync replica is on
+/// this node.
 ///
 /// Without that record, such a partition would have to wait for its other replicas after a crash.
 pub(crate) fn record_sole_leaders(
@@ -47,9 +50,9 @@ pub(crate) fn record_sole_leaders(
         loop {
             let (changed, began) = (shard.metadata_changed(), runtime::now());
             let logs = sole_leaders(&shard.image(), shard.node());
-            // With many partitions, looking through them must not take much of the shard's time.
+            // Limit the scan to about 1% of the shard's time, however many partitions there are.
             let pause = RECORD_INTERVAL.max(runtime::now().since(began).saturating_mul(100));
-            // An outdated entry is harmless, because it names its partition epoch.
+            // A stale entry is harmless, because it includes its partition epoch.
             if !logs.is_empty() && logs != recorded {
                 for layout in &layouts {
                     if let Err(error) = layout.write_sole_leaders(&logs).await {
@@ -74,7 +77,7 @@ fn sole_leaders(image: &Image, node: NodeId) -> Vec<(Incarnation, PartitionEpoch
         .collect()
 }
 
-/// Returns the replicas of a node whose partitions have other replicas, all on brokers that are down.
+/// Returns the replicated partitions of `node` whose other replicas are all on inactive brokers.
 fn degraded(image: &Image, node: NodeId) -> impl Iterator<Item = (Incarnation, &Partition)> {
     let is_down = move |other| other != node && !image.broker(other).is_some_and(Broker::is_active);
     let is_any_down = image.brokers().any(|(other, _)| is_down(other));
@@ -88,8 +91,9 @@ fn degraded(image: &Image, node: NodeId) -> impl Iterator<Item = (Incarnation, &
     })
 }
 
-/// Returns the logs that cannot be compared with others now, and need not be: every data directory has recorded
-/// them as the only in-sync replica, and nothing but the fencing of this node has changed their partitions since.
+/// Returns the logs that are known to be current, although their other replicas are down. Every
+/// data directory has recorded them as the only in-sync replica, and their partitions have not
+/// changed since, except by the fencing of this node.
 pub(crate) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) -> Vec<i64> {
     let mut recorded: Vec<BTreeSet<(Incarnation, PartitionEpoch)>> = Vec::new();
     for directory in data.all().filter_map(|(_, opened)| opened.ok()) {
@@ -111,10 +115,11 @@ pub(crate) async fn recent_logs(controller: &ControllerDriver, data: &DataDirs) 
     recent.map(|(log, _)| log.0.cast_signed()).collect()
 }
 
-/// Raises the generation of the first directory above that of the registered run, if it is an older copy.
+/// Raises the first directory's generation above that of the registered run, if the directory is an
+/// older copy.
 ///
-/// That waits until the registered run is fenced. If it stays active, the copy was started beside its original, and
-/// the controller refuses it.
+/// This waits until the registered run is fenced. If that run stays active, the copy was started
+/// while its original is still running, and the controller rejects it.
 pub(crate) async fn succeed_later_run(
     controller: &ControllerDriver,
     data: &mut DataDirs,

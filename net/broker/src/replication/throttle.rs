@@ -1,5 +1,5 @@
-//! How fast followers get what is read from disk for them. The rate is the node's: the first shard keeps the one
-//! schedule, so a single partition can use all of it and all shards together use no more.
+//! Throttles disk reads for followers. The rate applies to the whole node. Shard 0 keeps the only
+//! schedule, so a single partition can use the full rate and all shards together cannot exceed it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,14 +9,15 @@ use types::{ByteCount, Monotonic, ShardId};
 
 use crate::shard::{ShardMesh, run_on};
 
-/// A rate of next to nothing must not hold for ever, once it is raised.
+/// The cap on the time reserved for one response, so that raising a very low rate takes effect
+/// soon.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A throttled response has at most the bytes of this fraction of a second, or one batch. The next fetch of a
-/// distant follower arrives within that time.
+/// A throttled response holds at most this fraction of a second's bytes, or one batch. That leaves
+/// time for the next fetch of a distant follower to arrive.
 const RESPONSES_PER_SECOND: u64 = 2;
 
-/// The throttled responses of one shard.
+/// Paces the throttled responses of one shard.
 pub(super) struct Throttle {
     mesh: ShardMesh,
     /// One permit, so that a shard keeps one throttled response in memory at a time.
@@ -29,7 +30,7 @@ impl Throttle {
         Self { mesh, turn }
     }
 
-    /// Returns how large one response may be.
+    /// Returns the size limit of one throttled response.
     pub(super) fn size_max(bytes_per_second: u64) -> ByteCount {
         ByteCount((bytes_per_second / RESPONSES_PER_SECOND).max(1))
     }
@@ -56,7 +57,7 @@ impl Throttle {
     }
 }
 
-/// When the node may send its next throttled response.
+/// The earliest time at which the node may send its next throttled response.
 #[derive(Debug)]
 pub(crate) struct ThrottleSchedule {
     free_at: Cell<Monotonic>,
@@ -68,7 +69,7 @@ impl ThrottleSchedule {
         Self { free_at }
     }
 
-    /// Reserves the time of a response; returns how long it is until that begins.
+    /// Reserves a time slot for a response, and returns the delay until the slot starts.
     pub(crate) fn reserve(
         &self,
         size: ByteCount,
@@ -96,7 +97,7 @@ mod tests {
             schedule.reserve(ByteCount(size), rate, now).as_millis()
         };
         assert_eq!([0, 0, 50].map(|ms| delay(100, 1_000, ms)), [0, 100, 150]);
-        // A pause earns no burst.
+        // Idle time does not allow a burst later.
         assert_eq!([0, 0].map(|_| delay(100, 1_000, 5_000)), [0, 100]);
         assert_eq!(delay(1 << 20, 0, 6_000), 0);
         assert_eq!(delay(1, 1_000, 6_000), TIME_MAX.as_millis());

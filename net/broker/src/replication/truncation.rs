@@ -1,10 +1,10 @@
-//! What a follower removes from its log. Whatever may have been acknowledged is copied first.
+//! Truncation of a follower's log. Records that may have been acknowledged are backed up first.
 
 use replica::Step;
 use storage::{Error, Log};
 use types::Offset;
 
-/// Cuts a log, or begins it anew, as its follower has decided.
+/// Truncates or restarts a log as the follower state machine has decided.
 pub(super) async fn execute(log: &Log, step: Step) -> Result<(), Error> {
     let partition = log.id().partition;
     match step {
@@ -37,7 +37,8 @@ async fn set_aside(log: &Log, from: Offset) -> Result<(), Error> {
     Ok(())
 }
 
-/// Keeps a copy: the log may have taken records with acks=1 for long, and have lost its lead to the damage alone.
+/// Truncates a damaged log and keeps a backup. The replica may have accepted records with `acks=1`
+/// for a long time, and lost leadership only because of the damage.
 async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     log.truncate(from).await?;
@@ -46,7 +47,7 @@ async fn truncate_damaged(log: &Log, from: Offset) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes everything from the start of some damage on.
+/// Backs up and removes everything from `from`, the start of a damaged range.
 pub(super) async fn remove_damaged_end(log: &Log, from: Offset) -> Result<(), Error> {
     let directory = log.set_aside(from).await?;
     let (partition, directory) = (log.id().partition, directory.display());

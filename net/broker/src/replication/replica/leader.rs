@@ -1,4 +1,4 @@
-//! The leader's side of a replica: the fetches of its followers, from their arrival to their responses.
+//! The leader's side of the replica driver, which handles follower fetches.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use super::{Machine, Parked, ReplicaDriver, earliest, is_eligible};
 use crate::partition::Stall;
 use crate::replication::messages::{FetchRequest, Mailbox, Ready, answer_message};
 
-/// So long a follower waits for a new high watermark that comes without records: most often records follow.
+/// The delay before sending a new high watermark without records. Usually records follow within
+/// this time.
 const NEWS_DELAY: Duration = Duration::from_millis(5);
 
 impl ReplicaDriver {
-    /// Says which fetches that wait can be answered; returns when the next can.
+    /// Queues the parked fetches that can be completed, and returns when the next one is due.
     pub(super) fn ring(&self, leader: &Leader, now: Monotonic) -> Option<Monotonic> {
         let marks = leader.marks();
         let end = self.log().positions().end;
@@ -44,8 +45,8 @@ impl ReplicaDriver {
         next
     }
 
-    /// Returns who has to be asked before it is sure that there is no newer leader; `None` if this node does
-    /// not lead.
+    /// Returns the check that confirms that there is no newer leader, or `None` if this node is not
+    /// the leader.
     pub(in super::super) fn leadership_check(&self) -> Option<LeadershipCheck> {
         match &*self.machine.borrow() {
             Machine::Leader(leader) => Some(leader.leadership_check()),
@@ -53,7 +54,7 @@ impl ReplicaDriver {
         }
     }
 
-    /// A follower asks.
+    /// Handles a fetch from a follower.
     pub(in super::super) fn fetched(
         self: &Rc<Self>,
         from: Broker,
@@ -107,7 +108,8 @@ impl ReplicaDriver {
         let relation = match &mut *self.machine.borrow_mut() {
             Machine::Leader(leader) => {
                 if leader.needs_fetch_from(from.node) {
-                    // Another process, which knows nothing of what the former one was told.
+                    // The follower may have restarted, and then no longer has the offsets that were
+                    // sent to it.
                     self.told.borrow_mut().remove(&from.node);
                 }
                 let relation = leader.fetched(from, &fetch, known, now);
@@ -146,7 +148,8 @@ impl ReplicaDriver {
         parked.is_none_or(|parked| self.log().is_in_memory(parked.fetch.offset))
     }
 
-    /// Answers the fetch of a follower that waits, with records; `None` if none does any more.
+    /// Reads records for a follower's parked fetch and builds the response. Returns `None` if no
+    /// fetch is parked.
     pub(in super::super) async fn answer(
         &self,
         node: NodeId,
@@ -160,12 +163,14 @@ impl ReplicaDriver {
         };
         let removed_to = self.log().tombstones_removed();
         let read = self.log().read(fetch.offset, limits).await;
-        // The records may be from before the removal, and the follower would take them for later ones.
+        // Tombstones were removed during the read. The records may predate the removal, but the
+        // follower would assume that they do not.
         if self.log().tombstones_removed() != removed_to {
             return Some((answer_message(self.id(), &fetch, None), Vec::new()));
         }
         let leader = match &*self.machine.borrow() {
-            // The machine learns of a compaction only when it is driven next, which may be after this read.
+            // The state machine learns of a compaction only when it is next driven, which may be
+            // after this read.
             Machine::Leader(leader) if leader.epoch() == fetch.leader_epoch => LeaderMarks {
                 tombstones_removed_to: removed_to,
                 ..leader.marks()
@@ -184,7 +189,8 @@ impl ReplicaDriver {
         Some((message, read.chunks))
     }
 
-    /// Notes that damage holds up an eligible follower, which may have to lead then.
+    /// Records a stall if corruption blocks an eligible follower, which may then have to take over
+    /// as the leader.
     fn cannot_serve(&self, follower: NodeId, error: &ReadError) {
         let is_eligible = self
             .state_of(follower)
@@ -194,7 +200,7 @@ impl ReplicaDriver {
         }
     }
 
-    /// A follower's connection is gone.
+    /// Drops the parked fetches of a closed follower connection.
     pub(in super::super) fn hung_up(&self, mailbox: &Rc<Mailbox>) {
         let mut parked = self.parked.borrow_mut();
         parked.retain(|_, parked| !Rc::ptr_eq(&parked.mailbox, mailbox));
